@@ -1,4 +1,4 @@
-# Benchmark programs; bench/run.sh drives them. They measure, so they are optimised in every build type.
+# Benchmark programs, which bench/run.sh runs. They are optimized in every build type, because they measure time.
 add_library(kl_bench STATIC chat.c common.c http.c live.c loop.c options.c pace.c template.c ws.c)
 target_include_directories(kl_bench PUBLIC ${CMAKE_CURRENT_SOURCE_DIR})
 target_compile_options(kl_bench PUBLIC -O2)
@@ -16,14 +16,14 @@ target_link_libraries(kl_snapshot PRIVATE ZLIB::ZLIB)
 add_executable(bare_vectors bare_vectors.c)
 target_link_libraries(bare_vectors PRIVATE kl_bench kl_types)
 
-# With the loader of the server, which knows where the library is.
+# Links the server's usearch loader, which locates the shared library.
 add_executable(bare_hnsw bare_hnsw.c)
 target_link_libraries(bare_hnsw PRIVATE kl_bench kl_engine_index)
 
 add_executable(bare_h2o bare_h2o.c)
 target_link_libraries(bare_h2o PRIVATE kl_bench PkgConfig::H2O PkgConfig::UV Threads::Threads)
 
-# The pinned DuckDB alone, from where the server finds it too.
+# Loads the pinned DuckDB library from the same location as the server.
 target_link_libraries(duckdb_group PRIVATE ${CMAKE_DL_LIBS})
 target_include_directories(duckdb_group SYSTEM PRIVATE ${KL_DUCKDB_DIR})
 target_compile_definitions(duckdb_group PRIVATE KL_DUCKDB_LIBRARY="${KL_DUCKDB_DIR}/libduckdb.so")

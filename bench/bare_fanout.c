@@ -171,7 +171,7 @@ static void start(struct thread *t) {
     }
 }
 
-static int listen_anywhere(void) {
+static int listen_on_free_port(void) {
     int fd = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
     struct sockaddr_in addr = {.sin_family = AF_INET};
     socklen_t len = sizeof(addr);
@@ -192,7 +192,7 @@ int main(int argc, char **argv) {
     for (unsigned i = 0; i < n_threads; i++) {
         start(&threads[i]);
     }
-    int listener = listen_anywhere();
+    int listener = listen_on_free_port();
     for (unsigned next = 0;; next = (next + 1) % n_threads) {
         struct conn *conn = kl_bench_alloc(sizeof(*conn));
         conn->fd = accept4(listener, NULL, NULL, SOCK_CLOEXEC | SOCK_NONBLOCK);

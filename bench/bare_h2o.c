@@ -21,8 +21,8 @@ struct bare_loop {
 };
 
 static h2o_globalconf_t config;
-static char *answer; /* body of every response; set before the event loops start */
-static size_t answer_len;
+static char *response_body; /* body of every response; set before the event loops start */
+static size_t response_len;
 
 static int on_request(h2o_handler_t *self, h2o_req_t *req) {
     if (req->entity.base == NULL || req->entity.len == 0) {
@@ -31,9 +31,9 @@ static int on_request(h2o_handler_t *self, h2o_req_t *req) {
     }
     req->res.status = 200;
     req->res.reason = "OK";
-    req->res.content_length = answer_len;
+    req->res.content_length = response_len;
     h2o_add_header(&req->pool, &req->res.headers, H2O_TOKEN_CONTENT_TYPE, NULL, H2O_STRLIT("application/json"));
-    h2o_send_inline(req, answer, answer_len);
+    h2o_send_inline(req, response_body, response_len);
     return 0;
 }
 
@@ -86,10 +86,10 @@ static void start_loop(struct bare_loop *l, int *port) {
     }
 }
 
-static void read_answer(const char *path) {
+static void read_response_body(const char *path) {
     FILE *f = fopen(path, "re");
-    answer = kl_bench_alloc(1 << 20);
-    if (f == NULL || (answer_len = fread(answer, 1, 1 << 20, f)) == 0) {
+    response_body = kl_bench_alloc(1 << 20);
+    if (f == NULL || (response_len = fread(response_body, 1, 1 << 20, f)) == 0) {
         kl_bench_die("%s: %s", path, f ? "empty" : strerror(errno));
     }
     fclose(f);
@@ -102,7 +102,7 @@ int main(int argc, char **argv) {
     const struct kl_bench_option options[] = {
         KL_BENCH_TEXT("answer", &file, .needed = true), KL_BENCH_INT("loops", &loops, 1, 64), {0}};
     kl_bench_options(argc, argv, options);
-    read_answer(file);
+    read_response_body(file);
     h2o_config_init(&config);
     config.http1.req_timeout = 3600 * 1000;
     h2o_hostconf_t *host = h2o_config_register_host(&config, h2o_iovec_init(H2O_STRLIT("default")), 65535);

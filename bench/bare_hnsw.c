@@ -18,12 +18,12 @@
 static uint64_t rows = 100000, dim = 384, m = 16, ef = 128;
 static float *axes;
 
-static float measure(const void *a, const void *b, void *state) {
+static float cosine_distance(const void *a, const void *b, void *state) {
     (void)state;
     return (float)kl_distance(KL_METRIC_COSINE, a, b, dim);
 }
 
-static void fill(float *v) {
+static void random_vector(float *v) {
     float at[AXES];
     for (size_t a = 0; a < AXES; a++) {
         at[a] = (float)drand48() * 2 - 1;
@@ -36,19 +36,19 @@ static void fill(float *v) {
     }
 }
 
-static void must(const char *why) {
-    if (why != NULL) {
-        kl_bench_die("%s", why);
+static void check_error(const char *error) {
+    if (error != NULL) {
+        kl_bench_die("%s", error);
     }
 }
 
 /* Returns how many of the `n` search results are true nearest neighbors. A result counts if it is at least as close to
  * the query as the tenth nearest vector, which an exhaustive search determines. */
-static size_t hits(const float *all, const float *query, const float *distances, size_t n) {
+static size_t count_hits(const float *all, const float *query, const float *distances, size_t n) {
     float best[NEAREST];
     size_t have = 0, found = 0;
     for (size_t i = 0; i < rows; i++) {
-        float d = measure(all + i * dim, query, NULL);
+        float d = cosine_distance(all + i * dim, query, NULL);
         size_t at = have < NEAREST ? have : NEAREST;
         while (at > 0 && best[at - 1] > d) {
             at--;
@@ -80,13 +80,13 @@ int main(int argc, char **argv) {
         .connectivity = m,
         .expansion_add = ef,
         .expansion_search = 128};
-    const char *why = NULL;
-    void *index = kl_usearch.init(&o, &why);
-    must(why);
-    kl_usearch.change_metric(index, measure, &o, KL_USEARCH_COS, &why);
-    must(why);
-    kl_usearch.reserve(index, rows, &why);
-    must(why);
+    const char *error = NULL;
+    void *index = kl_usearch.init(&o, &error);
+    check_error(error);
+    kl_usearch.change_metric(index, cosine_distance, &o, KL_USEARCH_COS, &error);
+    check_error(error);
+    kl_usearch.reserve(index, rows, &error);
+    check_error(error);
     axes = kl_bench_alloc(AXES * dim * sizeof(*axes));
     float *all = kl_bench_alloc((rows + SEARCHES) * dim * sizeof(*all)), distances[NEAREST];
     for (size_t i = 0; i < AXES * dim; i++) {
@@ -94,22 +94,22 @@ int main(int argc, char **argv) {
     }
     struct kl_bench_samples add = {0}, search = {0};
     for (size_t i = 0; i < rows + SEARCHES; i++) {
-        fill(all + i * dim);
+        random_vector(all + i * dim);
     }
     for (size_t i = 0; i < rows; i++) {
         uint64_t begin = kl_bench_now_ns();
-        kl_usearch.add(index, i + 1, all + i * dim, KL_USEARCH_F32, &why);
-        must(why);
+        kl_usearch.add(index, i + 1, all + i * dim, KL_USEARCH_F32, &error);
+        check_error(error);
         kl_bench_samples_add(&add, kl_bench_now_ns() - begin);
     }
     size_t found = 0;
     for (size_t i = 0; i < SEARCHES; i++) {
         uint64_t keys[NEAREST], begin = kl_bench_now_ns();
         const float *query = all + (rows + i) * dim;
-        size_t n = kl_usearch.search(index, query, KL_USEARCH_F32, NEAREST, keys, distances, &why);
+        size_t n = kl_usearch.search(index, query, KL_USEARCH_F32, NEAREST, keys, distances, &error);
         kl_bench_samples_add(&search, kl_bench_now_ns() - begin);
-        must(why);
-        found += i < 50 ? hits(all, query, distances, n) : 0;
+        check_error(error);
+        found += i < 50 ? count_hits(all, query, distances, n) : 0;
     }
     struct kl_bench_results out = {0};
     kl_bench_samples_sort(&add);

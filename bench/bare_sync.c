@@ -18,8 +18,8 @@ static bool write_record(uint64_t i) {
     if (write(fd, record, sizeof(record)) != sizeof(record) || fdatasync(fd) != 0) {
         kl_bench_die("cannot write: %s", strerror(errno));
     }
-    kl_bench_pace_heard(&pace, i);
-    kl_bench_pace_answered(&pace, i);
+    kl_bench_pace_on_event(&pace, i);
+    kl_bench_pace_on_response(&pace, i);
     return true;
 }
 

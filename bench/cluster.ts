@@ -37,10 +37,10 @@ class Target {
   }
   async load(mode: 'insert' | 'select', clients: number): Promise<string> {
     const selected = clients === 1 ? '"row_count":1' : 'row_count';
-    const of = mode === 'insert' ? ['--table', 'bench.messages', '--expect', 'Inserted 1 row']
+    const modeArgs = mode === 'insert' ? ['--table', 'bench.messages', '--expect', 'Inserted 1 row']
       : ['--table', 'bench.lookup', '--rows', '20000', '--expect', selected];
     return await run('kl_load', '--mode', mode, '--port', `${this.server.port}`, '--tokens', this.tokens,
-      '--connections', `${clients}`, '--warmup-ms', '500', '--duration-ms', `${seconds * 1000}`, ...of);
+      '--connections', `${clients}`, '--warmup-ms', '500', '--duration-ms', `${seconds * 1000}`, ...modeArgs);
   }
 }
 
@@ -71,7 +71,7 @@ async function compare(nodes: Server[]): Promise<void> {
 }
 
 /** Waits until all three nodes are active. */
-const whole = (nodes: Server[]) => eventually(async () => {
+const allActive = (nodes: Server[]) => eventually(async () => {
   const [[active]] = await (await findLeader(nodes)).root().rows(
     "SELECT COUNT(*) FROM system.cluster WHERE status = 'active'") as [[string]];
   if (active !== '3') {
@@ -94,7 +94,7 @@ async function write(nodes: Server[]): Promise<number> {
 async function killLeaders(nodes: Server[]): Promise<void> {
   const took: number[] = [];
   while (took.length < kills) {
-    await whole(nodes);
+    await allActive(nodes);
     const leader = await findLeader(nodes);
     const from = performance.now();
     const killed = leader.kill();
@@ -114,12 +114,12 @@ async function cutOff(): Promise<void> {
   await leader.root().ok(table);
   const { token } = await leader.createUser('reader', 'dba');
   for (let i = 0; i < cuts; i++) {
-    await whole(nodes);
-    const gone = nodes[i % 3]!;
-    const others = nodes.filter((n) => n !== gone);
+    await allActive(nodes);
+    const isolated = nodes[i % 3]!;
+    const others = nodes.filter((n) => n !== isolated);
     const seen = Array.from({ length: CLIENTS }, () => 0);
     const clients = seen.map(() => createClient({
-      url: [gone, ...others].map(({ url }) => url), auth: Auth.jwt(token), logLevel: LogLevel.None,
+      url: [isolated, ...others].map(({ url }) => url), auth: Auth.jwt(token), logLevel: LogLevel.None,
     }));
     await Promise.all(clients.map((client, c) => new Promise<void>((ready) => client.watch<{ id: number }>(
       'SELECT id FROM default.w ORDER BY id DESC LIMIT 1').subscribe(({ rows, status }) => {

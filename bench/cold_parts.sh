@@ -1,13 +1,13 @@
 # The parts of the benchmark that measure archived rows: flush, space, scan, history, archived-key, files20, cold-users.
-# Sourced by run.sh after sql_parts.sh; bench_NAME, with _ for -, is a whole part. Each has a server of its own, but for
-# archived-key, which goes on with that of history.
+# run.sh sources this file after sql_parts.sh. The function bench_NAME, with _ in place of -, runs the part NAME. Each
+# part starts its own server, except for archived-key, which reuses the server of history.
 
 chat_columns='(id BIGINT PRIMARY KEY, conversation BIGINT NOT NULL, sender BIGINT NOT NULL, content TEXT NOT NULL,'
 chat_columns+=' sent_at TIMESTAMP NOT NULL)'
 last50_sql='SELECT id, sender, content, sent_at FROM %s ORDER BY id DESC LIMIT 50'
 totals_sql='SELECT count(*), sum(conversation), max(sent_at) FROM %s'
 
-start_cold_server() { # USERS: their tokens in $work/tokens
+start_cold_server() { # USERS: writes the users' tokens to $work/tokens
     start_server cold
     "$bin/kl_bench_setup" --port "$port" --root-token "$root_token" --users "$1" --tokens "$work/tokens" --rows 0
     next_message=1000000
@@ -19,45 +19,45 @@ restart_cold_server() {
     start_server cold
 }
 
-# ask SQL: as root; rows as CSV without their header.
-ask() {
+# query SQL: runs the query as root, and prints its rows as CSV without a header.
+query() {
     KALAMDB_TOKEN=$(<"$root_token") "$build/kalam" -p "$port" --csv -c "$1" | tail -n +2
 }
 
-# wait_for_jobs: until none is left.
+# Waits until all jobs have finished.
 wait_for_jobs() {
-    while [ "$(ask 'SELECT count(*) FROM system.jobs WHERE finished_at IS NULL')" != 0 ]; do
+    while [ "$(query 'SELECT count(*) FROM system.jobs WHERE finished_at IS NULL')" != 0 ]; do
         sleep 0.2
     done
 }
 
-# archive TABLE: moves its rows to the storage and waits; sets flush_s to the seconds that it took.
+# archive TABLE: flushes the table and waits for the job. Sets flush_s to the job's duration in seconds.
 archive() {
     local status
     as_root "STORAGE FLUSH TABLE $1"
     wait_for_jobs
-    IFS=, read -r status flush_s < <(ask "SELECT status, EXTRACT(EPOCH FROM finished_at - started_at) FROM system.jobs
+    IFS=, read -r status flush_s < <(query "SELECT status, EXTRACT(EPOCH FROM finished_at - started_at) FROM system.jobs
         WHERE job_type = 'flush' ORDER BY created_at DESC LIMIT 1")
     if [ "$status" != completed ]; then
-        echo "the flush of $1 is $status" >&2
+        echo "the flush of $1 ended with status $status" >&2
         return 1
     fi
 }
 
-# files_of TABLE: those of bench.TABLE, as a list for DuckDB.
+# files_of TABLE: prints the paths of the Parquet files of bench.TABLE, as a list for DuckDB.
 files_of() {
-    ask "SELECT manifest_json FROM system.manifest WHERE namespace_id = 'bench' AND table_name = '$1'" |
+    query "SELECT manifest_json FROM system.manifest WHERE namespace_id = 'bench' AND table_name = '$1'" |
         grep -o 'batch-[0-9]*\.parquet' | sort -u | while read -r name; do
         find "$work/cold/storage" -path "*/$1/*" -name "$name" -printf "'%p'\n"
     done | sort -u | paste -sd,
 }
 count_files() { files_of "$1" | tr ',' '\n' | wc -l; }
 
-ask_duckdb() { # NAME TABLE RUNS SQL: one thread, over the archived files of bench.TABLE
+measure_duckdb() { # NAME TABLE RUNS SQL: runs the query with one thread over the archived files of bench.TABLE
     run "$1" "$bin/duckdb_group" --files "$(files_of "$2")" --table "$2" --threads 1 --runs "$3" --sql "$4"
 }
 
-write_chat() { # TABLE ROWS: by those whose tokens are in $work/tokens
+write_chat() { # TABLE ROWS: inserts messages as the users whose tokens are in $work/tokens
     "$bin/kl_chat" --port "$port" --tokens "$work/tokens" --table "$1" --rows "$2" --first-id "$next_message"
     next_message=$((next_message + $2))
 }
@@ -67,12 +67,12 @@ make_chat_table() { # NAME
     echo "CREATE TABLE $1 $chat_columns; CREATE INDEX ON $1 (conversation);" | psql_run
 }
 
-copy_chat() { # TABLE FIRST ROWS: the same messages into PostgreSQL
+copy_chat() { # TABLE FIRST ROWS: copies the same messages into PostgreSQL
     "$bin/kl_chat" --rows "$3" --first-id "$2" | "$pg_bin/psql" -qX -v ON_ERROR_STOP=1 -c "COPY $1 FROM STDIN"
 }
 
-# archive_in_pieces TABLE ROWS: in 20 segments. Those of about one size are merged when there are 8, so there are 7
-# large ones, 7 that are smaller than a fourteenth of them, and 6 that are smaller than a twelfth of these.
+# archive_in_pieces TABLE ROWS: archives the rows in 20 segments. The server merges 8 segments of similar size, so this
+# creates 7 large ones, 7 medium ones below a fourteenth of that size, and 6 below a twelfth of the medium size.
 archive_in_pieces() {
     local small=$(($2 / 1520)) i
     local middle=$((small * 25 / 2))
@@ -84,7 +84,7 @@ archive_in_pieces() {
     done
 }
 
-# ---- from the hot store into files ----
+# ---- flush from the hot store to Parquet files ----
 
 processor_s() { awk -v hz="$(getconf CLK_TCK)" '{ print ($14 + $15) / hz }' "/proc/$server_pid/stat"; }
 
@@ -109,25 +109,25 @@ bench_flush() {
         run flush.kalamdb awk -v rows="$flush_rows" -v s="$flush_s" -v cpu="$after" -v before="$before" 'BEGIN {
             printf "rows=%d job_s=%.3f throughput=%.0f server_cpu_us=%.3f\n",
                 rows, s, rows / s, (cpu - before) * 1e6 / rows }'
-        if [ "$round" = 1 ]; then # the same rows: later there are more
-            ask_duckdb flush.duckdb chat "$rounds" \
+        if [ "$round" = 1 ]; then # only the first round has the same rows, because later rounds add more
+            measure_duckdb flush.duckdb chat "$rounds" \
                 "COPY (SELECT * FROM bench.chat) TO '$work/copy.parquet' (FORMAT parquet, COMPRESSION zstd)"
         fi
         write_chat bench.chat $((2 * flush_rows))
         sleep 2
         others_insert flush-before.kalamdb
-        as_root "STORAGE FLUSH TABLE bench.chat" # nobody asks after it meanwhile: that would take time from the server
+        as_root "STORAGE FLUSH TABLE bench.chat" # do not poll the job, because that would add load to the server
         others_insert flush-during.kalamdb
-        [ "$(ask "SELECT count(*) FROM system.jobs WHERE finished_at IS NULL")" != 0 ] ||
-            say "  the flush ended before the inserts did: the figure is too good"
+        [ "$(query "SELECT count(*) FROM system.jobs WHERE finished_at IS NULL")" != 0 ] ||
+            progress "  the flush finished before the inserts, so the result is too optimistic"
         wait_for_jobs
     done
     stop_server cold
 }
 
-# ---- what a history needs on disk ----
+# ---- disk space of a chat history ----
 
-# Without logs, as those of PostgreSQL do not count either.
+# Excludes the write-ahead log, which is not counted for PostgreSQL either.
 store_bytes() { find "$work/cold/rocksdb" -name '*.sst' -printf '%s\n' | awk '{ n += $1 } END { print n + 0 }'; }
 storage_bytes() { find "$work/cold/storage" -type f -printf '%s\n' | awk '{ n += $1 } END { print n + 0 }'; }
 
@@ -173,9 +173,9 @@ measure_scan() { # NAME
     # shellcheck disable=SC2059
     sql=$(printf "$group_sql" bench.facts)
     scan_name=$1 scan_sql=$sql
-    kalamdb() { ask_kalamdb "$scan_name.kalamdb" 1 "$single_seconds" '"row_count":1000' "$scan_sql"; }
+    kalamdb() { measure_kalamdb "$scan_name.kalamdb" 1 "$single_seconds" '"row_count":1000' "$scan_sql"; }
     peers() {
-        ask_duckdb "$scan_name.duckdb" facts 20 "$scan_sql"
+        measure_duckdb "$scan_name.duckdb" facts 20 "$scan_sql"
         run "$scan_name.postgresql" measure_postgres group 1 -T "$single_seconds"
     }
     for round in $(seq "$rounds"); do
@@ -185,7 +185,7 @@ measure_scan() { # NAME
 
 bench_scan() {
     start_cold_server 1
-    echo 'SET client_min_messages = warning; DROP TABLE IF EXISTS facts;' | psql_run # of the part group
+    echo 'SET client_min_messages = warning; DROP TABLE IF EXISTS facts;' | psql_run # left by the part "group"
     set_up_group
     archive bench.facts
     measure_scan scan
@@ -214,7 +214,9 @@ bench_history() {
     # shellcheck disable=SC2059
     printf "$last50_sql;\n" talk >"$work/last50.sql"
     # shellcheck disable=SC2059
-    kalamdb() { ask_kalamdb history.kalamdb 1 "$single_seconds" '"row_count":50' "$(printf "$last50_sql" bench.talk)"; }
+    kalamdb() {
+        measure_kalamdb history.kalamdb 1 "$single_seconds" '"row_count":50' "$(printf "$last50_sql" bench.talk)"
+    }
     peers() { run history.postgresql measure_postgres last50 1 -T "$single_seconds"; }
     for round in $(seq "$rounds"); do
         alternate "$round" kalamdb peers
@@ -222,9 +224,9 @@ bench_history() {
     want archived-key || stop_server cold
 }
 
-# ---- by key ----
+# ---- access to archived rows by key ----
 
-ask_once() { # NAME REQUESTS EXPECT SQL [ARGS...]: a number of times, as one user
+measure_requests() { # NAME REQUESTS EXPECT SQL [ARGS...]: runs the statement REQUESTS times as one user
     local name=$1 requests=$2 expect=$3 sql=$4
     shift 4
     run "$name" load --mode sql --port "$port" --tokens "$work/tokens" --pid "$server_pid" --connections 1 \
@@ -232,25 +234,25 @@ ask_once() { # NAME REQUESTS EXPECT SQL [ARGS...]: a number of times, as one use
         --expect "$expect" --sql "$sql" "$@"
 }
 
-# Last digits keep the rows of the three statements apart; those that are deleted lie far from each other, in row groups
-# of their own.
+# Each of the three statements uses ids with a different last digit, so they never touch the same row. The deleted rows
+# are far apart, in separate row groups.
 measure_keys() { # ROUND
     local last=$((next_message / 10 - 1)) digits=4 suffix=5${1}3 first=1000 hot=$((hot_first + ($1 - 1) * key_requests))
     if [ "$long_history" -lt 900000 ]; then
         digits=5 suffix=${1}3 first=10000
     fi
     kalamdb() {
-        ask_once key-select.kalamdb "$key_requests" '"row_count":1' \
+        measure_requests key-select.kalamdb "$key_requests" '"row_count":1' \
             "SELECT id, sender, content, sent_at FROM bench.talk WHERE id = {r:6:100000:$last}1"
-        ask_once key-update.kalamdb "$key_requests" 'Updated 1 row' \
+        measure_requests key-update.kalamdb "$key_requests" 'Updated 1 row' \
             "UPDATE bench.talk SET sender = {n:16} WHERE id = {r:6:100000:$last}2" --first-id "$(date +%s%6N)"
-        ask_once key-update-hot.kalamdb "$key_requests" 'Updated 1 row' \
+        measure_requests key-update-hot.kalamdb "$key_requests" 'Updated 1 row' \
             "UPDATE bench.hot SET sender = {n:16} WHERE id = {r:7:$hot:$((hot + key_requests - 1))}" \
             --first-id "$(date +%s%6N)"
-        ask_once key-delete.kalamdb "$key_requests" 'Deleted 1 row' \
+        measure_requests key-delete.kalamdb "$key_requests" 'Deleted 1 row' \
             "DELETE FROM bench.talk WHERE id = {n:$digits}$suffix" --first-id $first
-        ask_once key-delete-hot.kalamdb "$key_requests" 'Deleted 1 row' 'DELETE FROM bench.hot WHERE id = {n:7}' \
-            --first-id $hot
+        measure_requests key-delete-hot.kalamdb "$key_requests" 'Deleted 1 row' \
+            'DELETE FROM bench.hot WHERE id = {n:7}' --first-id $hot
     }
     peers() {
         local statement
@@ -294,9 +296,9 @@ bench_files20() {
     printf "$totals_sql;\n" pieces >"$work/totals.sql"
     # shellcheck disable=SC2059
     printf -v totals "$totals_sql" bench.pieces
-    kalamdb() { ask_kalamdb files20.kalamdb 1 "$single_seconds" '"row_count":1' "$totals"; }
+    kalamdb() { measure_kalamdb files20.kalamdb 1 "$single_seconds" '"row_count":1' "$totals"; }
     peers() {
-        ask_duckdb files20.duckdb pieces 50 "$totals"
+        measure_duckdb files20.duckdb pieces 50 "$totals"
         run files20.postgresql measure_postgres totals 1 -T "$single_seconds"
     }
     for round in $(seq "$rounds"); do
@@ -305,21 +307,21 @@ bench_files20() {
     stop_server cold
 }
 
-# ---- very many users who are not there ----
+# ---- many inactive users ----
 
-# Sets rss_kib: the median of five starts, each after one query.
+# Sets rss_kib to the median resident memory of five startups, each measured after one query.
 measure_resident() {
     rm -f "$work/resident"
     for _ in 1 2 3 4 5; do
         restart_cold_server
-        ask 'SELECT 1' >/dev/null
+        query 'SELECT 1' >/dev/null
         sleep 0.5
         awk '/^VmRSS:/ { print $2 }' "/proc/$server_pid/status" >>"$work/resident"
     done
     rss_kib=$(sort -n "$work/resident" | sed -n 3p)
 }
 
-# A partition needs no account: root writes and reads as the users.
+# A partition does not require an account, so root writes and reads on behalf of the users.
 bench_cold_users() {
     local before writers=50
     start_cold_server 1

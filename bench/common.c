@@ -116,9 +116,9 @@ double kl_bench_samples_us(const struct kl_bench_samples *s, double fraction) {
     if (s->count == 0) {
         return 0;
     }
-    double place = fraction * (double)s->count;
-    size_t i = (size_t)place;
-    if ((double)i == place && i > 0) {
+    double rank = fraction * (double)s->count;
+    size_t i = (size_t)rank;
+    if ((double)i == rank && i > 0) {
         i--;
     }
     return (double)s->ns[i < s->count ? i : s->count - 1] / 1000.0;

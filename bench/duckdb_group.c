@@ -78,7 +78,7 @@ static void open_files(duckdb_connection c, const char *table, const char *files
     free(sql);
 }
 
-static void make_table(duckdb_connection c, uint64_t rows, uint64_t kinds) {
+static void create_table(duckdb_connection c, uint64_t rows, uint64_t kinds) {
     char sql[512];
     run_sql(c, "CREATE TABLE bench.facts (id BIGINT PRIMARY KEY, kind VARCHAR NOT NULL, n INTEGER "
                "NOT NULL, amount DOUBLE NOT NULL)");
@@ -114,7 +114,7 @@ static uint64_t run_once(duckdb_prepared_statement s, volatile uint64_t *touched
 }
 
 int main(int argc, char **argv) {
-    uint64_t rows = 1000000, kinds = 1000, runs = 20, answer = 0;
+    uint64_t rows = 1000000, kinds = 1000, runs = 20, result_rows = 0;
     const char *threads = "1", *sql = NULL, *files = NULL, *table = "facts";
     const struct kl_bench_option options[] = {KL_BENCH_TEXT("sql", &sql, .needed = true),
         KL_BENCH_NUMBER("rows", &rows, 1, 1000000000), KL_BENCH_NUMBER("kinds", &kinds, 1, 1000),
@@ -126,7 +126,7 @@ int main(int argc, char **argv) {
     if (files != NULL) {
         open_files(connection, table, files);
     } else {
-        make_table(connection, rows, kinds);
+        create_table(connection, rows, kinds);
     }
     duckdb_prepared_statement statement;
     if (p_duckdb_prepare(connection, sql, &statement) != DuckDBSuccess) {
@@ -137,14 +137,14 @@ int main(int argc, char **argv) {
     volatile uint64_t touched = 0;
     for (uint64_t i = 0; i < runs; i++) {
         uint64_t start = kl_bench_now_ns();
-        answer = run_once(statement, &touched);
+        result_rows = run_once(statement, &touched);
         kl_bench_samples_add(&samples, kl_bench_now_ns() - start);
     }
     struct kl_bench_results r = {0};
     kl_bench_result(&r, "throughput", (double)runs * 1e9 / (double)(kl_bench_now_ns() - begun));
     kl_bench_result_latencies(&r, &samples);
     kl_bench_result(&r, "answered", (double)runs);
-    kl_bench_result(&r, "answer_rows", (double)answer);
+    kl_bench_result(&r, "answer_rows", (double)result_rows);
     kl_bench_report(&r, NULL);
     return 0;
 }

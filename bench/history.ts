@@ -19,7 +19,7 @@ const seconds = Number(process.env.KL_BENCH_SECONDS ?? 2);
 const rounds = Number(process.env.KL_BENCH_ROUNDS ?? 5);
 const large = Number(process.env.KL_BENCH_ROWS ?? 100_000);
 const [USERS, ROWS] = [64, 1000]; // ROWS is the number of rows per user
-const TEXT = 'The quick brown fox jumps over the lazy dog while the database keeps every word it was told.';
+const TEXT = 'The quick brown fox jumps over the lazy dog while the database keeps every word it is given.';
 const dir = makeTempDir();
 const run = async (program: string, ...args: string[]) => (await promisify(execFile)(program, args)).stdout;
 const median = (values: number[]) => values.toSorted((a, b) => a - b)[values.length >> 1]!;
@@ -75,9 +75,9 @@ const agent = await Agent.create(person, 'assistant', 'MAX_WRITES = NULL');
 await person.ok(fill('t.plain'));
 
 /** Runs a statement, checks its row count, and returns the microseconds until the last byte of the response. */
-async function timed(sql: string, rows = ROWS, who = person): Promise<number> {
+async function timed(sql: string, rows = ROWS, caller = person): Promise<number> {
   const begun = performance.now();
-  const text = await (await who.post('/v1/api/sql', { sql })).text();
+  const text = await (await caller.post('/v1/api/sql', { sql })).text();
   const us = (performance.now() - begun) * 1000;
   assert.equal(JSON.parse(text).results[0]?.row_count, rows, text.slice(0, 500));
   assert.ok(!text.includes('skipped'));
@@ -96,9 +96,9 @@ await compare(`UNDO of ${ROWS} changed rows (target: at most 50,000 us)`, {
 
 // ---- writes ----
 
-const everybody = file('tokens', people.map((user) => user.token));
+const allTokens = file('tokens', people.map((user) => user.token));
 let firstId = 0;
-async function load(clients: number, sql: string, tokens = everybody): Promise<number> {
+async function load(clients: number, sql: string, tokens = allTokens): Promise<number> {
   const text = await run(join(build, 'bench', 'kl_load'), '--port', String(server.port), '--mode', 'sql',
     '--tokens', tokens, '--connections', String(clients), '--duration-ms', String(seconds * 1000),
     '--first-id', String(firstId += 1e8), '--stride', '1000000', '--sql', sql, '--expect', '"row_count":1');

@@ -12,8 +12,8 @@
 #include <unistd.h>
 
 #define RESPONSE_MAX (64 * 1024 * 1024)
-#define ANSWER_MAX 8192
-#define CONNECTIONS_AN_ADDRESS 8000 /* with more, the kernel takes a long time to find a free port */
+#define SMALL_RESPONSE_MAX 8192
+#define CONNECTIONS_PER_ADDRESS 8000 /* with more, the kernel takes a long time to find a free port */
 
 int kl_bench_connect_nth(int port, unsigned n) {
     int fd = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
@@ -21,7 +21,7 @@ int kl_bench_connect_nth(int port, unsigned n) {
     struct sockaddr_in addr = {.sin_family = AF_INET, .sin_port = htons((uint16_t)port)};
     struct sockaddr_in source = {.sin_family = AF_INET};
     addr.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
-    source.sin_addr.s_addr = htonl(INADDR_LOOPBACK + n / CONNECTIONS_AN_ADDRESS);
+    source.sin_addr.s_addr = htonl(INADDR_LOOPBACK + n / CONNECTIONS_PER_ADDRESS);
     if (fd < 0 || setsockopt(fd, IPPROTO_IP, IP_BIND_ADDRESS_NO_PORT, &on, sizeof(on)) != 0 ||
         bind(fd, (struct sockaddr *)&source, sizeof(source)) != 0 ||
         connect(fd, (struct sockaddr *)&addr, sizeof(addr)) != 0 ||
@@ -148,7 +148,7 @@ char *kl_bench_http_sql(const char *token, const char *sql, size_t *ret_len) {
     return request;
 }
 
-size_t kl_bench_http_take(const char *in, size_t len) {
+size_t kl_bench_http_consume(const char *in, size_t len) {
     struct kl_bench_response r;
     if (!kl_bench_http_parse(in, len, &r)) {
         return 0;
@@ -159,11 +159,11 @@ size_t kl_bench_http_take(const char *in, size_t len) {
     return r.head_len + r.body_len;
 }
 
-void kl_bench_ask(int fd, const char *request, size_t request_len) {
-    char in[ANSWER_MAX];
+void kl_bench_round_trip(int fd, const char *request, size_t request_len) {
+    char in[SMALL_RESPONSE_MAX];
     size_t len = 0;
     kl_bench_send(fd, request, request_len);
-    while (kl_bench_http_take(in, len) == 0) {
+    while (kl_bench_http_consume(in, len) == 0) {
         ssize_t n = recv(fd, in + len, sizeof(in) - len, 0);
         if (n <= 0) {
             kl_bench_die("the server closed the writer's connection, or its response is too long");

@@ -30,7 +30,7 @@ struct kl_bench_response {
 bool kl_bench_http_parse(const char *in, size_t len, struct kl_bench_response *ret);
 
 /* Returns the length of the response at the start of `in`, or 0 if it is incomplete. Exits if the status is not 200. */
-size_t kl_bench_http_take(const char *in, size_t len);
+size_t kl_bench_http_consume(const char *in, size_t len);
 
 /* Runs `sql` on a new connection and waits for the response. Returns the response body, which the caller frees. If
  * `ret_status` is NULL, exits on any status other than 200. */
@@ -40,7 +40,7 @@ char *kl_bench_post(int port, const char *path, const char *token, const char *b
 
 /* Sends a request on an open connection and waits for the response, which is discarded. Exits if the status is not
  * 200. */
-void kl_bench_ask(int fd, const char *request, size_t len);
+void kl_bench_round_trip(int fd, const char *request, size_t len);
 
 /* Returns the JSON body {"sql":"..."} for a statement. The caller frees it. */
 char *kl_bench_sql_body(const char *sql);

@@ -9,13 +9,13 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define ROWS_A_STATEMENT 1000
+#define ROWS_PER_STATEMENT 1000
 #define FIRST_ID 100000000ULL
-#define CONTENT "The quick brown fox jumps over the lazy dog while the database keeps every word it was told."
+#define CONTENT "The quick brown fox jumps over the lazy dog while the database keeps every word it is given."
 
 static const char *const tables[] = {"bench.messages", "bench.lookup", "bench.live"};
 
-static void make_tables(int port, const char *root) {
+static void create_tables(int port, const char *root) {
     free(kl_bench_sql(port, root, "CREATE NAMESPACE IF NOT EXISTS bench", NULL));
     for (size_t i = 0; i < sizeof(tables) / sizeof(tables[0]); i++) {
         char sql[512];
@@ -31,20 +31,20 @@ static void make_tables(int port, const char *root) {
 static char *log_in(int port, const char *user, const char *password) {
     char body[256];
     snprintf(body, sizeof(body), "{\"user\":\"%s\",\"password\":\"%s\"}", user, password);
-    char *answer = kl_bench_post(port, "/v1/api/auth/login", NULL, body, NULL);
-    char *at = strstr(answer, "\"access_token\":\"");
+    char *response = kl_bench_post(port, "/v1/api/auth/login", NULL, body, NULL);
+    char *at = strstr(response, "\"access_token\":\"");
     if (at == NULL) {
-        kl_bench_die("the login response has no access_token: %.300s", answer);
+        kl_bench_die("the login response has no access_token: %.300s", response);
     }
     at += strlen("\"access_token\":\"");
     char *token = strndup(at, strcspn(at, "\""));
-    free(answer);
+    free(response);
     return token;
 }
 
 /* Creates the users, logs each one in, and writes their tokens to the file `out`. Stores the first token in
  * *ret_first. */
-static void make_users(int port, const char *root, unsigned users, const char *out, char **ret_first) {
+static void create_users(int port, const char *root, unsigned users, const char *out, char **ret_first) {
     FILE *f = fopen(out, "we");
     if (f == NULL) {
         kl_bench_die("%s cannot be written", out);
@@ -69,12 +69,12 @@ static void make_users(int port, const char *root, unsigned users, const char *o
 }
 
 static void load_rows(int port, const char *token, uint64_t rows) {
-    size_t size = ROWS_A_STATEMENT * (strlen(CONTENT) + 64) + 256;
+    size_t size = ROWS_PER_STATEMENT * (strlen(CONTENT) + 64) + 256;
     char *sql = kl_bench_alloc(size);
     for (uint64_t done = 0; done < rows;) {
         size_t len =
             (size_t)snprintf(sql, size, "INSERT INTO bench.lookup (id, conversation_id, role_id, content) VALUES");
-        for (unsigned i = 0; i < ROWS_A_STATEMENT && done < rows; i++, done++) {
+        for (unsigned i = 0; i < ROWS_PER_STATEMENT && done < rows; i++, done++) {
             len += (size_t)snprintf(sql + len, size - len, "%s (%llu, %llu, 'user', '%s')", i ? "," : "",
                 (unsigned long long)(FIRST_ID + done), (unsigned long long)(done % 100), CONTENT);
         }
@@ -93,8 +93,8 @@ int main(int argc, char **argv) {
         KL_BENCH_TEXT("tokens", &out, .needed = true), /* output file */
         KL_BENCH_INT("users", &users, 1, 100000), KL_BENCH_NUMBER("rows", &rows, 0, 100000000), {0}};
     kl_bench_options(argc, argv, options);
-    make_tables(port, root);
-    make_users(port, root, users, out, &first);
+    create_tables(port, root);
+    create_users(port, root, users, out, &first);
     load_rows(port, first, rows);
     return 0;
 }

@@ -14,7 +14,7 @@
 #include <time.h>
 #include <unistd.h>
 
-#define ROWS_A_STATEMENT 1000
+#define ROWS_PER_STATEMENT 1000
 #define ROW_MAX (KL_BENCH_CHAT_MAX + 128)
 
 static int port;
@@ -41,17 +41,17 @@ static size_t put_row(char *at, const char *format, uint64_t id) {
 /* Thread function: inserts one token's share of the rows over its own connection. */
 static void *insert_share(void *arg) {
     const struct share *s = arg;
-    char *sql = kl_bench_alloc(512 + (size_t)ROWS_A_STATEMENT * ROW_MAX);
+    char *sql = kl_bench_alloc(512 + (size_t)ROWS_PER_STATEMENT * ROW_MAX);
     int fd = kl_bench_connect(port);
     for (uint64_t done = 0; done < s->rows;) {
         size_t request_len, len = (size_t)sprintf(
                                 sql, "INSERT INTO %.200s (id, conversation, sender, content, sent_at) VALUES ", table);
-        for (unsigned i = 0; i < ROWS_A_STATEMENT && done < s->rows; i++, done++) {
+        for (unsigned i = 0; i < ROWS_PER_STATEMENT && done < s->rows; i++, done++) {
             len += put_row(
                 sql + len, i ? ",(%llu,%llu,%llu,'%s','%s.%06d')" : "(%llu,%llu,%llu,'%s','%s.%06d')", s->first + done);
         }
         char *request = kl_bench_http_sql(s->token, sql, &request_len);
-        kl_bench_ask(fd, request, request_len);
+        kl_bench_round_trip(fd, request, request_len);
         free(request);
     }
     close(fd);

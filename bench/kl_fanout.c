@@ -38,7 +38,7 @@ struct server {
     const char *name;
     void (*subscribe)(void);
     size_t (*publish_text)(char *out, size_t size, uint64_t id);
-    size_t (*take_ack)(struct kl_bench_conn *c, const char *in, size_t len);
+    size_t (*consume_ack)(struct kl_bench_conn *c, const char *in, size_t len);
 };
 
 static struct config cfg = {
@@ -103,8 +103,8 @@ static size_t publish_insert(char *out, size_t size, uint64_t id) {
     return len;
 }
 
-static size_t take_http(struct kl_bench_conn *c, const char *in, size_t len) {
-    size_t used = kl_bench_http_take(in, len);
+static size_t consume_http_ack(struct kl_bench_conn *c, const char *in, size_t len) {
+    size_t used = kl_bench_http_consume(in, len);
     (void)c;
     acknowledged += used > 0;
     return used;
@@ -124,7 +124,7 @@ static size_t publish_line(char *out, size_t size, uint64_t id) {
     return len + 1;
 }
 
-static size_t take_line(struct kl_bench_conn *c, const char *in, size_t len) {
+static size_t consume_line_ack(struct kl_bench_conn *c, const char *in, size_t len) {
     (void)c;
     (void)in;
     acknowledged++;
@@ -161,7 +161,7 @@ static size_t parse_redis(const char *in, size_t len, const char **ret_text, siz
 
 /* Consumes a Redis subscriber's input: first the confirmation of SUBSCRIBE, then events. Returns the number of bytes
  * consumed. */
-static size_t take_redis(struct kl_bench_conn *c, const char *in, size_t len) {
+static size_t consume_redis(struct kl_bench_conn *c, const char *in, size_t len) {
     static const char ack[] = "*3\r\n$9\r\nsubscribe\r\n$5\r\n" CHANNEL "\r\n:1\r\n";
     struct redis_sub *s = (struct redis_sub *)c;
     size_t at = 0, size, text_len;
@@ -188,7 +188,7 @@ static void subscribe_redis(void) {
     redis_subs = kl_bench_alloc(cfg.subscribers * sizeof(*redis_subs));
     kl_bench_loop_init(&live.loop, cfg.subscribers);
     for (unsigned i = 0; i < cfg.subscribers; i++) {
-        kl_bench_loop_add(&live.loop, &redis_subs[i].conn, kl_bench_connect_nth(cfg.port, i), take_redis);
+        kl_bench_loop_add(&live.loop, &redis_subs[i].conn, kl_bench_connect_nth(cfg.port, i), consume_redis);
         kl_bench_send(redis_subs[i].conn.fd, request, sizeof(request) - 1);
     }
     while (redis_subscribed < cfg.subscribers) {
@@ -202,7 +202,7 @@ static size_t publish_redis(char *out, size_t size, uint64_t id) {
     return (size_t)snprintf(out, size, "*3\r\n$7\r\nPUBLISH\r\n$5\r\n" CHANNEL "\r\n$%zu\r\n%s\r\n", len, event);
 }
 
-static size_t take_redis_ack(struct kl_bench_conn *c, const char *in, size_t len) {
+static size_t consume_redis_ack(struct kl_bench_conn *c, const char *in, size_t len) {
     (void)c;
     if (memchr(in, '\n', len) == NULL) {
         return 0;
@@ -216,9 +216,9 @@ static size_t take_redis_ack(struct kl_bench_conn *c, const char *in, size_t len
 
 static char *no_tokens[] = {"none"};
 static const struct server servers[] = {
-    {"kalamdb", subscribe_websockets, publish_insert, take_http},
-    {"bare", subscribe_websockets, publish_line, take_line},
-    {"redis", subscribe_redis, publish_redis, take_redis_ack},
+    {"kalamdb", subscribe_websockets, publish_insert, consume_http_ack},
+    {"bare", subscribe_websockets, publish_line, consume_line_ack},
+    {"redis", subscribe_redis, publish_redis, consume_redis_ack},
 };
 
 /* ---- publishing ---- */
@@ -263,11 +263,11 @@ static void fit_events(void) {
     memset(body, 'x', BODY_MAX);
     publish();
     drain();
-    size_t around = event_len - body_len;
-    if (cfg.bytes < around || cfg.bytes - around > BODY_MAX) {
-        kl_bench_die("--bytes must be %zu to %zu", around, around + BODY_MAX);
+    size_t overhead = event_len - body_len;
+    if (cfg.bytes < overhead || cfg.bytes - overhead > BODY_MAX) {
+        kl_bench_die("--bytes must be %zu to %zu", overhead, overhead + BODY_MAX);
     }
-    body_len = cfg.bytes - around;
+    body_len = cfg.bytes - overhead;
     event_len = cfg.bytes;
 }
 
@@ -317,7 +317,7 @@ static void measure_last(struct kl_bench_results *r) {
 static void measure(struct kl_bench_results *r) {
     first_id = 1000000000000000000ULL + kl_bench_now_ns() / 1000 * 1000;
     cfg.server->subscribe();
-    kl_bench_loop_add(&live.loop, &publisher, kl_bench_connect(cfg.port), cfg.server->take_ack);
+    kl_bench_loop_add(&live.loop, &publisher, kl_bench_connect(cfg.port), cfg.server->consume_ack);
     fit_events();
     if (cfg.one_by_one > 0) {
         measure_last(r);

@@ -22,13 +22,13 @@ struct config {
 };
 
 static struct config cfg = {.connections = 18000, .idle_ms = 60000, .table = "bench.live"};
-static uint64_t heard;
+static uint64_t received;
 
 static void on_message(struct kl_bench_sub *s, const struct kl_bench_ws_frame *f) {
     if (!kl_bench_has(f, "\"insert\"") || s->token != cfg.tokens[0] || s->count++ > 0) {
         kl_bench_unexpected(f);
     }
-    heard++;
+    received++;
 }
 
 /* Inserts a row for the first user, and returns the milliseconds until all of that user's connections have received
@@ -41,10 +41,10 @@ static double check_alive(struct kl_bench_live *l) {
         "INSERT INTO %s (id, conversation_id, role_id, content) VALUES (%llu, 1, 'user', 'awake?')", cfg.table,
         (unsigned long long)(2000000000000000000ULL + start / 1000));
     free(kl_bench_sql(cfg.port, cfg.tokens[0], sql, NULL));
-    while (heard < own) {
+    while (received < own) {
         kl_bench_loop_poll(&l->loop, 10000000);
         if (kl_bench_now_ns() - start > EVENT_TIMEOUT_NS) {
-            kl_bench_die("only %llu of %llu connections received the change", (unsigned long long)heard,
+            kl_bench_die("only %llu of %llu connections received the change", (unsigned long long)received,
                 (unsigned long long)own);
         }
     }

@@ -10,7 +10,7 @@
 #include <string.h>
 
 #define WRITERS 64
-#define CONTENT "The quick brown fox jumps over the lazy dog while the database keeps every word it was told."
+#define CONTENT "The quick brown fox jumps over the lazy dog while the database keeps every word it is given."
 
 struct config {
     int port;
@@ -38,14 +38,14 @@ static void on_message(struct kl_bench_sub *s, const struct kl_bench_ws_frame *f
     if (!kl_bench_has(f, "\"insert\"") || !kl_bench_has(f, CONTENT) || id == NULL) {
         kl_bench_unexpected(f);
     }
-    kl_bench_pace_heard(&pace, strtoull(id + 6, NULL, 10) - first_id);
+    kl_bench_pace_on_event(&pace, strtoull(id + 6, NULL, 10) - first_id);
 }
 
-static size_t take_answer(struct kl_bench_conn *c, const char *in, size_t len) {
+static size_t consume_response(struct kl_bench_conn *c, const char *in, size_t len) {
     struct writer *w = (struct writer *)c;
-    size_t used = kl_bench_http_take(in, len);
+    size_t used = kl_bench_http_consume(in, len);
     if (used > 0) {
-        kl_bench_pace_answered(&pace, w->write);
+        kl_bench_pace_on_response(&pace, w->write);
         w->next_free = free_writers;
         free_writers = w;
     }
@@ -77,7 +77,7 @@ static void measure(struct kl_bench_results *r) {
     snprintf(sql, sizeof(sql), "SELECT * FROM %s", cfg.table);
     kl_bench_subscribe_all(&live, kl_bench_live_open(&live, 1, cfg.tokens, 1), sql);
     for (unsigned i = 0; i < WRITERS; i++) {
-        kl_bench_loop_add(&live.loop, &writers[i].conn, kl_bench_connect(cfg.port), take_answer);
+        kl_bench_loop_add(&live.loop, &writers[i].conn, kl_bench_connect(cfg.port), consume_response);
         writers[i].next_free = free_writers;
         free_writers = &writers[i];
     }

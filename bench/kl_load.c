@@ -26,13 +26,13 @@
 #define IN_SIZE (1024 * 1024)
 #define EVENTS 256
 /* With the numbers and the timestamp, these 92 bytes of text give a row of about 120 bytes. */
-#define CONTENT "The quick brown fox jumps over the lazy dog while the database keeps every word it was told."
+#define CONTENT "The quick brown fox jumps over the lazy dog while the database keeps every word it is given."
 
 enum mode { MODE_INSERT, MODE_SELECT, MODE_SQL, MODE_RAW };
 
 struct config {
     enum mode mode;
-    int port, pid, beside; /* while_pid is the process whose exit ends the run, or 0 */
+    int port, pid, while_pid; /* while_pid is the process whose exit ends the run, or 0 */
     unsigned connections, repeat;
     uint64_t duration_ms, warmup_ms, rows, first_id, seed;
     uint64_t stride, requests; /* requests is the limit per connection, or 0 for a timed run */
@@ -59,7 +59,7 @@ static struct config cfg = {.connections = 64,
     .path = "/v1/api/sql"};
 static uint64_t random_state;
 static struct kl_bench_samples samples;
-static uint64_t measure_from_ns, errors, answered;
+static uint64_t measure_from_ns, errors, responses;
 static size_t last_body_len, last_head_len;
 static unsigned busy; /* number of connections that have not finished their requests */
 
@@ -137,13 +137,13 @@ static void count_error(const struct kl_bench_response *r, const char *body) {
     }
 }
 
-static void take_response(struct conn *c, const struct kl_bench_response *r, uint64_t now) {
+static void record_response(struct conn *c, const struct kl_bench_response *r, uint64_t now) {
     const char *body = c->in + r->head_len;
     if (r->status != 200 || (cfg.expect && memmem(body, r->body_len, cfg.expect, strlen(cfg.expect)) == NULL)) {
         count_error(r, body);
     } else if (c->sent_ns >= measure_from_ns) {
         kl_bench_samples_add(&samples, now - c->sent_ns);
-        answered++;
+        responses++;
     }
     if (cfg.save != NULL) {
         kl_bench_write_file(cfg.save, body, r->body_len);
@@ -173,14 +173,14 @@ static void on_readable(struct conn *c) {
     if (r.head_len + r.body_len != c->in_len) {
         kl_bench_die("received extra bytes after the response");
     }
-    take_response(c, &r, kl_bench_now_ns());
+    record_response(c, &r, kl_bench_now_ns());
     c->in_len = 0;
     send_next(c);
 }
 
 static void run_until(int ep, uint64_t end_ns) {
     struct epoll_event events[EVENTS];
-    while (busy > 0 && kl_bench_now_ns() < end_ns && (cfg.beside == 0 || kill(cfg.beside, 0) == 0)) {
+    while (busy > 0 && kl_bench_now_ns() < end_ns && (cfg.while_pid == 0 || kill(cfg.while_pid, 0) == 0)) {
         int n = epoll_wait(ep, events, EVENTS, 100);
         if (n < 0 && errno != EINTR) {
             kl_bench_die("epoll_wait: %s", strerror(errno));
@@ -227,23 +227,23 @@ static void measure(void) {
     double seconds = ((double)kl_bench_now_ns() - begun) / 1e9;
     client_cpu = own_cpu_us() - client_cpu;
     server_cpu = cfg.pid ? kl_bench_cpu_ns(cfg.pid) - server_cpu : 0;
-    if (errors > 0 || answered == 0) {
+    if (errors > 0 || responses == 0) {
         kl_bench_die("no report: %llu errors, %llu successful responses", (unsigned long long)errors,
-            (unsigned long long)answered);
+            (unsigned long long)responses);
     }
     struct kl_bench_results r = {0};
-    kl_bench_result(&r, "throughput", (double)answered / seconds);
+    kl_bench_result(&r, "throughput", (double)responses / seconds);
     if (cfg.row != NULL) {
-        kl_bench_result(&r, "rows_per_s", (double)answered / seconds * cfg.repeat);
+        kl_bench_result(&r, "rows_per_s", (double)responses / seconds * cfg.repeat);
     }
     kl_bench_result_latencies(&r, &samples);
-    kl_bench_result(&r, "answered", (double)answered);
+    kl_bench_result(&r, "answered", (double)responses);
     kl_bench_result(&r, "errors", 0);
     kl_bench_result(&r, "head_bytes", (double)last_head_len);
     kl_bench_result(&r, "body_bytes", (double)last_body_len);
-    kl_bench_result(&r, "client_cpu_us", client_cpu / (double)answered);
+    kl_bench_result(&r, "client_cpu_us", client_cpu / (double)responses);
     if (cfg.pid) {
-        kl_bench_result(&r, "server_cpu_us", (double)server_cpu / 1e3 / (double)answered);
+        kl_bench_result(&r, "server_cpu_us", (double)server_cpu / 1e3 / (double)responses);
     }
     kl_bench_report(&r, cfg.json);
 }
@@ -268,7 +268,7 @@ int main(int argc, char **argv) {
         KL_BENCH_LINES("tokens", &cfg.tokens, &cfg.n_tokens), KL_BENCH_TEXT("table", &cfg.table),
         KL_BENCH_TEXT("body", &cfg.body), KL_BENCH_TEXT("path", &cfg.path), KL_BENCH_TEXT("expect", &cfg.expect),
         KL_BENCH_TEXT("save-response", &cfg.save), KL_BENCH_TEXT("json", &cfg.json),
-        KL_BENCH_INT("pid", &cfg.pid, 1, 1 << 30), KL_BENCH_INT("while", &cfg.beside, 1, 1 << 30),
+        KL_BENCH_INT("pid", &cfg.pid, 1, 1 << 30), KL_BENCH_INT("while", &cfg.while_pid, 1, 1 << 30),
         KL_BENCH_TEXT("sql", &cfg.sql), KL_BENCH_TEXT("row", &cfg.row), KL_BENCH_INT("repeat", &cfg.repeat, 1, 100000),
         KL_BENCH_NUMBER("stride", &cfg.stride, 0, 1000000000000ULL),
         KL_BENCH_NUMBER("requests", &cfg.requests, 1, 1000000000), {0}};
@@ -277,7 +277,7 @@ int main(int argc, char **argv) {
     if ((cfg.mode == MODE_RAW && cfg.body == NULL) || (cfg.mode == MODE_SQL && cfg.sql == NULL)) {
         kl_bench_die("--mode raw needs --body, --mode sql needs --sql");
     }
-    if (cfg.requests > 0 || cfg.beside > 0) { /* Measure every request, without a warmup. */
+    if (cfg.requests > 0 || cfg.while_pid > 0) { /* Measure every request, without a warmup. */
         cfg.warmup_ms = 0;
         cfg.duration_ms = 3600000;
     }

@@ -25,7 +25,7 @@ static struct config cfg = {.rows = 1000, .samples = 500, .table = "bench.snapsh
 static uint64_t rows, bytes, last_ns;
 static bool acknowledged, complete;
 
-static struct kl_bench_ws_frame unpack(const struct kl_bench_ws_frame *f) {
+static struct kl_bench_ws_frame decompress(const struct kl_bench_ws_frame *f) {
     static char text[TEXT_MAX];
     struct kl_bench_ws_frame plain = {.opcode = KL_WS_TEXT, .data = text};
     z_stream z = {.next_in = (unsigned char *)f->data,
@@ -54,7 +54,7 @@ static uint64_t count_rows(const struct kl_bench_ws_frame *f) {
 static void on_message(struct kl_bench_sub *s, const struct kl_bench_ws_frame *f) {
     last_ns = kl_bench_now_ns();
     bytes += f->size;
-    struct kl_bench_ws_frame plain = f->opcode == KL_WS_BINARY ? unpack(f) : *f;
+    struct kl_bench_ws_frame plain = f->opcode == KL_WS_BINARY ? decompress(f) : *f;
     (void)s;
     if (!acknowledged && kl_bench_has(&plain, "\"subscription_ack\"")) {
         acknowledged = true;

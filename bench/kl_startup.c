@@ -67,8 +67,8 @@ static void start_server(struct run *r, unsigned number) {
 }
 
 /* Returns the port in the name of the token file in `dir`, or 0 if there is no such file yet. */
-static int find_port(const char *folder) {
-    DIR *d = opendir(folder);
+static int find_port(const char *dir) {
+    DIR *d = opendir(dir);
     int port = 0;
     for (struct dirent *e; d != NULL && (e = readdir(d)) != NULL;) {
         char *end;

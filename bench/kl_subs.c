@@ -22,7 +22,7 @@
 #define ACTIVE 16 /* number of connections that subscribe concurrently */
 #define BLOCK 20  /* maximum consecutive inserts into one table */
 #define BLOCK_NS 500000000ULL
-#define ROUNDS_LEAST 3
+#define ROUNDS_MIN 3
 #define CHECKS 50
 #define SETTLE_MS 1000
 #define POLL_NS 100000000
@@ -50,15 +50,16 @@ static struct level levels[LEVELS_MAX];
 static struct kl_bench_live live;
 static struct kl_bench_sub *conns;
 static int writer;
-static uint64_t next_id, heard;
-static char wanted[64]; /* quoted id of the subscription that should receive an event, or empty */
-static uint32_t wanted_index;
+static uint64_t next_id, received;
+static char expected_id[64]; /* quoted id of the subscription that should receive an event, or empty */
+static uint32_t expected_index;
 
 static void on_message(struct kl_bench_sub *s, const struct kl_bench_ws_frame *f) {
-    if (wanted[0] == '\0' || s->index != wanted_index || !kl_bench_has(f, "\"insert\"") || !kl_bench_has(f, wanted)) {
+    if (expected_id[0] == '\0' || s->index != expected_index || !kl_bench_has(f, "\"insert\"") ||
+        !kl_bench_has(f, expected_id)) {
         kl_bench_unexpected(f);
     }
-    heard++;
+    received++;
 }
 
 /* ---- subscribing: subscription k of a level uses connection k % connections ---- */
@@ -122,7 +123,7 @@ static void subscribe_level(unsigned level) {
 }
 
 /* Creates a level's table and subscriptions, and records the time and the server memory per subscription. */
-static void make_level(unsigned level) {
+static void create_level(unsigned level) {
     struct level *l = &levels[level];
     char sql[TEXT_MAX];
     snprintf(sql, sizeof(sql),
@@ -152,20 +153,22 @@ static uint64_t insert(unsigned level, uint64_t k, bool matching) {
         level, (unsigned long long)next_id++, n * 2 + !matching, n * 10 + (matching ? 2 : 7));
     char *request = kl_bench_http_sql(cfg.writer_token, sql, &len);
     uint64_t start = kl_bench_now_ns();
-    kl_bench_ask(writer, request, len);
+    kl_bench_round_trip(writer, request, len);
     uint64_t took = kl_bench_now_ns() - start;
     free(request);
     return took;
 }
 
-static uint64_t any_of(unsigned level) { return (uint64_t)random() % (levels[level].n > 0 ? levels[level].n : 1000); }
+static uint64_t random_subscription(unsigned level) {
+    return (uint64_t)random() % (levels[level].n > 0 ? levels[level].n : 1000);
+}
 
 static void insert_block(unsigned level) {
     struct level *l = &levels[level];
     uint64_t cpu = kl_bench_cpu_ns(cfg.pid), start = kl_bench_now_ns(), sum = 0;
     unsigned n = 0;
     do {
-        uint64_t took = insert(level, any_of(level), false);
+        uint64_t took = insert(level, random_subscription(level), false);
         kl_bench_samples_add(&l->inserts, took);
         sum += took;
         kl_bench_loop_poll(&live.loop, 0); /* respond to pings */
@@ -180,7 +183,7 @@ static void insert_all(void) {
         insert_block(i);
         levels[i].inserts.count = levels[i].means.count = levels[i].cpu.count = 0;
     }
-    for (unsigned round = 0; round < ROUNDS_LEAST || kl_bench_now_ns() < end; round++) {
+    for (unsigned round = 0; round < ROUNDS_MIN || kl_bench_now_ns() < end; round++) {
         for (unsigned i = 0; i < cfg.n_levels; i++) {
             insert_block((i + round) % cfg.n_levels);
         }
@@ -190,23 +193,23 @@ static void insert_all(void) {
 /* Inserts matching rows for random subscriptions of a level, and checks that each row produces exactly one event. */
 static void check(unsigned level) {
     for (unsigned i = 0; i < CHECKS && levels[level].n > 0; i++) {
-        uint64_t k = any_of(level), before = heard, start = kl_bench_now_ns();
-        snprintf(wanted, sizeof(wanted), "\"%u-%llu\"", level, (unsigned long long)k);
-        wanted_index = (uint32_t)(k % cfg.connections);
+        uint64_t k = random_subscription(level), before = received, start = kl_bench_now_ns();
+        snprintf(expected_id, sizeof(expected_id), "\"%u-%llu\"", level, (unsigned long long)k);
+        expected_index = (uint32_t)(k % cfg.connections);
         insert(level, k, true);
-        while (heard == before) {
+        while (received == before) {
             kl_bench_loop_poll(&live.loop, POLL_NS);
             if (kl_bench_now_ns() - start > TIMEOUT_NS) {
-                kl_bench_die("subscription %s did not receive its row", wanted);
+                kl_bench_die("subscription %s did not receive its row", expected_id);
             }
         }
     }
     kl_bench_loop_run(&live.loop, 100);
-    wanted[0] = '\0';
-    if (heard != (levels[level].n > 0 ? CHECKS : 0)) {
-        kl_bench_die("%d rows, %llu events", CHECKS, (unsigned long long)heard);
+    expected_id[0] = '\0';
+    if (received != (levels[level].n > 0 ? CHECKS : 0)) {
+        kl_bench_die("%d rows, %llu events", CHECKS, (unsigned long long)received);
     }
-    heard = 0;
+    received = 0;
 }
 
 /* ---- results ---- */
@@ -257,7 +260,7 @@ static void measure(struct kl_bench_results *r) {
     kl_bench_loop_run(&live.loop, SETTLE_MS);
     struct level *most = &levels[0];
     for (unsigned i = 0; i < cfg.n_levels; i++) {
-        make_level(i);
+        create_level(i);
         most = levels[i].n > most->n ? &levels[i] : most;
     }
     writer = kl_bench_connect(cfg.port);

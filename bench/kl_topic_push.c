@@ -11,19 +11,19 @@
 #define TOPIC "bench.push"
 #define ACK_EVERY 100
 
-enum { EVENT, MESSAGE, ANSWER, N_PARTS };
+enum { EVENT, MESSAGE, RESPONSE, N_PARTS };
 
 static int port;
 static char **tokens;
 static size_t n_tokens;
-static uint64_t events = 3000, sent_ns, heard_ns[N_PARTS];
+static uint64_t events = 3000, sent_ns, arrived_ns[N_PARTS];
 static struct kl_bench_conn writer;
 
-static void hear(int part) {
-    if (heard_ns[part] != 0) {
+static void record_arrival(int part) {
+    if (arrived_ns[part] != 0) {
         kl_bench_die("part %d arrived twice", part);
     }
-    heard_ns[part] = kl_bench_now_ns();
+    arrived_ns[part] = kl_bench_now_ns();
 }
 
 static void acknowledge(struct kl_bench_sub *s, const struct kl_bench_ws_frame *f) {
@@ -38,9 +38,9 @@ static void acknowledge(struct kl_bench_sub *s, const struct kl_bench_ws_frame *
 
 static void on_message(struct kl_bench_sub *s, const struct kl_bench_ws_frame *f) {
     if (kl_bench_has(f, "\"insert\"")) {
-        hear(EVENT);
+        record_arrival(EVENT);
     } else if (kl_bench_has(f, "\"topic_messages\"")) {
-        hear(MESSAGE);
+        record_arrival(MESSAGE);
         acknowledge(s, f);
     } else if (kl_bench_has(f, "\"consume_ack\"")) {
         s->count = 0;
@@ -51,11 +51,11 @@ static void on_message(struct kl_bench_sub *s, const struct kl_bench_ws_frame *f
     }
 }
 
-static size_t take_answer(struct kl_bench_conn *c, const char *in, size_t len) {
-    size_t used = kl_bench_http_take(in, len);
+static size_t consume_response(struct kl_bench_conn *c, const char *in, size_t len) {
+    size_t used = kl_bench_http_consume(in, len);
     (void)c;
     if (used > 0) {
-        hear(ANSWER);
+        record_arrival(RESPONSE);
     }
     return used;
 }
@@ -80,11 +80,11 @@ static void write_row(struct kl_bench_live *live, const char *table) {
     snprintf(sql, sizeof(sql), "INSERT INTO %s (id, conversation_id, role_id, content) VALUES (%llu, 1, 'user', 'Hi')",
         table, (unsigned long long)kl_bench_now_ns());
     char *request = kl_bench_http_sql(tokens[0], sql, &len);
-    memset(heard_ns, 0, sizeof(heard_ns));
+    memset(arrived_ns, 0, sizeof(arrived_ns));
     sent_ns = kl_bench_now_ns();
     kl_bench_send(writer.fd, request, len);
     free(request);
-    while (heard_ns[EVENT] == 0 || heard_ns[MESSAGE] == 0 || heard_ns[ANSWER] == 0) {
+    while (arrived_ns[EVENT] == 0 || arrived_ns[MESSAGE] == 0 || arrived_ns[RESPONSE] == 0) {
         kl_bench_loop_poll(&live->loop, 100000000);
         if (kl_bench_now_ns() - sent_ns > 10000000000ULL) {
             kl_bench_die("timed out waiting for the event, message or response of a write");
@@ -102,11 +102,11 @@ static void measure(const char *table, struct kl_bench_results *r) {
     free(kl_bench_sql(port, tokens[0], sql, NULL));
     snprintf(sql, sizeof(sql), "SELECT * FROM %s", table);
     subscribe(&live, kl_bench_live_open(&live, 2, tokens, 1), sql);
-    kl_bench_loop_add(&live.loop, &writer, kl_bench_connect(port), take_answer);
+    kl_bench_loop_add(&live.loop, &writer, kl_bench_connect(port), consume_response);
     for (uint64_t i = 0; i < events + events / 10; i++) {
         write_row(&live, table);
         for (int k = 0; k < N_PARTS && i >= events / 10; k++) {
-            kl_bench_samples_add(&parts[k], heard_ns[k] - sent_ns);
+            kl_bench_samples_add(&parts[k], arrived_ns[k] - sent_ns);
         }
     }
     static const char *const names[N_PARTS][2] = {

@@ -22,7 +22,7 @@
 struct consumer {
     struct kl_bench_conn conn; /* must be the first field */
     unsigned index;
-    bool taking; /* in HTTP mode, true if the pending response is to a consume request */
+    bool is_consuming; /* in HTTP mode, true if the pending response is to a consume request */
     size_t unacknowledged;
 };
 
@@ -32,7 +32,7 @@ static size_t n_tokens;
 static int port;
 static const char *topic = "t.log", *path;
 static unsigned n_consumers = 4, batch = 100, ended;
-static uint64_t taken;
+static uint64_t consumed;
 
 static void end_consumer(struct consumer *c) {
     (void)c;
@@ -60,7 +60,7 @@ static void post(struct consumer *c, const char *where, const char *body, int bo
 
 static void consume(struct consumer *c) {
     char body[256];
-    c->taking = true;
+    c->is_consuming = true;
     post(c, "/v1/api/topics/consume", body,
         snprintf(body, sizeof(body),
             "{\"topic_id\":\"%s\",\"group_id\":\"http\",\"consumer_id\":\"c%u\",\"start\":\"Earliest\",\"limit\":%u}",
@@ -69,7 +69,7 @@ static void consume(struct consumer *c) {
 
 static void acknowledge(struct consumer *c, unsigned long long last) {
     char body[256];
-    c->taking = false;
+    c->is_consuming = false;
     post(c, "/v1/api/topics/ack", body,
         snprintf(body, sizeof(body),
             "{\"topic_id\":\"%s\",\"group_id\":\"http\",\"consumer_id\":\"c%u\",\"upto_offset\":%llu}", topic, c->index,
@@ -78,7 +78,7 @@ static void acknowledge(struct consumer *c, unsigned long long last) {
 
 /* Handles an HTTP response: acknowledges the messages of a consume, or requests more after an ack. Returns the number
  * of bytes consumed. */
-static size_t take_answer(struct kl_bench_conn *conn, const char *in, size_t len) {
+static size_t on_http_response(struct kl_bench_conn *conn, const char *in, size_t len) {
     struct consumer *c = (struct consumer *)conn;
     struct kl_bench_response r;
     unsigned long long last = 0;
@@ -88,8 +88,8 @@ static size_t take_answer(struct kl_bench_conn *conn, const char *in, size_t len
     if (r.status != 200) {
         kl_bench_die("%.*s", (int)r.body_len, in + r.head_len);
     }
-    if (!c->taking) {
-        taken += c->unacknowledged;
+    if (!c->is_consuming) {
+        consumed += c->unacknowledged;
         consume(c);
     } else if ((c->unacknowledged = read_messages(in + r.head_len, r.body_len, &last)) > 0) {
         acknowledge(c, last);
@@ -108,7 +108,7 @@ static void on_message(struct kl_bench_sub *s, const struct kl_bench_ws_frame *f
         if (s->count >= batch) {
             int len = snprintf(text, sizeof(text), "{\"type\":\"ack\",\"id\":\"c\",\"upto_offset\":%llu}", last);
             kl_bench_ws_send(s->conn.fd, KL_WS_TEXT, text, (size_t)len);
-            taken += s->count;
+            consumed += s->count;
             s->count = 0;
         }
     } else if (!kl_bench_has(f, "\"consume_ack\"") &&
@@ -189,13 +189,13 @@ static void acknowledge_ids(struct consumer *c, const struct ids *ids) {
 
 /* Handles Redis replies: acknowledges the ids from an XREADGROUP, or reads more after an XACK. Returns the number of
  * bytes consumed. */
-static size_t take_reply(struct kl_bench_conn *conn, const char *in, size_t len) {
+static size_t on_redis_reply(struct kl_bench_conn *conn, const char *in, size_t len) {
     struct consumer *c = (struct consumer *)conn;
     const char *at = in, *end;
     struct ids ids = {0};
     while ((end = read_reply(at, in + len, &ids)) != NULL) {
         if (at[0] == ':') {
-            taken += strtoull(at + 1, NULL, 10);
+            consumed += strtoull(at + 1, NULL, 10);
             read_group(c);
         } else if (ids.n > 0) {
             acknowledge_ids(c, &ids);
@@ -226,8 +226,8 @@ static void start_polls(bool redis, unsigned ahead) {
     kl_bench_loop_init(&loop, n_consumers);
     for (unsigned i = 0; i < n_consumers; i++) {
         all[i].index = i;
-        kl_bench_loop_add(
-            &loop, &all[i].conn, redis ? connect_to_redis() : kl_bench_connect(port), redis ? take_reply : take_answer);
+        kl_bench_loop_add(&loop, &all[i].conn, redis ? connect_to_redis() : kl_bench_connect(port),
+            redis ? on_redis_reply : on_http_response);
         for (unsigned k = 0; k < ahead; k++) {
             if (redis) {
                 read_group(&all[i]);
@@ -260,16 +260,16 @@ int main(int argc, char **argv) {
     /* Run until the time is up or no messages remain. */
     while (kl_bench_now_ns() - begun < duration_ms * 1000000 && ended < n_consumers) {
         kl_bench_loop_poll(pushed ? &live.loop : &loop, 100000000);
-        if (taken != before) {
-            before = taken;
+        if (consumed != before) {
+            before = consumed;
             last = kl_bench_now_ns();
-        } else if (pushed && taken > 0 && kl_bench_now_ns() - last > 500000000) {
+        } else if (pushed && consumed > 0 && kl_bench_now_ns() - last > 500000000) {
             break;
         }
     }
     struct kl_bench_results r = {0};
-    kl_bench_result(&r, "messages", (double)taken);
-    kl_bench_result(&r, "messages_per_s", (double)taken / ((double)(last - begun) / 1e9));
+    kl_bench_result(&r, "messages", (double)consumed);
+    kl_bench_result(&r, "messages_per_s", (double)consumed / ((double)(last - begun) / 1e9));
     kl_bench_report(&r, json);
     return 0;
 }

@@ -4,7 +4,7 @@
 #include <string.h>
 
 #define OPENING_MAX 128 /* maximum number of pending connections or subscriptions */
-#define ANSWER_TIMEOUT_NS 60000000000ULL
+#define ACK_TIMEOUT_NS 60000000000ULL
 #define POLL_NS 100000000
 #define MESSAGE_MAX 1024
 
@@ -52,7 +52,7 @@ static void on_frame(struct kl_bench_sub *s, const struct kl_bench_ws_frame *f) 
     }
 }
 
-static size_t take(struct kl_bench_conn *c, const char *in, size_t len) {
+static size_t consume_frames(struct kl_bench_conn *c, const char *in, size_t len) {
     struct kl_bench_sub *s = (struct kl_bench_sub *)c;
     struct kl_bench_ws_frame f;
     size_t used = 0;
@@ -70,7 +70,7 @@ static void open_one(struct kl_bench_live *l, struct kl_bench_sub *s, const char
     char *request = kl_bench_ws_upgrade(token, l->gzip, &len);
     s->live = l;
     s->token = token;
-    kl_bench_loop_add(&l->loop, &s->conn, kl_bench_connect_nth(l->port, s->index), take);
+    kl_bench_loop_add(&l->loop, &s->conn, kl_bench_connect_nth(l->port, s->index), consume_frames);
     kl_bench_send(s->conn.fd, request, len);
     free(request);
 }
@@ -114,7 +114,7 @@ void kl_bench_subscribe_all(struct kl_bench_live *l, struct kl_bench_sub *all, c
             kl_bench_subscribe_send(&all[sent++], frame, len, 1);
         }
         kl_bench_loop_poll(&l->loop, POLL_NS);
-        if (kl_bench_now_ns() - start > ANSWER_TIMEOUT_NS) {
+        if (kl_bench_now_ns() - start > ACK_TIMEOUT_NS) {
             kl_bench_die("%llu subscriptions were not acknowledged", (unsigned long long)l->acks_due);
         }
     }

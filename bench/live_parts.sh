@@ -1,15 +1,16 @@
 # The parts of the benchmark that measure live queries: live, fanout, fanout9000, idle, subs, nonmatching, snapshot.
-# Sourced by run.sh after peers.sh; bench_NAME is a whole part. Each has a server of its own: what one leaves behind in
-# memory would be counted by the next.
+# run.sh sources this file after peers.sh. The function bench_NAME runs the part NAME. Each part starts its own server,
+# so that memory left over from one part is not counted in the next.
 
-# start_live_server USERS: their tokens in $work/tokens-live, that of the first in $work/token-live.
+# start_live_server USERS: starts a server with that many users. Writes all their tokens to $work/tokens-live, and the
+# first user's token to $work/token-live.
 start_live_server() {
     start_server live
     "$bin/kl_bench_setup" --port "$port" --root-token "$root_token" --users "$1" --tokens "$work/tokens-live" --rows 0
     head -1 "$work/tokens-live" >"$work/token-live"
 }
 
-# ---- from a write to its event, one at a time and at a steady rate ----
+# ---- latency from a write to its event, one at a time and at a steady rate ----
 
 bench_live() {
     local round
@@ -53,7 +54,7 @@ fanout() { # PART SERVER PORT PID [ARGS...]
         --table bench.events "$@"
 }
 
-# measure_fanout PART [ARGS...]: everybody over TCP and with the same client.
+# measure_fanout PART [ARGS...]: measures all three servers over TCP with the same client.
 measure_fanout() {
     local round part=$1
     shift
@@ -79,7 +80,7 @@ bench_fanout() { measure_fanout fanout --subscribers 1000 --duration-ms $((secon
 
 bench_fanout9000() { measure_fanout fanout9000 --subscribers "$listeners" --one-by-one "$singles"; }
 
-# ---- connections that do nothing ----
+# ---- idle connections ----
 
 bench_idle() {
     start_live_server "$users"
@@ -88,7 +89,7 @@ bench_idle() {
     stop_server live
 }
 
-# ---- very many subscriptions ----
+# ---- large numbers of subscriptions ----
 
 measure_subs() { # NAME [ARGS...]
     local name=$1
@@ -108,16 +109,16 @@ bench_nonmatching() {
     done
 }
 
-# ---- the rows there are ----
+# ---- the initial snapshot of a subscription ----
 
 bench_snapshot() {
     local round
     start_live_server 50
     as_root "CREATE TABLE bench.snapshot $message_columns WITH (TYPE = 'USER')"
-    # Texts that differ, so that gzip has work to do.
+    # Use varying strings, so that they are not trivial to compress.
     local order='Order {r:8:10000000:99999999} of {r:6:100000:999999} came with {r:3:100:999} parts on time,'
     order+=' and {r:8:10000000:99999999} is the number of its bill'
-    fill "$work/tokens-live" 50 1 1000 "INSERT INTO bench.snapshot $message_names VALUES" \
+    insert_rows "$work/tokens-live" 50 1 1000 "INSERT INTO bench.snapshot $message_names VALUES" \
         "({n:16}, {r:4:1000:1999}, 'user', '$order')" \
         --first-id 1000000000000000
     for round in $(seq "$rounds"); do

@@ -31,8 +31,8 @@ void kl_bench_loop_init(struct kl_bench_loop *l, unsigned connections) {
 }
 
 void kl_bench_loop_add(struct kl_bench_loop *l, struct kl_bench_conn *c, int fd,
-    size_t (*take)(struct kl_bench_conn *c, const char *in, size_t len)) {
-    *c = (struct kl_bench_conn){.fd = fd, .take = take};
+    size_t (*consume)(struct kl_bench_conn *c, const char *in, size_t len)) {
+    *c = (struct kl_bench_conn){.fd = fd, .consume = consume};
     kl_bench_set_nonblocking(fd);
     struct epoll_event e = {.events = EPOLLIN, .data.ptr = c};
     if (epoll_ctl(l->ep, EPOLL_CTL_ADD, fd, &e) != 0) {
@@ -40,35 +40,35 @@ void kl_bench_loop_add(struct kl_bench_loop *l, struct kl_bench_conn *c, int fd,
     }
 }
 
-static void keep(struct kl_bench_conn *c, const char *rest, size_t len) {
-    if (len != c->kept_len) {
-        free(c->kept);
-        c->kept = len > 0 ? kl_bench_alloc(len) : NULL;
-        c->kept_len = (uint32_t)len;
+static void save_partial(struct kl_bench_conn *c, const char *rest, size_t len) {
+    if (len != c->partial_len) {
+        free(c->partial);
+        c->partial = len > 0 ? kl_bench_alloc(len) : NULL;
+        c->partial_len = (uint32_t)len;
     }
     if (len > 0) {
-        memcpy(c->kept, rest, len);
+        memcpy(c->partial, rest, len);
     }
 }
 
 /* Reads new data after the connection's incomplete message, passes both to the callback, and saves what is not
  * consumed. */
 static void on_readable(struct kl_bench_loop *l, struct kl_bench_conn *c) {
-    if (c->kept_len > 0) {
-        memcpy(l->in, c->kept, c->kept_len);
+    if (c->partial_len > 0) {
+        memcpy(l->in, c->partial, c->partial_len);
     }
-    ssize_t n = recv(c->fd, l->in + c->kept_len, IN_SIZE - c->kept_len, 0);
+    ssize_t n = recv(c->fd, l->in + c->partial_len, IN_SIZE - c->partial_len, 0);
     if (n < 0 && errno == EAGAIN) {
         return;
     }
     if (n <= 0) {
         kl_bench_die("the server closed a connection%s%s", n < 0 ? ": " : "", n < 0 ? strerror(errno) : "");
     }
-    size_t len = c->kept_len + (size_t)n, used = c->take(c, l->in, len);
+    size_t len = c->partial_len + (size_t)n, used = c->consume(c, l->in, len);
     if (len - used == IN_SIZE) {
         kl_bench_die("a message exceeds %d bytes", IN_SIZE);
     }
-    keep(c, l->in + used, len - used);
+    save_partial(c, l->in + used, len - used);
 }
 
 void kl_bench_loop_poll(struct kl_bench_loop *l, uint64_t timeout_ns) {

@@ -8,10 +8,10 @@
 
 struct kl_bench_conn {
     int fd;
-    uint32_t kept_len;
-    char *kept; /* start of an incomplete message, or NULL */
+    uint32_t partial_len;
+    char *partial; /* start of an incomplete message, or NULL */
     /* Consumes the complete messages at the start of `in`, and returns their total length. */
-    size_t (*take)(struct kl_bench_conn *c, const char *in, size_t len);
+    size_t (*consume)(struct kl_bench_conn *c, const char *in, size_t len);
 };
 
 struct kl_bench_loop {
@@ -22,7 +22,7 @@ struct kl_bench_loop {
 void kl_bench_loop_init(struct kl_bench_loop *l, unsigned connections);
 /* Starts reading from the connected socket `fd`. `c` must stay at the same address until the program exits. */
 void kl_bench_loop_add(struct kl_bench_loop *l, struct kl_bench_conn *c, int fd,
-    size_t (*take)(struct kl_bench_conn *c, const char *in, size_t len));
+    size_t (*consume)(struct kl_bench_conn *c, const char *in, size_t len));
 /* Waits up to `timeout_ns` for input, and processes what has arrived. Exits if the server closes a connection. */
 void kl_bench_loop_poll(struct kl_bench_loop *l, uint64_t timeout_ns);
 /* Processes input for `ms` milliseconds. */

@@ -31,7 +31,7 @@ static void set(const struct kl_bench_option *o, const char *value) {
 
 void kl_bench_options(int argc, char **argv, const struct kl_bench_option *options) {
     struct option known[OPTIONS_MAX + 1] = {0};
-    bool given[OPTIONS_MAX] = {0};
+    bool is_set[OPTIONS_MAX] = {0};
     int n = 0, i;
     for (; options[n].name != NULL; n++) {
         if (n == OPTIONS_MAX) {
@@ -44,10 +44,10 @@ void kl_bench_options(int argc, char **argv, const struct kl_bench_option *optio
             exit(1);
         }
         set(&options[i], optarg);
-        given[i] = true;
+        is_set[i] = true;
     }
     for (i = 0; i < n; i++) {
-        if (options[i].needed && !given[i]) {
+        if (options[i].needed && !is_set[i]) {
             kl_bench_die("--%s is required", options[i].name);
         }
     }

@@ -9,7 +9,7 @@
 #include "options.h"
 
 struct kl_bench_write {
-    uint64_t due_ns, sent_ns, event_ns, answer_ns;
+    uint64_t due_ns, sent_ns, event_ns, response_ns;
 };
 
 struct kl_bench_pace {
@@ -19,7 +19,7 @@ struct kl_bench_pace {
     uint64_t events;   /* number of measured writes; an extra 10% are sent first as a warmup */
     /* Sends write `i`. Returns false if it cannot be sent until more input has arrived. */
     bool (*send)(uint64_t i);
-    uint64_t total, sent, heard, answered;
+    uint64_t total, sent, events_received, responses_received;
     struct kl_bench_write *writes;
 };
 
@@ -29,9 +29,9 @@ struct kl_bench_pace {
 /* Sends all writes, and runs the loop until each has received its event and its response. */
 void kl_bench_pace_run(struct kl_bench_pace *p, struct kl_bench_loop *l);
 /* Records the arrival of the event for write `i`. Exits if the event is a duplicate or the write was never sent. */
-void kl_bench_pace_heard(struct kl_bench_pace *p, uint64_t i);
+void kl_bench_pace_on_event(struct kl_bench_pace *p, uint64_t i);
 /* Records the arrival of the response to write `i`. */
-void kl_bench_pace_answered(struct kl_bench_pace *p, uint64_t i);
+void kl_bench_pace_on_response(struct kl_bench_pace *p, uint64_t i);
 /* Adds the latency results of the measured writes to `r`. */
 void kl_bench_pace_report(const struct kl_bench_pace *p, struct kl_bench_results *r);
 

@@ -1,7 +1,7 @@
-# PostgreSQL and Redis as peers: private instances below $work, reached over Unix sockets, stopped by stop_peers.
-# Sourced by run.sh, which sets work, cores and rows.
+# Runs PostgreSQL and Redis as baselines. They are private instances under $work that listen on Unix sockets, and
+# stop_peers stops them. run.sh sources this file, and sets the variables work, cores and rows.
 
-content='The quick brown fox jumps over the lazy dog while the database keeps every word it was told.'
+content='The quick brown fox jumps over the lazy dog while the database keeps every word it is given.'
 
 # PostgreSQL refuses to run as root.
 as_postgres() {
@@ -15,19 +15,19 @@ as_postgres() {
 start_postgres() {
     pg_bin=$(ls -d /usr/lib/postgresql/*/bin | sort -V | tail -1)
     pg_dir=$work/postgres
-    pg_socket=$(mktemp -d /tmp/klbench.XXXXXX) # short: a socket's path has little room
+    pg_socket=$(mktemp -d /tmp/klbench.XXXXXX) # the path of a socket has a small length limit
     mkdir "$pg_dir"
     if [ "$(id -u)" -eq 0 ]; then
         chown postgres "$pg_dir" "$pg_socket"
         chmod 711 "$work"
     fi
     if ! (cd / && as_postgres test -w "$pg_dir"); then
-        echo "PostgreSQL's user cannot reach $pg_dir: open the folders above it (chmod o+x)" >&2
+        echo "the user postgres cannot access $pg_dir: run chmod o+x on its parent directories" >&2
         exit 1
     fi
     (cd "$pg_dir" && as_postgres "$pg_bin/initdb" -D "$pg_dir/data" -A trust -U postgres -E UTF8 --locale=C \
         >"$work/postgres.log")
-    # Everything else stays as initdb leaves it; fsync and synchronous_commit are named because they are the point.
+    # Keep initdb's defaults. fsync and synchronous_commit are set explicitly, because the comparison depends on them.
     printf '%s\n' "listen_addresses = ''" "unix_socket_directories = '$pg_socket'" 'fsync = on' \
         'synchronous_commit = on' |
         as_postgres tee -a "$pg_dir/data/postgresql.conf" >/dev/null
@@ -54,7 +54,7 @@ SELECT id, conversation_id, role_id, content, created_at FROM lookup WHERE id = 
 SQL
 }
 
-# measure_postgres SCRIPT CLIENTS -T SECONDS|-t TRANSACTIONS [ARGS...]: one line of name=value.
+# measure_postgres SCRIPT CLIENTS -T SECONDS|-t TRANSACTIONS [ARGS...]: prints one line of name=value pairs.
 measure_postgres() {
     local script=$1 threads=$(($2 < cores ? $2 : cores)) clients=$2 text
     shift 2
@@ -74,7 +74,7 @@ measure_postgres() {
         { v[NR] = $1; none += $1 == 0 }
         END {
             if (NR == 0) exit 1
-            if (none > NR / 100) printf "  pgbench noted no time for %d of %d answers: p50 is too low\n",
+            if (none > NR / 100) printf "  pgbench logged 0 us for %d of %d responses, so p50 is too low\n",
                 none, NR >"/dev/stderr"
             i = int(NR * 0.5); j = int(NR * 0.99)
             printf "throughput=%.2f p50_us=%d p99_us=%d max_us=%d answered=%d errors=0\n",
@@ -86,7 +86,7 @@ start_redis() {
     redis_socket=$work/redis.sock
     [ ${#redis_socket} -lt 100 ] || redis_socket=$(mktemp -u /tmp/klbench.XXXXXX.sock)
     mkdir "$work/redis"
-    # Its protected mode knows 127.0.0.1 only, and very many subscribers have more source addresses.
+    # Protected mode accepts only 127.0.0.1, but large numbers of subscribers connect from several source addresses.
     redis-server --port 0 --bind 127.0.0.1 --protected-mode no --unixsocket "$redis_socket" --dir "$work/redis" \
         --appendonly yes --appendfsync always --save '' >"$work/redis.log" 2>&1 &
     redis_pid=$!
@@ -101,13 +101,13 @@ start_redis() {
     exit 1
 }
 
-# Where subscribers are many they come over TCP, as KalamDB's do. Redis cannot choose a free port.
+# Opens a TCP port for the fan-out parts, whose subscribers all use TCP. Redis cannot choose a free port itself.
 open_redis_port() {
     for _ in $(seq 50); do
         redis_port=$((20000 + RANDOM % 10000))
         [ "$(redis-cli -s "$redis_socket" config set port $redis_port 2>/dev/null)" = OK ] && return
     done
-    echo "Redis found no free port" >&2
+    echo "cannot find a free port for Redis" >&2
     exit 1
 }
 
@@ -117,14 +117,14 @@ redis_csv() { # CLIENTS REQUESTS COMMAND...
     redis-benchmark -s "$redis_socket" -c "$clients" -n "$requests" -r 1000000000 --csv "$@" | tail -1 | tr -d '"'
 }
 
-# measure_redis set|xadd CLIENTS SECONDS: one line of name=value. redis-benchmark counts requests, so a short run says
-# how many fill the time.
+# measure_redis set|xadd CLIENTS SECONDS: prints one line of name=value pairs. redis-benchmark needs a request count
+# instead of a duration, so a short run first estimates the rate.
 measure_redis() {
     local command=(SET key:__rand_int__ "$content 0123456789 0123456789 0123") rate line
     [ "$1" = xadd ] && command=(XADD bench '*' content "$content 0123456789 0123456789 0123")
     rate=$(redis_csv "$2" $((200 * $2)) "${command[@]}" | awk -F, '{ print int($(NF-6)) }')
     line=$(redis_csv "$2" $((rate * $3)) "${command[@]}")
-    # From the end, since a command's text may hold commas: rps, average, minimum, p50, p95, p99, maximum.
+    # Count from the end, because the command may contain commas. The fields are rps, mean, min, p50, p95, p99 and max.
     awk -F, \
         '{ printf "throughput=%.2f p50_us=%.1f p99_us=%.1f max_us=%.1f\n",
             $(NF-6), $(NF-3) * 1000, $(NF-1) * 1000, $NF * 1000 }' <<<"$line"

@@ -60,7 +60,7 @@ await theirs!.rows('CHECKPOINT');
 async function compare(state: string): Promise<void> {
   const sides = [server.port, peerPort];
   console.log(state);
-  for (const [script, what] of [['-S', 'one row by its key'], ['-N', 'UPDATE, SELECT and INSERT in a transaction']]) {
+  for (const [script, label] of [['-S', 'one row by its key'], ['-N', 'UPDATE, SELECT and INSERT in a transaction']]) {
     const rates = sides.map((): number[] => []);
     for (let round = -1; round < rounds; round++) { // round -1 warms the caches
       for (const [i, port] of sides.entries()) {
@@ -68,7 +68,7 @@ async function compare(state: string): Promise<void> {
       }
     }
     const [a, b] = rates.map((all) => median(all.slice(1))) as [number, number];
-    console.log(`  pgbench ${script}, ${what}: ${a.toFixed(0)} per second, PostgreSQL ${b.toFixed(0)}: ` +
+    console.log(`  pgbench ${script}, ${label}: ${a.toFixed(0)} per second, PostgreSQL ${b.toFixed(0)}: ` +
       `${(a / b).toFixed(2)} times (target: at least 1.0)`);
   }
 }

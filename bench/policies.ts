@@ -19,7 +19,7 @@ const rounds = Number(process.env.KL_BENCH_ROUNDS ?? 5);
 const WATCHERS = 300;
 const dir = makeTempDir();
 const run = async (program: string, ...args: string[]) => (await promisify(execFile)(program, args)).stdout;
-const show = (what: string, figure: string) => console.log(`${what.padEnd(66)} ${figure}`);
+const show = (label: string, value: string) => console.log(`${label.padEnd(66)} ${value}`);
 const median = (values: number[]) => values.toSorted((a, b) => a - b)[values.length >> 1]!;
 
 function file(name: string, lines: string[]): string {
@@ -130,16 +130,16 @@ let deleted = 0, last = 0;
 socket.subscribe('s', 'SELECT * FROM t.messages WHERE room = 20000', null);
 await socket.find((m) => m.type === 'subscription_ack');
 socket.handlers.set('s', () => [deleted, last] = [deleted + 1, performance.now()]);
-const neighbour = () => load(one, "INSERT INTO t.notes (body) VALUES ('x')", 'Inserted 1 row');
-const quiet = await neighbour();
+const otherUserInserts = () => load(one, "INSERT INTO t.notes (body) VALUES ('x')", 'Inserted 1 row');
+const quiet = await otherUserInserts();
 const from = performance.now();
 const remove = "DELETE FROM t.members WHERE user_id = 'u1' AND room = 20000";
-const [beside] = await Promise.all([neighbour(), root.ok(remove)]);
+const [during] = await Promise.all([otherUserInserts(), root.ok(remove)]);
 socket.send({ type: 'sync', id: 1 });
 await socket.find((m) => m.type === 'synced', 0, 60_000);
 console.log('removing a member who subscribes to a room of 100,000 messages');
 show(`  until ${deleted} deletions have arrived`, `${(last - from).toFixed(0).padStart(6)} ms`);
-for (const [when, times] of Object.entries({ before: quiet, meanwhile: beside })) {
+for (const [when, times] of Object.entries({ before: quiet, meanwhile: during })) {
   show(`  another user's INSERTs ${when}: p99, maximum`,
     `${times.p99_us!.toFixed(0).padStart(6)} us  ${times.max_us!.toFixed(0)} us`);
 }

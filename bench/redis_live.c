@@ -39,9 +39,9 @@ static int connect_to(const char *path) {
     return fd;
 }
 
-static void listen_from(uint64_t heard) {
+static void listen_from(uint64_t received) {
     char text[256], id[64];
-    int id_len = snprintf(id, sizeof(id), "%llu-%llu", run_ms, (unsigned long long)heard);
+    int id_len = snprintf(id, sizeof(id), "%llu-%llu", run_ms, (unsigned long long)received);
     int len = snprintf(text, sizeof(text),
         "*6\r\n$5\r\nXREAD\r\n$5\r\nBLOCK\r\n$1\r\n0\r\n$7\r\nSTREAMS\r\n$5\r\nbench\r\n$%d\r\n%"
         "s\r\n",
@@ -66,7 +66,7 @@ static bool send_message(uint64_t i) {
 }
 
 /* Consumes the publisher's replies. A reply to PUBLISH has one line, and a reply to XADD has two. */
-static size_t take_answers(struct kl_bench_conn *c, const char *in, size_t len) {
+static size_t consume_replies(struct kl_bench_conn *c, const char *in, size_t len) {
     (void)c;
     if (in[0] == '-') {
         kl_bench_die("Redis returned an error: %.*s", (int)len, in);
@@ -74,7 +74,7 @@ static size_t take_answers(struct kl_bench_conn *c, const char *in, size_t len) 
     for (size_t i = 0; i < len; i++) {
         lines += in[i] == '\n';
         if (in[i] == '\n' && lines % (stream ? 2 : 1) == 0) {
-            kl_bench_pace_answered(&pace, pace.answered);
+            kl_bench_pace_on_response(&pace, pace.responses_received);
         }
     }
     return len;
@@ -82,7 +82,7 @@ static size_t take_answers(struct kl_bench_conn *c, const char *in, size_t len) 
 
 /* Parses the header of an XREAD reply, and stores the number of entries in in_reply. Returns the header's length, or 0
  * if it is incomplete. */
-static size_t take_head(const char *in, size_t len) {
+static size_t consume_header(const char *in, size_t len) {
     static const char head[] = "*1\r\n*2\r\n$5\r\nbench\r\n*";
     const char *end = len > sizeof(head) ? memchr(in + sizeof(head), '\n', len - sizeof(head)) : NULL;
     if (end == NULL) {
@@ -97,7 +97,7 @@ static size_t take_head(const char *in, size_t len) {
 
 /* Consumes the subscriber's input. Messages arrive in order, and each starts with its number and is padded to PAYLOAD
  * bytes. */
-static size_t take_messages(struct kl_bench_conn *c, const char *in, size_t len) {
+static size_t consume_messages(struct kl_bench_conn *c, const char *in, size_t len) {
     size_t used = 0;
     (void)c;
     if (!subscribed) {
@@ -107,21 +107,21 @@ static size_t take_messages(struct kl_bench_conn *c, const char *in, size_t len)
     for (;;) {
         char mark[32];
         if (stream && in_reply == 0) {
-            size_t head = take_head(in + used, len - used);
+            size_t head = consume_header(in + used, len - used);
             if (head == 0) {
                 return used;
             }
             used += head;
         }
-        int n = snprintf(mark, sizeof(mark), "m%09llu!", (unsigned long long)pace.heard);
+        int n = snprintf(mark, sizeof(mark), "m%09llu!", (unsigned long long)pace.events_received);
         const char *at = memmem(in + used, len - used, mark, (size_t)n);
         if (at == NULL || (size_t)(in + len - at) < PAYLOAD + 2) {
             return used;
         }
-        kl_bench_pace_heard(&pace, pace.heard);
+        kl_bench_pace_on_event(&pace, pace.events_received);
         used = (size_t)(at - in) + PAYLOAD + 2;
         if (stream && --in_reply == 0) {
-            listen_from(pace.heard);
+            listen_from(pace.events_received);
         }
     }
 }
@@ -134,8 +134,8 @@ static void measure(const char *path, struct kl_bench_results *r) {
     clock_gettime(CLOCK_REALTIME, &now);
     run_ms = (unsigned long long)now.tv_sec * 1000 + (unsigned long long)now.tv_nsec / 1000000 + 1;
     kl_bench_loop_init(&loop, 2);
-    kl_bench_loop_add(&loop, &publisher, connect_to(path), take_answers);
-    kl_bench_loop_add(&loop, &subscriber, connect_to(path), take_messages);
+    kl_bench_loop_add(&loop, &publisher, connect_to(path), consume_replies);
+    kl_bench_loop_add(&loop, &subscriber, connect_to(path), consume_messages);
     if (stream) {
         subscribed = true;
         pace.pause_ns = PAUSE_NS;

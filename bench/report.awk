@@ -1,5 +1,5 @@
-# Medians of run.sh's samples ("measurement name value" lines) as a table with the targets, and as JSON. Ends with 3
-# when a target is missed.
+# Computes the medians of run.sh's samples ("measurement name value" lines), prints them as a table with the targets,
+# and writes them as JSON. Exits with status 3 if a target is missed.
 
 { n[$1, $2]++; sample[$1, $2, n[$1, $2]] = $3 + 0
   if (!(($1, $2) in seen)) { seen[$1, $2] = 1; if (!($1 in names)) { order[++measurements] = $1 } names[$1] = names[$1] " " $2 } }
@@ -21,13 +21,13 @@ function latency(title, m) {
     if (has(m)) printf "  %-34s              p50 %8s us   p99 %8s us\n", title, number(median(m, "p50_us")), number(median(m, "p99_us"))
 }
 
-# ratio(a, b, key): of the medians of two measurements.
+# Returns the ratio between the medians of `key` in the measurements a and b.
 function ratio(a, b, key) { return median(a, key) / median(b, key) }
 function rows(title, m, each) {
-    if (has(m)) printf "  %-34s %10s rows/s   p50 %8s us a statement\n", title, number(median(m, "throughput") * each), number(median(m, "p50_us"))
+    if (has(m)) printf "  %-34s %10s rows/s   p50 %8s us per statement\n", title, number(median(m, "throughput") * each), number(median(m, "p50_us"))
 }
 
-# target(title, value, direction, limit, unit): direction is ">=" or "<=".
+# Prints and records whether a value meets its target. `direction` is ">=" or "<=".
 function target(title, value, direction, limit, unit,    met) {
     met = direction == ">=" ? value >= limit : value <= limit
     missed += !met
@@ -41,24 +41,24 @@ function escape(s) { gsub(/\\/, "\\\\", s); gsub(/"/, "\\\"", s); return s }
 function table(    c) {
     printf "\n%s (%s), %s, %d cores, Linux %s, data on %s\n", version, commit, cpu, cores, kernel, fs
     print "Durability: KalamDB storage.durability = sync; PostgreSQL fsync = on, synchronous_commit = on; Redis appendfsync always."
-    print "The load generator runs on the same machine and shares its cores. KalamDB is spoken to over TCP, PostgreSQL and Redis over"
-    printf "Unix sockets. Medians of %d round(s); before them other work kept the machine %d %% busy.\n", rounds, busy
+    print "The load generator runs on the same machine and shares its cores. It connects to KalamDB over TCP, and to PostgreSQL and Redis over"
+    printf "Unix sockets. The results are medians of %d round(s). Before the run, other work kept the machine %d %% busy.\n", rounds, busy
     for (c = 64; c >= 1; c -= 63) {
         if (!has("insert" c ".kalamdb")) continue
-        printf "\nINSERT of one row of 120 bytes, %d client%s\n", c, (c > 1 ? "s, a user each" : "")
+        printf "\nINSERT of one row of 120 bytes, %d client%s\n", c, (c > 1 ? "s, one user each" : "")
         speed("KalamDB, SQL text over HTTP", "insert" c ".kalamdb")
         speed("PostgreSQL, prepared", "insert" c ".postgresql")
         speed("Redis SET", "insert" c ".redis-set")
         speed("Redis XADD", "insert" c ".redis-xadd")
     }
     split("64 1 1core", kinds, " ")
-    split("64 clients;1 client;1 client, client and server on one core", said, ";")
+    split("64 clients;1 client;1 client, client and server on one core", labels, ";")
     for (c = 1; c <= 3; c++) {
         m = "select" kinds[c]
         if (!has(m ".kalamdb")) continue
-        printf "\nSELECT by primary key, %d rows, %s\n", row_count, said[c]
+        printf "\nSELECT by primary key, %d rows, %s\n", row_count, labels[c]
         speed("KalamDB, SQL text over HTTP", m ".kalamdb")
-        speed("bare h2o, the same answer", m ".bare-h2o")
+        speed("bare h2o, the same response", m ".bare-h2o")
         speed("PostgreSQL, prepared", m ".postgresql")
     }
     sql_table()
@@ -66,7 +66,7 @@ function table(    c) {
     cold_table()
     cluster_table()
     if (has("startup.kalamdb")) {
-        printf "\nAlone: first answer after %s ms (slowest %s), %s MB when idle, %s %% processor when idle, stops in %s ms\n",
+        printf "\nStartup: first response after %s ms (slowest %s), %s MB when idle, %s %% CPU when idle, shutdown in %s ms\n",
             number(median("startup.kalamdb", "first_answer_ms")), number(median("startup.kalamdb", "first_answer_max_ms")),
             number(median("startup.kalamdb", "idle_rss_kib") / 1024), number(median("startup.kalamdb", "idle_cpu_percent")),
             number(median("startup.kalamdb", "stop_ms"))
@@ -80,14 +80,14 @@ BEGIN {
 
 function sql_table(    i, m) {
     if (has("page.kalamdb")) {
-        print "\n50 newest of the 10,000 rows of one of 50 users, WHERE on a column without an index, 16 clients (a user each)"
+        print "\n50 newest of the 10,000 rows of one of 50 users, WHERE on a column without an index, 16 clients (one user each)"
         speed("KalamDB, SQL text over HTTP", "page.kalamdb")
         speed("PostgreSQL, index on the user", "page.postgresql")
         speed("KalamDB, index on that column", "page-indexed.kalamdb")
-        speed("KalamDB, index on it and the order", "page-ordered.kalamdb")
+        speed("KalamDB, index on column and order", "page-ordered.kalamdb")
     }
     if (has("bulk.kalamdb")) {
-        print "\nINSERT of 1,000 rows of 120 bytes in one statement, 8 clients (a user each)"
+        print "\nINSERT of 1,000 rows of 120 bytes in one statement, 8 clients (one user each)"
         rows("KalamDB, SQL text over HTTP", "bulk.kalamdb", 1000)
         rows("PostgreSQL, SQL text", "bulk.postgresql", 1000)
     }
@@ -95,26 +95,26 @@ function sql_table(    i, m) {
         printf "\nINSERTs of one row, 1 client, while another user writes %d rows or alters a table of %d\n", crowd_rows, many_rows
         for (i = 1; i <= n_crowds; i++) {
             m = "neighbour-" crowds[i] ".kalamdb"
-            printf "  beside %-27s   worst %8s ms   p99 %8s us   %8s ms of its own\n", crowd_sql[i], number(median(m, "max_us") / 1000), number(median(m, "p99_us")), number(median(m, "own_ms"))
+            printf "  during %-27s   worst %8s ms   p99 %8s us   statement %8s ms\n", crowd_sql[i], number(median(m, "max_us") / 1000), number(median(m, "p99_us")), number(median(m, "own_ms"))
         }
     }
     if (has("import.kalamdb")) {
-        printf "\nA CSV file of %d rows of 120 bytes into a table with a primary key\n", file_rows
+        printf "\nImport of a CSV file with %d rows of 120 bytes into a table with a primary key\n", file_rows
         printf "  %-34s %10s rows/s\n", "kalam import", number(median("import.kalamdb", "throughput"))
-        printf "  %-34s %10s rows/s\n", "PostgreSQL, psql copies the file", number(median("import.postgresql", "throughput"))
+        printf "  %-34s %10s rows/s\n", "PostgreSQL, copy with psql", number(median("import.postgresql", "throughput"))
     }
     if (has("update.kalamdb")) {
-        print "\nUPDATE of one row by key, 64 clients (a user each)"
+        print "\nUPDATE of one row by key, 64 clients (one user each)"
         speed("KalamDB, SQL text over HTTP", "update.kalamdb")
         speed("PostgreSQL, prepared", "update.postgresql")
     }
     if (has("delete.kalamdb")) {
-        print "\nDELETE of one row by key, 64 clients (a user each)"
+        print "\nDELETE of one row by key, 64 clients (one user each)"
         speed("KalamDB, SQL text over HTTP", "delete.kalamdb")
         speed("PostgreSQL, prepared", "delete.postgresql")
     }
     if (has("group.kalamdb")) {
-        printf "\ncount, sum and avg GROUP BY a text of 1,000 values over %d hot rows of a SHARED table, 1 client\n", facts
+        printf "\ncount, sum and avg GROUP BY a string with 1,000 values over %d hot rows of a SHARED table, 1 client\n", facts
         speed("KalamDB over HTTP, 1 thread", "group.kalamdb")
         speed("DuckDB, own table, 1 thread", "group.duckdb")
         speed("DuckDB, own table, 2 threads", "group.duckdb-2")
@@ -127,7 +127,7 @@ function sql_table(    i, m) {
     }
     if (has("bind.kalamdb")) {
         m = "bind.kalamdb"
-        printf "\nA repeated statement before it runs (scan, look-up, bind): SELECT %.2f us, INSERT %.2f us, UPDATE %.2f us\n",
+        printf "\nTime to bind a repeated statement (scan, plan lookup, bind): SELECT %.2f us, INSERT %.2f us, UPDATE %.2f us\n",
             median(m, "select_us"), median(m, "insert_us"), median(m, "update_us")
     }
 }
@@ -136,7 +136,7 @@ function events(title, m) {
     if (has(m)) printf "  %-34s              p50 %8s us   p99 %8s us   max %8s us\n", title, number(median(m, "p50_us")), number(median(m, "p99_us")), number(median(m, "max_us"))
 }
 function deliveries(title, m) {
-    if (has(m)) printf "  %-34s %10s/s   %6s us of the server each\n", title, number(median(m, "throughput")), number(median(m, "server_cpu_us"))
+    if (has(m)) printf "  %-34s %10s/s   %6s us of server CPU each\n", title, number(median(m, "throughput")), number(median(m, "server_cpu_us"))
 }
 function inserts(m, name,    i) {
     if (!has(m)) return
@@ -149,38 +149,38 @@ function inserts(m, name,    i) {
 function live_table(    m) {
     if (has("live.kalamdb")) {
         print "\nFrom a write to the event at a subscriber, one write at a time"
-        events("KalamDB, on disk before the event", "live.kalamdb")
-        events("Redis stream, on disk before too", "live.redis-stream")
+        events("KalamDB, synced before the event", "live.kalamdb")
+        events("Redis stream, also synced", "live.redis-stream")
         events("Redis pub/sub, not stored", "live.redis-pubsub")
-        events("the disk alone: a write and a sync", "live.disk")
-        print "\nThe same at 500 writes/s; time counts from when a write was due"
-        events("KalamDB, on disk before the event", "live500.kalamdb")
-        events("Redis stream, on disk before too", "live500.redis-stream")
+        events("disk only: one write and one sync", "live.disk")
+        print "\nFrom a write to the event at 500 writes/s, measured from the scheduled time of the write"
+        events("KalamDB, synced before the event", "live500.kalamdb")
+        events("Redis stream, also synced", "live500.redis-stream")
         events("Redis pub/sub, not stored", "live500.redis-pubsub")
-        events("the disk alone: a write and a sync", "live500.disk")
+        events("disk only: one write and one sync", "live500.disk")
     }
     if (has("fanout.kalamdb")) {
         printf "\nDeliveries of events of %d bytes to %d subscribers of a SHARED table, one publisher, all over TCP\n",
             median("fanout.kalamdb", "event_bytes"), median("fanout.kalamdb", "subscribers")
-        deliveries("KalamDB, on disk before the event", "fanout.kalamdb")
-        deliveries("bare sockets, a write each", "fanout.bare")
+        deliveries("KalamDB, synced before the event", "fanout.kalamdb")
+        deliveries("bare sockets, one write each", "fanout.bare")
         deliveries("Redis pub/sub, not stored", "fanout.redis")
     }
     if (has("fanout9000.kalamdb")) {
-        printf "\nOne event to %d subscribers, until the last has it, all over TCP\n", median("fanout9000.kalamdb", "subscribers")
-        events("KalamDB, on disk before the event", "fanout9000.kalamdb")
-        events("bare sockets, a write each", "fanout9000.bare")
+        printf "\nOne event to %d subscribers, until the last one receives it, all over TCP\n", median("fanout9000.kalamdb", "subscribers")
+        events("KalamDB, synced before the event", "fanout9000.kalamdb")
+        events("bare sockets, one write each", "fanout9000.bare")
         events("Redis pub/sub, not stored", "fanout9000.redis")
     }
     if (has("idle.kalamdb")) {
         m = "idle.kalamdb"
-        printf "\n%d idle connections of %d users with a live query each: opened in %s ms, %s MB to %s MB, %s %% processor in %s s (%d pings)\n",
+        printf "\n%d idle connections of %d users with a live query each: opened in %s ms, %s MB to %s MB, %s %% CPU over %s s (%d pings)\n",
             median(m, "connections"), median(m, "users"), number(median(m, "open_ms")), number(median(m, "rss_before_kib") / 1024),
             number(median(m, "rss_after_kib") / 1024), number(median(m, "idle_cpu_percent")), number(median(m, "idle_s")), median(m, "pings")
     }
     if (has("subs.kalamdb")) {
         m = "subs.kalamdb"
-        printf "\n%d subscriptions with a filter of their own on %d connections: %s us to make one, %s bytes each\n", median(m, "subscriptions"),
+        printf "\n%d subscriptions with distinct filters on %d connections: %s us to create one, %s bytes each\n", median(m, "subscriptions"),
             median(m, "connections"), number(median(m, "subscribe_us")), number(median(m, "bytes_per_subscription"))
     }
     if (has("nonmatching-equality.kalamdb")) {
@@ -203,21 +203,21 @@ function live_targets(    i, name, m) {
         target("write to event, 500 writes/s, p99", median("live500.kalamdb", "p99_us") / 1000, "<=", 3, "ms")
     }
     if (has("fanout.kalamdb")) {
-        target("deliveries: of bare sockets'", ratio("fanout.kalamdb", "fanout.bare", "throughput"), ">=", 0.7, "x")
-        target("deliveries: of Redis pub/sub's", ratio("fanout.kalamdb", "fanout.redis", "throughput"), ">=", 0.8, "x")
+        target("deliveries/s vs. bare sockets", ratio("fanout.kalamdb", "fanout.bare", "throughput"), ">=", 0.7, "x")
+        target("deliveries/s vs. Redis pub/sub", ratio("fanout.kalamdb", "fanout.redis", "throughput"), ">=", 0.8, "x")
     }
     if (has("fanout9000.kalamdb")) target("one event to all subscribers, p50", median("fanout9000.kalamdb", "p50_us") / 1000, "<=", 75, "ms")
     if (has("idle.kalamdb")) {
         target("memory of an idle connection with a live query", median("idle.kalamdb", "bytes_per_connection"), "<=", 2048, "bytes")
-        target("processor for idle connections", median("idle.kalamdb", "idle_cpu_percent"), "<=", 0.1, "%")
+        target("CPU usage of idle connections", median("idle.kalamdb", "idle_cpu_percent"), "<=", 0.1, "%")
     }
     if (has("subs.kalamdb")) target("memory of a subscription", median("subs.kalamdb", "bytes_per_subscription"), "<=", 256, "bytes")
     split("equality range", name, " ")
     for (i = 1; i <= 2; i++) {
         m = "nonmatching-" name[i] ".kalamdb"
         if (!has(m)) continue
-        target("INSERT beside others' " name[i] " filters, p50 apart", median(m, "p50_us_apart"), "<=", 10, "us")
-        target("INSERT beside others' " name[i] " filters, mean apart", median(m, "mean_us_apart"), "<=", 10, "us")
+        target("INSERT, nonmatching " name[i] ": p50 spread", median(m, "p50_us_apart"), "<=", 10, "us")
+        target("INSERT, nonmatching " name[i] ": mean spread", median(m, "mean_us_apart"), "<=", 10, "us")
     }
     if (has("snapshot.kalamdb")) {
         target("snapshot of 1,000 rows, p50", median("snapshot.kalamdb", "p50_us") / 1000, "<=", 3, "ms")
@@ -226,25 +226,25 @@ function live_targets(    i, name, m) {
 }
 
 function sql_targets(    i) {
-    if (has("page.kalamdb")) target("page of 10,000, no index: of PostgreSQL's", ratio("page.kalamdb", "page.postgresql", "throughput"), ">=", 1, "x")
-    if (has("page-indexed.kalamdb")) target("page of 10,000, index: of without", ratio("page-indexed.kalamdb", "page.kalamdb", "throughput"), ">=", 5, "x")
+    if (has("page.kalamdb")) target("page of 10,000, no index: rate vs. PostgreSQL", ratio("page.kalamdb", "page.postgresql", "throughput"), ">=", 1, "x")
+    if (has("page-indexed.kalamdb")) target("page of 10,000, index: rate vs. no index", ratio("page-indexed.kalamdb", "page.kalamdb", "throughput"), ">=", 5, "x")
     if (has("bulk.kalamdb")) target("INSERT of 1,000 rows: thousand rows/s", median("bulk.kalamdb", "throughput"), ">=", 200, "k/s")
-    if (has("import.kalamdb")) target("import of CSV: of PostgreSQL's throughput", ratio("import.kalamdb", "import.postgresql", "throughput"), ">=", 0.8, "x")
-    if (has("update.kalamdb")) target("UPDATE, 64 clients: of PostgreSQL's throughput", ratio("update.kalamdb", "update.postgresql", "throughput"), ">=", 1, "x")
-    if (has("delete.kalamdb")) target("DELETE, 64 clients: of PostgreSQL's throughput", ratio("delete.kalamdb", "delete.postgresql", "throughput"), ">=", 1, "x")
-    if (has("group.kalamdb")) target("GROUP BY: of DuckDB's time, 1 thread each", ratio("group.kalamdb", "group.duckdb", "p50_us"), "<=", 2, "x")
-    if (has("join.kalamdb")) target("join of three: of PostgreSQL's time", ratio("join.kalamdb", "join.postgresql", "p50_us"), "<=", 1, "x")
-    if (has("neighbour-insert.kalamdb")) for (i = 1; i <= n_crowds; i++) target("worst INSERT beside " crowd_sql[i], median("neighbour-" crowds[i] ".kalamdb", "max_us") / 1000, "<=", 50, "ms")
-    if (has("bind.kalamdb")) target("a repeated statement before it runs", median("bind.kalamdb", "most_us"), "<=", 2, "us")
+    if (has("import.kalamdb")) target("import of CSV: throughput vs. PostgreSQL", ratio("import.kalamdb", "import.postgresql", "throughput"), ">=", 0.8, "x")
+    if (has("update.kalamdb")) target("UPDATE, 64 clients: throughput vs. PostgreSQL", ratio("update.kalamdb", "update.postgresql", "throughput"), ">=", 1, "x")
+    if (has("delete.kalamdb")) target("DELETE, 64 clients: throughput vs. PostgreSQL", ratio("delete.kalamdb", "delete.postgresql", "throughput"), ">=", 1, "x")
+    if (has("group.kalamdb")) target("GROUP BY: time vs. DuckDB, 1 thread each", ratio("group.kalamdb", "group.duckdb", "p50_us"), "<=", 2, "x")
+    if (has("join.kalamdb")) target("three-table join: time vs. PostgreSQL", ratio("join.kalamdb", "join.postgresql", "p50_us"), "<=", 1, "x")
+    if (has("neighbour-insert.kalamdb")) for (i = 1; i <= n_crowds; i++) target("worst INSERT during " crowd_sql[i], median("neighbour-" crowds[i] ".kalamdb", "max_us") / 1000, "<=", 50, "ms")
+    if (has("bind.kalamdb")) target("time to bind a repeated statement", median("bind.kalamdb", "most_us"), "<=", 2, "us")
 }
 
-function megabytes(title, bytes, count) { printf "  %-34s %10s MB    %6s bytes a row\n", title, number(bytes / 1e6), number(bytes / count) }
+function megabytes(title, bytes, count) { printf "  %-34s %10s MB    %6s bytes per row\n", title, number(bytes / 1e6), number(bytes / count) }
 
 function cold_table(    m, n) {
     if (has("flush.kalamdb")) {
         m = "flush.kalamdb"
         printf "\nFlush of %d chat messages of about 200 bytes, 4 users\n", median(m, "rows")
-        printf "  %-34s %10s rows/s   server %6s us a row\n", "KalamDB, time of the job", number(median(m, "throughput")), number(median(m, "server_cpu_us"))
+        printf "  %-34s %10s rows/s   server %6s us per row\n", "KalamDB, by job duration", number(median(m, "throughput")), number(median(m, "server_cpu_us"))
         printf "  %-34s %10s rows/s\n", "DuckDB, the same rows to Parquet", number(median(m, "rows") * 1e6 / median("flush.duckdb", "p50_us"))
         print "\nINSERT of one row by 4 other users"
         speed("KalamDB, no flush", "flush-before.kalamdb")
@@ -255,18 +255,18 @@ function cold_table(    m, n) {
         n = median(m, "rows")
         printf "\nDisk space of %d chat messages, all archived, with a primary key and an index on the conversation\n", n
         megabytes("KalamDB", median(m, "files_bytes") + median(m, "store_bytes"), n)
-        megabytes("  its Parquet files", median(m, "files_bytes"), n)
-        megabytes("  its hot store, compacted", median(m, "store_bytes"), n)
-        megabytes("  its hot store without the index", median(m, "store_no_index_bytes"), n)
-        megabytes("  its hot store as it was", median(m, "store_before_bytes"), n)
+        megabytes("  Parquet files", median(m, "files_bytes"), n)
+        megabytes("  hot store, compacted", median(m, "store_bytes"), n)
+        megabytes("  hot store without the index", median(m, "store_no_index_bytes"), n)
+        megabytes("  hot store before compaction", median(m, "store_before_bytes"), n)
         megabytes("PostgreSQL", median("space.postgresql", "bytes"), n)
     }
     if (has("scan.kalamdb")) {
-        printf "\ncount, sum and avg GROUP BY a text of 1,000 values over %d archived rows of a SHARED table, 1 client\n", facts
+        printf "\ncount, sum and avg GROUP BY a string with 1,000 values over %d archived rows of a SHARED table, 1 client\n", facts
         speed("KalamDB over HTTP, 1 thread", "scan.kalamdb")
         speed("DuckDB, the same files, 1 thread", "scan.duckdb")
         speed("PostgreSQL, prepared", "scan.postgresql")
-        print "\nThe same after 1 % of the rows were deleted"
+        print "\nThe same query after 1 % of the rows were deleted"
         speed("KalamDB over HTTP, 1 thread", "scan-deleted.kalamdb")
         speed("DuckDB, the same files, all rows", "scan-deleted.duckdb")
         speed("PostgreSQL, prepared", "scan-deleted.postgresql")
@@ -295,24 +295,24 @@ function cold_table(    m, n) {
     }
     if (has("cold-users.kalamdb")) {
         m = "cold-users.kalamdb"
-        printf "\n%d users with archived rows and no others: %s MB without them, %s MB with them; moved in %s s\n", median(m, "users"),
+        printf "\n%d users with only archived rows: %s MB without them, %s MB with them; archived in %s s\n", median(m, "users"),
             number(median(m, "rss_before_kib") / 1024), number(median(m, "rss_after_kib") / 1024), number(median(m, "archive_s"))
-        latency("the first query of each", m)
+        latency("first query of each user", m)
     }
 }
 
 function cold_targets(    m) {
     if (has("flush.kalamdb")) {
         target("flush: thousand rows/s", median("flush.kalamdb", "throughput") / 1000, ">=", 250, "k/s")
-        target("INSERT by others during a flush: of p99 without", ratio("flush-during.kalamdb", "flush-before.kalamdb", "p99_us"), "<=", 2, "x")
+        target("INSERT during a flush: p99 vs. no flush", ratio("flush-during.kalamdb", "flush-before.kalamdb", "p99_us"), "<=", 2, "x")
     }
     if (has("space.kalamdb")) {
         m = "space.kalamdb"
-        target("archived history: of PostgreSQL's disk space", (median(m, "files_bytes") + median(m, "store_bytes")) / median("space.postgresql", "bytes"), "<=", 0.25, "x")
+        target("archived history: disk space vs. PostgreSQL", (median(m, "files_bytes") + median(m, "store_bytes")) / median("space.postgresql", "bytes"), "<=", 0.25, "x")
     }
     if (has("scan.kalamdb")) {
-        target("GROUP BY, archived: of DuckDB's time", ratio("scan.kalamdb", "scan.duckdb", "p50_us"), "<=", 1.3, "x")
-        target("GROUP BY, 1 % deleted: of DuckDB's time", ratio("scan-deleted.kalamdb", "scan-deleted.duckdb", "p50_us"), "<=", 1.5, "x")
+        target("GROUP BY, archived: time vs. DuckDB", ratio("scan.kalamdb", "scan.duckdb", "p50_us"), "<=", 1.3, "x")
+        target("GROUP BY, 1 % deleted: time vs. DuckDB", ratio("scan-deleted.kalamdb", "scan-deleted.duckdb", "p50_us"), "<=", 1.5, "x")
     }
     if (has("history.kalamdb")) target("last 50 messages of an archived history, p50", median("history.kalamdb", "p50_us") / 1000, "<=", 5, "ms")
     if (has("key-select.kalamdb")) {
@@ -332,42 +332,42 @@ function interruption(title, m) {
 }
 function cluster_table() {
     if (!has("cluster-failover")) return
-    print "\nA single server, and three that are one database, on this machine"
-    speed("INSERT, 64 clients: alone", "cluster-insert64.alone")
-    speed("INSERT, 64 clients: three", "cluster-insert64.leader")
-    speed("INSERT, 1 client: alone", "cluster-insert1.alone")
-    speed("INSERT, 1 client: three", "cluster-insert1.leader")
-    speed("SELECT by key, 1 client: alone", "cluster-select1.alone")
+    print "\nA single server and a cluster of three servers, all on this machine"
+    speed("INSERT, 64 clients: single", "cluster-insert64.alone")
+    speed("INSERT, 64 clients: cluster", "cluster-insert64.leader")
+    speed("INSERT, 1 client: single", "cluster-insert1.alone")
+    speed("INSERT, 1 client: cluster", "cluster-insert1.leader")
+    speed("SELECT by key, 1 client: single", "cluster-select1.alone")
     speed("SELECT by key, 1 client: leader", "cluster-select1.leader")
     speed("SELECT by key, 1 client: follower", "cluster-select1.follower")
-    interruption("the leader is killed: next write", "cluster-failover")
-    interruption("a server is cut off: its clients", "cluster-cut-off")
+    interruption("leader killed: next write", "cluster-failover")
+    interruption("node isolated: clients caught up", "cluster-cut-off")
 }
 
 function cluster_targets() {
     if (!has("cluster-failover")) return
-    target("INSERT, 64 clients: three of one's throughput", ratio("cluster-insert64.leader", "cluster-insert64.alone", "throughput"), ">=", 0.6, "x")
-    target("INSERT, 1 client: three of one's p50", ratio("cluster-insert1.leader", "cluster-insert1.alone", "p50_us"), "<=", 2, "x")
-    target("SELECT, 1 client: leader of one's p50", ratio("cluster-select1.leader", "cluster-select1.alone", "p50_us"), "<=", 1.1, "x")
-    target("SELECT, 1 client: follower of one's p50", ratio("cluster-select1.follower", "cluster-select1.alone", "p50_us"), "<=", 2, "x")
-    target("from the leader's end to a write, p50", median("cluster-failover", "p50_ms"), "<=", 1000, "ms")
-    target("from the leader's end to a write, p95", median("cluster-failover", "p95_ms"), "<=", 1500, "ms")
-    target("live clients of a server cut off, all current", median("cluster-cut-off", "max_ms"), "<=", 3000, "ms")
+    target("INSERT, 64 clients: cluster vs. single, rate", ratio("cluster-insert64.leader", "cluster-insert64.alone", "throughput"), ">=", 0.6, "x")
+    target("INSERT, 1 client: cluster vs. single, p50", ratio("cluster-insert1.leader", "cluster-insert1.alone", "p50_us"), "<=", 2, "x")
+    target("SELECT, 1 client: leader vs. single, p50", ratio("cluster-select1.leader", "cluster-select1.alone", "p50_us"), "<=", 1.1, "x")
+    target("SELECT, 1 client: follower vs. single, p50", ratio("cluster-select1.follower", "cluster-select1.alone", "p50_us"), "<=", 2, "x")
+    target("from leader failure to the next write, p50", median("cluster-failover", "p50_ms"), "<=", 1000, "ms")
+    target("from leader failure to the next write, p95", median("cluster-failover", "p95_ms"), "<=", 1500, "ms")
+    target("live clients of an isolated node, all caught up", median("cluster-cut-off", "max_ms"), "<=", 3000, "ms")
 }
 
 function targets_table() {
     print "\nTargets"
-    if (has("insert64.kalamdb")) target("INSERT, 64 clients: of PostgreSQL's throughput", median("insert64.kalamdb", "throughput") / median("insert64.postgresql", "throughput"), ">=", 1.3, "x")
-    if (has("insert1.kalamdb")) target("INSERT, 1 client: of PostgreSQL's p50", median("insert1.kalamdb", "p50_us") / median("insert1.postgresql", "p50_us"), "<=", 2, "x")
-    if (has("select64.kalamdb")) target("SELECT, 64 clients: of bare h2o's throughput", median("select64.kalamdb", "throughput") / median("select64.bare-h2o", "throughput"), ">=", 0.75, "x")
-    if (has("select1core.kalamdb")) target("SELECT, 1 client, one core: of PostgreSQL's p50", ratio("select1core.kalamdb", "select1core.postgresql", "p50_us"), "<=", 2, "x")
+    if (has("insert64.kalamdb")) target("INSERT, 64 clients: throughput vs. PostgreSQL", median("insert64.kalamdb", "throughput") / median("insert64.postgresql", "throughput"), ">=", 1.3, "x")
+    if (has("insert1.kalamdb")) target("INSERT, 1 client: p50 vs. PostgreSQL", median("insert1.kalamdb", "p50_us") / median("insert1.postgresql", "p50_us"), "<=", 2, "x")
+    if (has("select64.kalamdb")) target("SELECT, 64 clients: throughput vs. bare h2o", median("select64.kalamdb", "throughput") / median("select64.bare-h2o", "throughput"), ">=", 0.75, "x")
+    if (has("select1core.kalamdb")) target("SELECT, 1 client, one core: p50 vs. PostgreSQL", ratio("select1core.kalamdb", "select1core.postgresql", "p50_us"), "<=", 2, "x")
     sql_targets()
     live_targets()
     cold_targets()
     cluster_targets()
     if (has("startup.kalamdb")) {
         target("memory when idle", median("startup.kalamdb", "idle_rss_kib") / 1024, "<=", 25, "MB")
-        target("empty directory to first answer", median("startup.kalamdb", "first_answer_ms"), "<=", 150, "ms")
+        target("empty directory to first response", median("startup.kalamdb", "first_answer_ms"), "<=", 150, "ms")
     }
 }
 

@@ -1,17 +1,17 @@
 #!/usr/bin/env bash
-# Measures KalamDB beside its peers on this machine: run.sh [--quick] [--check] [--dir=DIR] [--live | --cold | PART...]
+# Compares KalamDB with baselines on this machine: run.sh [--quick] [--check] [--dir=DIR] [--live | --cold | PART...]
 #
-#   --quick   one short round of everything, two or three minutes
-#   --check   end with 1 when a target is missed
-#   --dir=DIR keep all data there and not below build/bench: a folder in memory when the disk is not quiet
-#   --live    live queries: live fanout fanout9000 idle subs nonmatching snapshot
-#   --cold    archived rows: flush space scan history archived-key files20 cold-users
-#   PART      these, or startup insert select page bulk import update delete group join neighbour bind, which run
-#             without any; cluster, which runs only when it is named
+#   --quick   run one short round, which takes two or three minutes
+#   --check   exit with status 1 if a target is missed
+#   --dir=DIR keep all data in DIR instead of build/bench, for example in memory if the disk is busy
+#   --live    run the parts for live queries: live fanout fanout9000 idle subs nonmatching snapshot
+#   --cold    run the parts for archived rows: flush space scan history archived-key files20 cold-users
+#   PART      run only the named parts. The default is startup insert select page bulk import update delete group join
+#             neighbour bind. The part cluster runs only if it is named.
 #
-# Every instance is private, in one folder on one filesystem, and gone at the end, also after a failure. The table goes
-# to standard output, everything to build/bench/results.json (--live: live.json, --cold: cold.json). See README.md for
-# what the figures mean.
+# All servers are private instances in one directory on one file system, and are removed at the end, even after a
+# failure. The report is printed to standard output, and all results are written to build/bench/results.json (live.json
+# with --live, cold.json with --cold). README.md explains the results.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 root=$(dirname "$here")
@@ -62,27 +62,27 @@ for program in "$server" "$build/kalam" "$build/tests/unit/unit" \
     "$bin"/{kl_load,kl_live_bench,kl_fanout,kl_idle,kl_subs,kl_snapshot,kl_startup,kl_bench_setup} \
     "$bin"/{redis_live,bare_h2o,bare_fanout,duckdb_group,kl_chat,store_compact}; do
     if [ ! -x "$program" ]; then
-        echo "$program is missing: make build" >&2
+        echo "$program is missing: run make bench to build it" >&2
         exit 1
     fi
 done
 
-# Settings of the caller's own server must not leak into this one.
+# The caller's KALAMDB_* variables must not affect the benchmark's servers.
 for name in $(compgen -e KALAMDB_ || true); do
     unset "$name"
 done
-# A server needs some open files besides its connections.
+# A server needs some file descriptors in addition to its connections.
 ulimit -n $((connections + 2000)) 2>/dev/null || ulimit -n "$(ulimit -Hn)"
 limit=$(ulimit -n)
 if [ "$connections" -gt $((limit - 1000)) ]; then
     connections=$((limit - 1000))
     listeners=$((listeners < connections ? listeners : connections))
-    echo "warning: $limit open files are allowed (ulimit -Hn): $connections connections at most" >&2
+    echo "warning: the limit of $limit open files (ulimit -Hn) allows only $connections connections" >&2
 fi
 
-# Others at work on this machine spoil every figure: say how much.
+# Other load on this machine distorts all results, so measure and report it.
 busy_ticks() { awk '/^cpu / { print $2 + $3 + $4 + $7 + $8, $2 + $3 + $4 + $5 + $6 + $7 + $8 }' /proc/stat; }
-# busy_percent SECONDS: of the processors' time from now on.
+# busy_percent SECONDS: prints the CPU utilization over the next SECONDS.
 busy_percent() {
     local busy all busy_now all_now
     read -r busy all < <(busy_ticks)
@@ -92,7 +92,7 @@ busy_percent() {
 }
 busy=$(busy_percent 1)
 if [ $busy -gt 10 ]; then
-    echo "warning: the machine is $busy % busy with other work; figures will be worse than they could be" >&2
+    echo "warning: the machine is $busy % busy with other work; this will worsen the results" >&2
 fi
 
 mkdir -p "$root/build/bench"
@@ -129,7 +129,7 @@ cleanup() {
     [ -n "${server_pid:-}" ] && stop_process "$server_pid"
     stop_peers
     if [ $rc -ne 0 ] && [ $rc -ne 3 ] && [ $rc -lt 128 ]; then
-        echo "failed; the server's log ends with:" >&2
+        echo "the benchmark failed; the server's log ends with:" >&2
         tail -n 15 "$work"/server*.log >&2 2>/dev/null || true
     fi
     rm -rf "$work"
@@ -140,7 +140,7 @@ trap cleanup EXIT
 trap 'exit 130' INT
 trap 'exit 143' TERM
 
-# Limits protect a server from its clients; here the client is meant to be too much. Everything else is as it comes.
+# Disable the rate limits, because the client is meant to saturate the server. Settings not listed keep their defaults.
 cat >"$work/server.toml" <<'TOML'
 [logging]
 level = "warn"
@@ -159,7 +159,7 @@ max_requests_per_ip_per_sec = 0
 bcrypt_cost = 4
 TOML
 
-# start_server NAME: its data directory, empty at first, port 0; sets server_pid, port and root_token.
+# start_server NAME: starts a server on a free port with its data in $work/NAME. Sets server_pid, port and root_token.
 start_server() {
     mkdir -p "$work/$1"
     mkdir "$work/$1.run"
@@ -168,7 +168,7 @@ start_server() {
         >"$work/server-$1.log" 2>&1 &
     server_pid=$!
     for _ in $(seq 200); do
-        # The token file's name is the port that the server was given.
+        # The token file is named after the port that the server listens on.
         for root_token in "$work/$1.run/kalamdb/"*.token; do
             if [ -s "$root_token" ]; then
                 port=$(basename "$root_token" .token)
@@ -188,7 +188,7 @@ stop_server() { # NAME
     rm -rf "${work:?}/$1" "$work/$1.run"
 }
 
-# record NAME "a=1 b=2": samples of one run.
+# record NAME "a=1 b=2": records the samples of one run.
 record() {
     local pair
     for pair in $2; do
@@ -196,7 +196,7 @@ record() {
     done
 }
 
-# run NAME COMMAND...: one measurement, recorded.
+# run NAME COMMAND...: runs one measurement and records its output.
 run() {
     local name=$1 line
     shift
@@ -206,7 +206,7 @@ run() {
     sleep 0.3
 }
 
-# The bare servers print their port.
+# Waits until a bare server has printed its port, and sets bare_port.
 wait_for_bare() {
     for _ in $(seq 100); do
         [ -s "$work/bare" ] && break
@@ -225,8 +225,8 @@ insert_kalamdb() { # CLIENTS SECONDS
         --connections "$1" --duration-ms $(($2 * 1000)) --expect 'Inserted 1 row'
 }
 
-# place CORES: the servers, PostgreSQL's future processes and this script's children run there.
-place() {
+# pin_to_cores CORES: restricts the servers, PostgreSQL's future processes and this script's children to these cores.
+pin_to_cores() {
     local pid
     for pid in "$server_pid" "$bare_pid" "$(head -1 "$pg_dir/data/postmaster.pid")" $$; do
         taskset -acp "$1" "$pid" >/dev/null
@@ -242,8 +242,8 @@ select_from() { # NAME PORT PID CLIENTS[core] SECONDS
         --expect '"row_count":1'
 }
 
-# wait_for_quiet: until what the last run left to do (compaction, checkpoints, pages to be written) is done, for the
-# processor's part ten seconds at most.
+# Waits for the previous run's background work, such as compaction, checkpoints and page writeback. After the sync, it
+# waits at most ten seconds for the CPU to become idle.
 wait_for_quiet() {
     sync
     for _ in $(seq 20); do
@@ -253,7 +253,7 @@ wait_for_quiet() {
     done
 }
 
-# alternate ROUND A B: so that neither always goes first.
+# alternate ROUND A B: runs the functions A and B, in an order that alternates between rounds.
 alternate() {
     local first=$2 second=$3
     if [ $(($1 % 2)) -eq 0 ]; then
@@ -265,10 +265,10 @@ alternate() {
     $second
 }
 
-say() { echo "$*" >&2; }
+progress() { echo "$*" >&2; }
 
 if want startup; then
-    say "start-up: empty directory to first answer, $starts times"
+    progress "startup: from an empty directory to the first response, $starts times"
     mkdir "$work/starts"
     run startup.kalamdb "$bin/kl_startup" --server "$server" --config "$work/server.toml" --dir "$work/starts" \
         --runs "$starts" --idle-ms "$idle_ms"
@@ -282,7 +282,7 @@ for part in page bulk import update delete group join neighbour; do
 done
 
 if want insert || want select || [ ${#sql_parts[@]} -gt 0 ]; then
-    say "setting up"
+    progress "setting up"
     start_server main
     "$bin/kl_bench_setup" --port "$port" --root-token "$root_token" --users 64 --tokens "$work/tokens" --rows "$rows"
     head -1 "$work/tokens" >"$work/token"
@@ -301,7 +301,7 @@ fi
 if want insert; then
     for clients in 64 1; do
         time=$([ $clients = 1 ] && echo $single_seconds || echo $seconds)
-        say "INSERT of one row, $clients client(s)"
+        progress "INSERT of one row, $clients client(s)"
         kalamdb() { insert_kalamdb "$clients" "$time"; }
         peers() {
             run "insert$clients.postgresql" measure_postgres insert "$clients" -T "$time"
@@ -315,20 +315,20 @@ if want insert; then
 fi
 
 if want select; then
-    # The bare server answers with exactly what KalamDB answers.
-    load_select --port "$port" --connections 1 --duration-ms 100 --save-response "$work/answer" >/dev/null
-    "$bin/bare_h2o" --answer "$work/answer" --loops "$cores" >"$work/bare" &
+    # The bare server returns exactly the same response as KalamDB.
+    load_select --port "$port" --connections 1 --duration-ms 100 --save-response "$work/response" >/dev/null
+    "$bin/bare_h2o" --answer "$work/response" --loops "$cores" >"$work/bare" &
     bare_pid=$!
     wait_for_bare
-    # PostgreSQL has the whole table in its buffers since it was filled; KalamDB keeps a row when it is read.
+    # Warm up KalamDB, which caches a row when it is read. PostgreSQL has had the table in its buffers since loading it.
     load_select --port "$port" --connections 64 --duration-ms $((rows / 10)) >/dev/null
     all_cores=$(taskset -cp $$ | sed 's/.*: //')
-    # "1core": one client, and every process on one core, since waking an idle core may cost more than the work.
+    # "1core": one client, with all processes on one core, because waking an idle core can cost more than the query.
     for kind in 64 1 1core; do
         clients=${kind%core}
         time=$([ "$clients" = 1 ] && echo "$single_seconds" || echo "$seconds")
-        say "SELECT by primary key, $clients client(s)$([ "$kind" = "$clients" ] || echo ', everything on one core')"
-        [ "$kind" = "$clients" ] || place 0
+        progress "SELECT by primary key, $clients client(s)$([ "$kind" = "$clients" ] || echo ', all on one core')"
+        [ "$kind" = "$clients" ] || pin_to_cores 0
         kalamdb() { select_from kalamdb "$port" "$server_pid" "$kind" "$time"; }
         peers() {
             select_from bare-h2o "$bare_port" "$bare_pid" "$kind" "$time"
@@ -338,17 +338,17 @@ if want select; then
             alternate "$round" kalamdb peers
         done
     done
-    place "$all_cores"
+    pin_to_cores "$all_cores"
     stop_process "$bare_pid"
     bare_pid=
 fi
 
 if want page || want join; then
-    say "setting up $feed_users partitions of $feed_rows rows"
+    progress "setting up $feed_users partitions of $feed_rows rows"
     set_up_feed
 fi
 for part in ${sql_parts[@]+"${sql_parts[@]}"}; do
-    say "$part"
+    progress "$part"
     "set_up_$part"
     for round in $(seq "$rounds"); do
         "measure_$part" "$round"
@@ -359,7 +359,7 @@ for part in ${sql_parts[@]+"${sql_parts[@]}"}; do
 done
 
 if want bind; then
-    say "the cost of a repeated statement before it runs"
+    progress "time to bind a repeated statement"
     measure_bind
 fi
 
@@ -368,7 +368,7 @@ if [ -n "${server_pid:-}" ]; then
 fi
 for part in "${live_names[@]}" "${cold_names[@]}" "${cluster_names[@]}"; do
     if want "$part"; then
-        say "$part"
+        progress "$part"
         "bench_${part//-/_}"
     fi
 done

@@ -20,7 +20,7 @@ async function run(program: string, ...args: string[]): Promise<Record<string, n
   const { stdout } = await promisify(execFile)(join(build, 'bench', program), args, { maxBuffer: 1 << 24 });
   return Object.fromEntries([...stdout.matchAll(/(\w+)=([-\d.]+)/g)].map((m) => [m[1]!, Number(m[2])]));
 }
-const show = (what: string, us: number) => console.log(`${what.padEnd(56)} ${(us / 1000).toFixed(2)} ms`);
+const show = (label: string, us: number) => console.log(`${label.padEnd(56)} ${(us / 1000).toFixed(2)} ms`);
 
 const vector = (dim: number) => Array.from({ length: dim }, () => (Math.random() - 0.5).toFixed(5));
 
@@ -36,15 +36,15 @@ async function exact(server: Server): Promise<void> {
   }
   // The placeholder makes the query vector differ between requests.
   const query = `[{r:7:1000000:9999999}e-7, -${vector(dim - 1).map((x) => x.replace('-', ''))}]`;
-  const ask = async (where: string) => {
+  const medianLatency = async (where: string) => {
     const { p50_us } = await run('kl_load', '--mode', 'sql', '--port', String(server.port), '--tokens', token,
       '--connections', '1', '--duration-ms', String(seconds * 1000), '--expect', '"row_count":10',
       '--sql', `SELECT id FROM v.notes ${where} ORDER BY embedding <=> '${query}' LIMIT 10`);
     return p50_us!;
   };
   const bare = await run('bare_vectors', '--rows', String(rows), '--dim', String(dim));
-  show('10,000 x 768, exact: nearest ten, p50 over HTTP', await ask(''));
-  show('with WHERE topic = 3', await ask('WHERE topic = 3'));
+  show('10,000 x 768, exact: nearest ten, p50 over HTTP', await medianLatency(''));
+  show('with WHERE topic = 3', await medianLatency('WHERE topic = 3'));
   show('a bare scan of the same bytes', bare.scan_us!);
   show('a bare scan with distances', bare.distance_us!);
 }
@@ -66,10 +66,10 @@ function embeddings(dim: number): () => number[] {
 
 async function indexed(server: Server): Promise<void> {
   const [rows, dim] = [Number(process.env.KL_BENCH_ROWS ?? 100_000), 384];
-  const make = embeddings(dim), root = server.root();
+  const embed = embeddings(dim), root = server.root();
   await root.ok(`CREATE TABLE v.pages (id BIGINT PRIMARY KEY, embedding EMBEDDING(${dim})) WITH (TYPE = 'SHARED')`);
   for (let i = 0; i < rows; i += 250) {
-    const values = Array.from({ length: 250 }, (_, k) => `(${i + k}, '[${make()}]')`);
+    const values = Array.from({ length: 250 }, (_, k) => `(${i + k}, '[${embed()}]')`);
     await root.ok(`INSERT INTO v.pages VALUES ${values}`);
   }
   const begin = performance.now();
@@ -79,7 +79,7 @@ async function indexed(server: Server): Promise<void> {
   const built = (performance.now() - begin) / rows;
   let hits = 0;
   for (let i = 0; i < 100; i++) {
-    const q = make();
+    const q = embed();
     const ids = async (order: string) =>
       (await root.rows(`SELECT id FROM v.pages ORDER BY ${order} LIMIT 10`, [q])).map((r) => r[0]);
     // this expression cannot use the index, so the result is exact
@@ -87,7 +87,7 @@ async function indexed(server: Server): Promise<void> {
     hits += (await ids('embedding <=> $1')).filter((id) => all.has(id)).length;
   }
   const bare = await run('bare_hnsw', '--rows', String(rows), '--dim', String(dim));
-  const query = make().map((x, i) => (i === 0 ? '{r:4:1000:9999}e-4' : x));
+  const query = embed().map((x, i) => (i === 0 ? '{r:4:1000:9999}e-4' : x));
   const { p50_us } = await run('kl_load', '--mode', 'sql', '--port', String(server.port), '--tokens', token,
     '--connections', '1', '--duration-ms', String(seconds * 1000), '--expect', '"row_count":10',
     '--sql', `SELECT id FROM v.pages ORDER BY embedding <=> '[${query}]' LIMIT 10`);

@@ -27,7 +27,7 @@ const word = () => vocabulary[Math.floor(vocabulary.length * Math.random() ** 3)
 const rareWord = (i: number) => `rare${String((i * 7919) % 10_000).padStart(4, '0')}`;
 const body = (i: number) => `${Array.from({ length: 19 }, word).join(' ')} ${rareWord(i)}`;
 
-const show = (what: string, figure: string) => console.log(`${what.padEnd(60)} ${figure}`);
+const show = (label: string, value: string) => console.log(`${label.padEnd(60)} ${value}`);
 const ms = (us: number) => `${(us / 1000).toFixed(2)} ms`;
 
 async function load(server: Server, sql: string, clients: number): Promise<Record<string, number>> {

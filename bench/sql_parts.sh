@@ -1,5 +1,5 @@
-# The parts of the benchmark that ask more of SQL than one row: page, bulk, import, update, delete, group, join,
-# neighbour, bind. Sourced by run.sh after peers.sh; set_up_NAME runs once, measure_NAME ROUND each round.
+# The parts of the benchmark for more complex SQL: page, bulk, import, update, delete, group, join, neighbour and bind.
+# run.sh sources this file after peers.sh. set_up_NAME runs once, and measure_NAME ROUND runs in each round.
 
 feed_users=50 feed_rows=10000 bulk_clients=8
 page_sql="SELECT id, kind, content, created_at FROM %s WHERE %s kind = 'kind-%s' ORDER BY created_at DESC LIMIT 50"
@@ -10,11 +10,11 @@ message_columns='(id BIGINT PRIMARY KEY, conversation_id BIGINT NOT NULL, role_i
 message_columns+=' created_at TIMESTAMP DEFAULT NOW())'
 message_names='(id, conversation_id, role_id, content)'
 
-as_root() { # SQL: one statement
+as_root() { # SQL: runs one statement as root
     "$bin/kl_load" --mode sql --port "$port" --tokens "$root_token" --connections 1 --requests 1 --sql "$1" >/dev/null
 }
 
-fill() { # TOKENS CLIENTS REQUESTS ROWS SQL ROW [ARGS...]: ROWS rows in each request of each client
+insert_rows() { # TOKENS CLIENTS REQUESTS ROWS SQL ROW [ARGS...]: each request inserts ROWS rows
     local tokens=$1 clients=$2 requests=$3 rows_each=$4 sql=$5 row=$6
     shift 6
     "$bin/kl_load" --mode sql --port "$port" --tokens "$tokens" --connections "$clients" --requests "$requests" \
@@ -22,7 +22,7 @@ fill() { # TOKENS CLIENTS REQUESTS ROWS SQL ROW [ARGS...]: ROWS rows in each req
         --sql "$sql" --row "$row" "$@" >/dev/null
 }
 
-ask_kalamdb() { # NAME CLIENTS SECONDS EXPECT SQL [ARGS...]
+measure_kalamdb() { # NAME CLIENTS SECONDS EXPECT SQL [ARGS...]
     local name=$1 clients=$2 time=$3 expect=$4 sql=$5
     shift 5
     run "$name" load --mode sql --port "$port" --tokens "$work/tokens" --pid "$server_pid" --connections "$clients" \
@@ -31,13 +31,13 @@ ask_kalamdb() { # NAME CLIENTS SECONDS EXPECT SQL [ARGS...]
 
 psql_run() { "$pg_bin/psql" -qX -v ON_ERROR_STOP=1; }
 
-# ---- 10,000 rows in each of 50 partitions; conversations and labels that all share ----
+# ---- 10,000 rows in each of 50 partitions, with shared conversations and labels ----
 
 set_up_feed() {
     as_root "CREATE TABLE bench.feed (id BIGINT PRIMARY KEY, conversation_id BIGINT NOT NULL, kind TEXT NOT NULL,
         content TEXT NOT NULL, created_at TIMESTAMP NOT NULL) WITH (TYPE = 'USER')"
     head -$feed_users "$work/tokens" >"$work/tokens-feed"
-    fill "$work/tokens-feed" $feed_users $((feed_rows / 1000)) 1000 \
+    insert_rows "$work/tokens-feed" $feed_users $((feed_rows / 1000)) 1000 \
         'INSERT INTO bench.feed (id, conversation_id, kind, content, created_at) VALUES' \
         "({n:6}, {r:4:1000:1999}, 'kind-{r:2:0:99}', '$content', '2026-01-01 10:00:00.{n:6}')" --first-id 100000
     psql_run <<SQL
@@ -54,7 +54,7 @@ SQL
 }
 
 set_up_page() {
-    # Of the hundred kinds twenty are asked for. pgbench has no text variables: it takes turns with twenty scripts.
+    # The query uses 20 of the 100 kinds. pgbench has no string variables, so it chooses among 20 scripts.
     local k
     for k in $(seq -w 0 19); do
         # shellcheck disable=SC2059
@@ -67,20 +67,20 @@ set_up_page() {
     mv "$work/page-00.sql" "$work/page.sql"
 }
 
-ask_page() { # NAME
+measure_page_query() { # NAME
     local sql
     # shellcheck disable=SC2059
     sql=$(printf "$page_sql" bench.feed '' '{r:2:0:19}')
-    ask_kalamdb "$1" 16 "$seconds" '"row_count":50' "$sql"
+    measure_kalamdb "$1" 16 "$seconds" '"row_count":50' "$sql"
 }
 
 measure_page() {
-    kalamdb() { ask_page page.kalamdb; }
+    kalamdb() { measure_page_query page.kalamdb; }
     peers() { run page.postgresql measure_postgres page 16 -T "$seconds" "${page_scripts[@]}"; }
     alternate "$1" kalamdb peers
 }
 
-# An index is built in the background: waits until EXPLAIN says that it is used.
+# Waits until EXPLAIN shows that the query uses the index, which is built in the background.
 wait_for_index() { # NAME
     local sql
     # shellcheck disable=SC2059
@@ -93,24 +93,25 @@ wait_for_index() { # NAME
         fi
         sleep 0.1
     done
-    say "  the index $1 is not used after 30 seconds"
+    progress "  the index $1 is still not used after 30 seconds"
 }
 
-# After all rounds, since the indexes stay: one on the column of the WHERE, then one that has the order too.
+# Measures the query with an index on the filtered column, and then with one that also covers the sort order. This runs
+# after all other rounds, because the indexes are not dropped.
 finish_page() {
     local round
     if ! as_root 'CREATE INDEX feed_kind ON bench.feed (kind)' 2>"$work/index.err"; then
-        say "  page-indexed: skipped, the server does not take CREATE INDEX: $(head -c 200 "$work/index.err")"
+        progress "  page-indexed: skipped because CREATE INDEX failed: $(head -c 200 "$work/index.err")"
         return 0
     fi
     wait_for_index feed_kind
     for round in $(seq "$rounds"); do
-        ask_page page-indexed.kalamdb
+        measure_page_query page-indexed.kalamdb
     done
     as_root 'CREATE INDEX feed_ordered ON bench.feed (kind, created_at)'
     wait_for_index feed_ordered
     for round in $(seq "$rounds"); do
-        ask_page page-ordered.kalamdb
+        measure_page_query page-ordered.kalamdb
     done
 }
 
@@ -119,9 +120,10 @@ set_up_join() {
         WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PUBLIC')"
     as_root "CREATE TABLE bench.labels (id BIGINT PRIMARY KEY, name TEXT NOT NULL)
         WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PUBLIC')"
-    fill "$root_token" 1 1 1000 'INSERT INTO bench.conversations (id, label_id, title) VALUES' \
+    insert_rows "$root_token" 1 1 1000 'INSERT INTO bench.conversations (id, label_id, title) VALUES' \
         "({n:4}, {r:3:100:299}, 'conversation {n:4}')" --first-id 1000
-    fill "$root_token" 1 1 200 'INSERT INTO bench.labels (id, name) VALUES' "({n:3}, 'label {n:3}')" --first-id 100
+    insert_rows "$root_token" 1 1 200 'INSERT INTO bench.labels (id, name) VALUES' \
+        "({n:3}, 'label {n:3}')" --first-id 100
     psql_run <<SQL
 CREATE TABLE conversations (id bigint PRIMARY KEY, label_id bigint NOT NULL, title text NOT NULL);
 CREATE TABLE labels (id bigint PRIMARY KEY, name text NOT NULL);
@@ -140,7 +142,7 @@ measure_join() {
         local sql
         # shellcheck disable=SC2059
         sql=$(printf "$join_sql" bench.feed bench.conversations bench.labels '')
-        ask_kalamdb join.kalamdb 1 "$single_seconds" '"row_count":20' "$sql"
+        measure_kalamdb join.kalamdb 1 "$single_seconds" '"row_count":20' "$sql"
     }
     peers() { run join.postgresql measure_postgres join 1 -T "$single_seconds"; }
     alternate "$1" kalamdb peers
@@ -151,7 +153,7 @@ measure_join() {
 set_up_bulk() {
     as_root "CREATE TABLE bench.bulk $message_columns WITH (TYPE = 'USER')"
     echo "CREATE TABLE bulk $message_columns;" | psql_run
-    # One variable only: pgbench moves the rest of a text for each one that it replaces.
+    # Use only one variable, because pgbench moves the rest of the statement for each variable that it substitutes.
     {
         echo '\set n :n + 1'
         echo '\set b :base + :client_id * 1000000000 + :n * 1000'
@@ -165,7 +167,7 @@ set_up_bulk() {
 
 measure_bulk() {
     kalamdb() {
-        ask_kalamdb bulk.kalamdb $bulk_clients "$seconds" 'Inserted 1000 row' \
+        measure_kalamdb bulk.kalamdb $bulk_clients "$seconds" 'Inserted 1000 row' \
             "INSERT INTO bench.bulk $message_names VALUES" \
             --row "({n:16}, {r:4:1000:1999}, 'user', '$content')" --repeat 1000 --first-id "$(date +%s)000000"
     }
@@ -173,7 +175,7 @@ measure_bulk() {
     alternate "$1" kalamdb peers
 }
 
-# ---- a CSV file into a SHARED table, with kalam import and with psql's \copy ----
+# ---- import of a CSV file into a SHARED table, with kalam import and with psql's \copy ----
 
 set_up_import() {
     awk -v n="$file_rows" -v text="$content" 'BEGIN {
@@ -184,7 +186,7 @@ set_up_import() {
     }' >"$work/messages.csv"
 }
 
-# timed COMMAND...: rows/s of the whole command, with its start.
+# timed COMMAND...: prints the command's rate in rows per second, including its startup time.
 timed() {
     local start end
     start=$(date +%s%N)
@@ -211,11 +213,11 @@ measure_import() {
     alternate "$1" kalamdb peers
 }
 
-# ---- UPDATE and DELETE of one row by key; each client has rows of its own, 1,000 to update ----
+# ---- UPDATE and DELETE of one row by key; each client has its own rows, and updates 1,000 of them ----
 
 set_up_update() {
     as_root "CREATE TABLE bench.mutable $message_columns WITH (TYPE = 'USER')"
-    fill "$work/tokens" 64 1 1000 "INSERT INTO bench.mutable $message_names VALUES" \
+    insert_rows "$work/tokens" 64 1 1000 "INSERT INTO bench.mutable $message_names VALUES" \
         "({n:6}, 1000, 'user', '$content')" --first-id 100000
     psql_run <<SQL
 CREATE TABLE mutable $message_columns;
@@ -232,9 +234,9 @@ SQL
 }
 
 measure_update() {
-    # A time in microseconds grows faster than the rows, so that each update changes its row.
+    # The values start at the current time in microseconds, which grows faster than they do, so each update is a change.
     kalamdb() {
-        ask_kalamdb update.kalamdb 64 "$seconds" 'Updated 1 row' \
+        measure_kalamdb update.kalamdb 64 "$seconds" 'Updated 1 row' \
             "UPDATE bench.mutable SET conversation_id = {n:16}, content = '$content' WHERE id = {r:6:100000:100999}" \
             --first-id "$(date +%s%6N)"
     }
@@ -252,14 +254,14 @@ DELETE FROM doomed WHERE id = :id;
 SQL
 }
 
-# Every row is deleted once, so rows and not time end a run.
+# Each row is deleted once, so a run is limited by the number of rows instead of a duration.
 measure_delete() {
     local each=$((700 * seconds))
     kalamdb() {
         local first=$(($(date +%s) * 1000000))
-        fill "$work/tokens" 64 "$seconds" 700 "INSERT INTO bench.doomed $message_names VALUES" \
+        insert_rows "$work/tokens" 64 "$seconds" 700 "INSERT INTO bench.doomed $message_names VALUES" \
             "({n:16}, 1000, 'user', '$content')" --first-id $first
-        sleep 2 # what the rows above left to do in the background; PostgreSQL has its VACUUM and CHECKPOINT
+        sleep 2 # let the background work of the inserts finish, as VACUUM and CHECKPOINT do for PostgreSQL
         run delete.kalamdb load --mode sql --port "$port" --tokens "$work/tokens" --pid "$server_pid" --connections 64 \
             --requests $each \
             --expect 'Deleted 1 row' --sql 'DELETE FROM bench.doomed WHERE id = {n:16}' --first-id $first
@@ -282,7 +284,7 @@ SQL
 set_up_group() {
     as_root "CREATE TABLE bench.facts (id BIGINT PRIMARY KEY, kind TEXT NOT NULL, n INT NOT NULL,
         amount DOUBLE NOT NULL) WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PUBLIC')"
-    fill "$root_token" 4 $((facts / 4000)) 1000 'INSERT INTO bench.facts (id, kind, n, amount) VALUES' \
+    insert_rows "$root_token" 4 $((facts / 4000)) 1000 'INSERT INTO bench.facts (id, kind, n, amount) VALUES' \
         "({n:9}, 'kind-{r:3:0:999}', {r:5:0:99999}, {r:5:0:99999}.{r:2:0:99})" --first-id 100000000 \
         --stride $((facts / 4))
     psql_run <<SQL
@@ -299,7 +301,7 @@ measure_group() {
     local sql
     # shellcheck disable=SC2059
     sql=$(printf "$group_sql" bench.facts)
-    kalamdb() { ask_kalamdb group.kalamdb 1 "$single_seconds" '"row_count":1000' "$sql"; }
+    kalamdb() { measure_kalamdb group.kalamdb 1 "$single_seconds" '"row_count":1000' "$sql"; }
     peers() {
         run group.duckdb "$bin/duckdb_group" --rows $facts --kinds 1000 --threads 1 --runs 20 --sql "$sql"
         run group.duckdb-2 "$bin/duckdb_group" --rows $facts --kinds 1000 --threads 2 --runs 20 --sql "$sql"
@@ -308,21 +310,21 @@ measure_group() {
     alternate "$1" kalamdb peers
 }
 
-# ---- the worst INSERT of a user while another one writes many rows ----
+# ---- the worst INSERT latency of one user while another user writes many rows ----
 
-crowd() { as_root "SET statement_timeout = 600000; $1"; }
+run_long_statement() { as_root "SET statement_timeout = 600000; $1"; }
 
 set_up_neighbour() {
     as_root "CREATE TABLE bench.crowd (id BIGINT PRIMARY KEY, v BIGINT, content TEXT) WITH (TYPE = 'USER')"
     as_root "CREATE TABLE bench.many (id BIGINT PRIMARY KEY, v BIGINT, content TEXT) WITH (TYPE = 'USER')"
-    crowd "INSERT INTO bench.many SELECT i, i, '$content' FROM generate_series(1, $many_rows) AS g(i)"
+    run_long_statement "INSERT INTO bench.many SELECT i, i, '$content' FROM generate_series(1, $many_rows) AS g(i)"
 }
 
-beside() { # NAME SQL: single INSERTs of another user until the statement has ended
+measure_during() { # NAME SQL: measures another user's single-row INSERTs while the statement runs
     local start pid
     wait_for_quiet
     start=$(date +%s%N)
-    crowd "$2" &
+    run_long_statement "$2" &
     pid=$!
     run "neighbour-$1.kalamdb" load --mode insert --table bench.messages --port "$port" --tokens "$work/token" \
         --connections 1 --while $pid --expect 'Inserted 1 row'
@@ -332,19 +334,20 @@ beside() { # NAME SQL: single INSERTs of another user until the statement has en
 
 measure_neighbour() {
     local series="FROM generate_series(1, $crowd_rows) AS g(i)"
-    beside insert "INSERT INTO bench.crowd SELECT i, i, '$content' $series"
-    beside update "UPDATE bench.crowd SET v = v + 1 WHERE TRUE"
-    beside transaction "BEGIN; UPDATE bench.crowd SET v = v + 1 WHERE TRUE; COMMIT"
-    beside create-as "CREATE TABLE bench.copied AS SELECT * FROM bench.crowd"
-    beside check "ALTER TABLE bench.many ADD CONSTRAINT plain CHECK (v > 0)"
-    beside check-regex "ALTER TABLE bench.many ADD CONSTRAINT costly CHECK (regexp_like(content, '^[A-Z][a-z ]+ fox'))"
-    crowd "DELETE FROM bench.crowd WHERE TRUE"
+    measure_during insert "INSERT INTO bench.crowd SELECT i, i, '$content' $series"
+    measure_during update "UPDATE bench.crowd SET v = v + 1 WHERE TRUE"
+    measure_during transaction "BEGIN; UPDATE bench.crowd SET v = v + 1 WHERE TRUE; COMMIT"
+    measure_during create-as "CREATE TABLE bench.copied AS SELECT * FROM bench.crowd"
+    measure_during check "ALTER TABLE bench.many ADD CONSTRAINT plain CHECK (v > 0)"
+    measure_during check-regex \
+        "ALTER TABLE bench.many ADD CONSTRAINT costly CHECK (regexp_like(content, '^[A-Z][a-z ]+ fox'))"
+    run_long_statement "DELETE FROM bench.crowd WHERE TRUE"
     as_root 'DROP TABLE bench.copied'
     as_root 'ALTER TABLE bench.many DROP CONSTRAINT plain'
     as_root 'ALTER TABLE bench.many DROP CONSTRAINT costly'
 }
 
-# ---- what a repeated statement costs before it runs: the unit test of plans prints it ----
+# ---- the time to bind a repeated statement, which the unit test sql/plan prints ----
 
 measure_bind() {
     local line

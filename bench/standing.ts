@@ -12,7 +12,7 @@ import { Server } from '../tests/it/lib/server.js';
 
 const queries = Number(process.env.KL_BENCH_QUERIES ?? 100_000);
 const rows = Number(process.env.KL_BENCH_ROWS ?? 200_000);
-const [ROWS_AT_ONCE, ROUNDS, CLIENTS, USERS] = [100, 5, 64, Math.ceil(queries / 10)];
+const [ROWS_PER_INSERT, ROUNDS, CLIENTS, USERS] = [100, 5, 64, Math.ceil(queries / 10)];
 
 // The queries match values from 10i to 10i + 4, and the rows have 10i + 7, so they fall between the queries and match
 // none.
@@ -47,8 +47,8 @@ let lastId = 0;
 async function insert(server: Server, table: string, n: number): Promise<number> {
   const before = writersNs(server);
   const row = () => `(${++lastId}, 't${lastId % 100}', ${10 * Math.floor(Math.random() * queries) + 7})`;
-  for (let i = 0; i < n; i += ROWS_AT_ONCE) {
-    await server.root().ok(`INSERT INTO ${table} VALUES ${Array.from({ length: ROWS_AT_ONCE }, row).join(',')}`);
+  for (let i = 0; i < n; i += ROWS_PER_INSERT) {
+    await server.root().ok(`INSERT INTO ${table} VALUES ${Array.from({ length: ROWS_PER_INSERT }, row).join(',')}`);
   }
   return (writersNs(server) - before) / 1000 / n;
 }
@@ -74,13 +74,13 @@ for (const [name, condition, ending] of cases) {
   const started = since(start);
   const current = "SELECT count(*) FROM system.topic_queries WHERE state = 'current'";
   assert.equal(Number(await server.root().value(current)), queries);
-  const [without, beside]: number[][] = [[], []];
+  const [without, withQueries]: number[][] = [[], []];
   for (let round = 0; round < ROUNDS; round++) { // alternate, so that both servers run under the same machine load
     without!.push(await insert(plain, 'b.rows', rows / ROUNDS));
-    beside!.push(await insert(server, 'b.rows', rows / ROUNDS));
+    withQueries!.push(await insert(server, 'b.rows', rows / ROUNDS));
   }
   assert.equal(Number(await server.root().value('SELECT messages FROM system.topics')), 0);
-  const [a, b] = [median(without!), median(beside!)];
+  const [a, b] = [median(without!), median(withQueries!)];
   console.log(`${name.padEnd(30)} without ${a.toFixed(2)}, with ${b.toFixed(2)}: ${(b - a).toFixed(2)} more;`
     + ` added in ${added}, started in ${started}`);
   await Promise.all([plain.stop(), server.stop()]);

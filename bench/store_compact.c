@@ -4,9 +4,9 @@
 #include <rocksdb/c.h>
 #include <stdlib.h>
 
-static void check(const char *doing, const char *error) {
+static void check(const char *step, const char *error) {
     if (error != NULL) {
-        kl_bench_die("%s: %s", doing, error);
+        kl_bench_die("%s: %s", step, error);
     }
 }
 
@@ -25,13 +25,14 @@ int main(int argc, char **argv) {
     rocksdb_t *db = rocksdb_open_column_families(db_options, argv[1], (int)n, (const char *const *)names,
         (const rocksdb_options_t *const *)cf_options, families, &error);
     check("cannot open the store", error);
-    rocksdb_compactoptions_t *how = rocksdb_compactoptions_create();
-    rocksdb_compactoptions_set_bottommost_level_compaction(how, 2); /* 2 forces compaction of the bottom level */
+    rocksdb_compactoptions_t *compact_options = rocksdb_compactoptions_create();
+    rocksdb_compactoptions_set_bottommost_level_compaction(
+        compact_options, 2); /* 2 forces compaction of the bottom level */
     for (size_t i = 0; i < n; i++) {
-        rocksdb_compact_range_cf_opt(db, families[i], how, NULL, 0, NULL, 0);
+        rocksdb_compact_range_cf_opt(db, families[i], compact_options, NULL, 0, NULL, 0);
         rocksdb_column_family_handle_destroy(families[i]);
     }
-    rocksdb_compactoptions_destroy(how);
+    rocksdb_compactoptions_destroy(compact_options);
     rocksdb_close(db);
     rocksdb_load_latest_options_destroy(db_options, names, cf_options, n);
     rocksdb_env_destroy(env);

@@ -22,26 +22,26 @@ interface Peer {
 
 function open(peer: Peer, method: string, path: string, body = ''): Promise<IncomingMessage> {
   const headers = { authorization: `Bearer ${peer.token}`, 'content-type': 'text/plain' };
-  return new Promise((resolve, reject) => request(`${peer.base}/${path}`, { method, headers, agent }, (answer) =>
-    answer.statusCode! < 300 ? resolve(answer) : reject(new Error(`${peer.name}: ${method} ${answer.statusCode}`)))
+  return new Promise((resolve, reject) => request(`${peer.base}/${path}`, { method, headers, agent }, (reply) =>
+    reply.statusCode! < 300 ? resolve(reply) : reject(new Error(`${peer.name}: ${method} ${reply.statusCode}`)))
     .on('error', reject).end(body));
 }
 
-async function ask(...what: Parameters<typeof open>): Promise<IncomingMessage> {
-  const answer = await open(...what);
-  await once(answer.resume(), 'end');
-  return answer;
+async function send(...args: Parameters<typeof open>): Promise<IncomingMessage> {
+  const reply = await open(...args);
+  await once(reply.resume(), 'end');
+  return reply;
 }
 
 /** Returns the total append rate. Each writer has its own stream, and waits for each append before sending the next. */
 async function appendsPerSecond(peer: Peer, writers: number): Promise<number> {
   const paths = Array.from({ length: writers }, (_, i) => `appends-${writers}-${i}`);
-  await Promise.all(paths.map((path) => ask(peer, 'PUT', path)));
+  await Promise.all(paths.map((path) => send(peer, 'PUT', path)));
   const began = performance.now();
   let n = 0;
   await Promise.all(paths.map(async (path) => {
     for (; performance.now() < began + SECONDS * 1000; n++) {
-      await ask(peer, 'POST', path, WORD);
+      await send(peer, 'POST', path, WORD);
     }
   }));
   return n / ((performance.now() - began) / 1000);
@@ -49,14 +49,14 @@ async function appendsPerSecond(peer: Peer, writers: number): Promise<number> {
 
 /** Returns the sorted latencies from sending an append until its event arrives, in milliseconds. */
 async function delays(peer: Peer): Promise<number[]> {
-  await ask(peer, 'PUT', 'followed');
+  await send(peer, 'PUT', 'followed');
   const events = await open(peer, 'GET', 'followed?offset=-1&live=sse');
   let arrived = (_at: number) => {};
   events.on('data', (bytes: Buffer) => bytes.includes(WORD.trim()) && arrived(performance.now()));
   const all: number[] = [];
   for (const end = performance.now() + SECONDS * 1000; performance.now() < end;) {
     const sent = performance.now();
-    const [at] = await Promise.all([new Promise<number>((r) => (arrived = r)), ask(peer, 'POST', 'followed', WORD)]);
+    const [at] = await Promise.all([new Promise<number>((r) => (arrived = r)), send(peer, 'POST', 'followed', WORD)]);
     all.push(at - sent);
   }
   events.destroy();
@@ -65,14 +65,14 @@ async function delays(peer: Peer): Promise<number[]> {
 
 /** Returns the median time of 21 reads of a whole stream with 2,000 appends, in milliseconds. */
 async function catchUp(peer: Peer): Promise<number> {
-  await ask(peer, 'PUT', 'late');
+  await send(peer, 'PUT', 'late');
   for (let i = 0; i < 100; i++) {
-    await Promise.all(Array.from({ length: 20 }, () => ask(peer, 'POST', 'late', WORD)));
+    await Promise.all(Array.from({ length: 20 }, () => send(peer, 'POST', 'late', WORD)));
   }
   const all: number[] = [];
   while (all.length < 21) {
     const began = performance.now();
-    if (!(await ask(peer, 'GET', 'late?offset=-1')).headers['stream-up-to-date']) {
+    if (!(await send(peer, 'GET', 'late?offset=-1')).headers['stream-up-to-date']) {
       throw new Error(`${peer.name} did not return the whole stream`);
     }
     all.push(performance.now() - began);

@@ -8,7 +8,7 @@
 #define MARK '~'
 #define WIDTH_MAX 19
 
-struct kl_bench_hole {
+struct kl_bench_placeholder {
     size_t at; /* offset in the request */
     unsigned width;
     bool random, ends_row; /* if ends_row is set, the {n} counter is incremented after this placeholder */
@@ -32,17 +32,17 @@ static void append(struct text *t, char c) {
     t->data[t->len] = '\0';
 }
 
-static struct kl_bench_hole *add_hole(struct kl_bench_template *t) {
-    t->holes = reallocarray(t->holes, t->n_holes + 1, sizeof(*t->holes));
-    if (t->holes == NULL) {
+static struct kl_bench_placeholder *add_placeholder(struct kl_bench_template *t) {
+    t->placeholders = reallocarray(t->placeholders, t->n_placeholders + 1, sizeof(*t->placeholders));
+    if (t->placeholders == NULL) {
         kl_bench_die("out of memory");
     }
-    t->holes[t->n_holes] = (struct kl_bench_hole){0};
-    return &t->holes[t->n_holes++];
+    t->placeholders[t->n_placeholders] = (struct kl_bench_placeholder){0};
+    return &t->placeholders[t->n_placeholders++];
 }
 
 /* Parses and records the placeholder whose '{' is at `at`, and returns a pointer to the byte after it. */
-static const char *read_hole(struct kl_bench_template *t, const char *at) {
+static const char *read_placeholder(struct kl_bench_template *t, const char *at) {
     unsigned long long min = 0, max = 0;
     unsigned width = 0;
     int used = 0;
@@ -54,7 +54,7 @@ static const char *read_hole(struct kl_bench_template *t, const char *at) {
     if (used == 0 || width < 1 || width > WIDTH_MAX || max < min) {
         kl_bench_die("invalid placeholder: %.40s", at);
     }
-    struct kl_bench_hole *h = add_hole(t);
+    struct kl_bench_placeholder *h = add_placeholder(t);
     h->width = width;
     h->random = !counts;
     h->min = min;
@@ -71,28 +71,28 @@ static void expand(struct kl_bench_template *t, const char *text, struct text *o
             append(out, *text++);
             continue;
         }
-        text = read_hole(t, text);
-        for (unsigned i = 0; i < t->holes[t->n_holes - 1].width; i++) {
+        text = read_placeholder(t, text);
+        for (unsigned i = 0; i < t->placeholders[t->n_placeholders - 1].width; i++) {
             append(out, MARK);
         }
     }
 }
 
 static void end_row(struct kl_bench_template *t) {
-    if (t->n_holes > 0) {
-        t->holes[t->n_holes - 1].ends_row = true;
+    if (t->n_placeholders > 0) {
+        t->placeholders[t->n_placeholders - 1].ends_row = true;
     }
 }
 
-static void find_holes(struct kl_bench_template *t, size_t body_at) {
+static void locate_placeholders(struct kl_bench_template *t, size_t body_at) {
     char *at = t->request + body_at;
-    for (size_t i = 0; i < t->n_holes; i++) {
+    for (size_t i = 0; i < t->n_placeholders; i++) {
         at = strchr(at, MARK);
-        if (at == NULL || strspn(at, "~") != t->holes[i].width) {
+        if (at == NULL || strspn(at, "~") != t->placeholders[i].width) {
             kl_bench_die("placeholders must not be adjacent");
         }
-        t->holes[i].at = (size_t)(at - t->request);
-        at += t->holes[i].width;
+        t->placeholders[i].at = (size_t)(at - t->request);
+        at += t->placeholders[i].width;
     }
 }
 
@@ -109,7 +109,7 @@ void kl_bench_template_init(struct kl_bench_template *t, const struct kl_bench_t
     char *body = kl_bench_sql_body(sql.data);
     size_t body_len = strlen(body);
     t->request = kl_bench_http_post(o->path, o->token, body, body_len, &t->request_len);
-    find_holes(t, t->request_len - body_len);
+    locate_placeholders(t, t->request_len - body_len);
     free(body);
     free(sql.data);
 }
@@ -122,8 +122,8 @@ static void put_digits(char *at, unsigned n, uint64_t value) {
 }
 
 void kl_bench_template_fill(struct kl_bench_template *t, uint64_t (*random)(void)) {
-    for (size_t i = 0; i < t->n_holes; i++) {
-        const struct kl_bench_hole *h = &t->holes[i];
+    for (size_t i = 0; i < t->n_placeholders; i++) {
+        const struct kl_bench_placeholder *h = &t->placeholders[i];
         uint64_t value = h->random ? h->min + random() % h->count : t->next;
         put_digits(t->request + h->at, h->width, value);
         t->next += h->ends_row;

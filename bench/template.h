@@ -10,12 +10,12 @@
 
 #include "common.h"
 
-struct kl_bench_hole;
+struct kl_bench_placeholder;
 struct kl_bench_template {
     char *request; /* complete HTTP request, with the numbers from the last kl_bench_template_fill */
     size_t request_len;
-    struct kl_bench_hole *holes;
-    size_t n_holes;
+    struct kl_bench_placeholder *placeholders;
+    size_t n_placeholders;
     uint64_t next; /* value of {n} for the next row */
 };
 

@@ -21,9 +21,9 @@ function run(program: string, ...args: string[]): Record<string, number> {
   const text = execFileSync(join(build, 'bench', program), args, { maxBuffer: 1 << 24 }).toString();
   return Object.fromEntries([...text.matchAll(/(\w+)=([\d.]+)/g)].map((m) => [m[1]!, Number(m[2])]));
 }
-const take = (mode: string, ...args: string[]) =>
+const consumeRate = (mode: string, ...args: string[]) =>
   run('kl_topic_take', '--mode', mode, '--duration-ms', String(seconds * 1000), ...args).messages_per_s!;
-const show = (what: string, rate: number) => console.log(`${what.padEnd(44)} ${Math.round(rate)} per second`);
+const show = (label: string, rate: number) => console.log(`${label.padEnd(44)} ${Math.round(rate)} per second`);
 
 async function consume(server: Server): Promise<void> {
   const root = server.root();
@@ -34,9 +34,9 @@ async function consume(server: Server): Promise<void> {
     const series = `generate_series(${i * 10_000}, ${i * 10_000 + 9999})`;
     await root.ok(`INSERT INTO t.rows SELECT i, '${value}' FROM ${series} AS g(i)`);
   }
-  const who = ['--port', String(server.port), '--tokens', token];
-  show('KalamDB over HTTP: consume, acknowledge', take('http', ...who));
-  show('KalamDB over a WebSocket, one batch ahead', take('ws', ...who));
+  const connection = ['--port', String(server.port), '--tokens', token];
+  show('KalamDB over HTTP: consume, acknowledge', consumeRate('http', ...connection));
+  show('KalamDB over a WebSocket, one batch ahead', consumeRate('ws', ...connection));
 }
 
 async function redis(): Promise<void> {
@@ -48,25 +48,25 @@ async function redis(): Promise<void> {
     await new Promise((done) => setTimeout(done, 50));
   }
   const fill = "for i = 1, 20000 do redis.call('XADD', 's', '*', 'v', ARGV[1]) end";
-  for (const [mode, what] of [['redis', 'XREADGROUP, XACK'], ['redis2', 'one batch ahead']] as const) {
+  for (const [mode, label] of [['redis', 'XREADGROUP, XACK'], ['redis2', 'one batch ahead']] as const) {
     cli('DEL', 's');
     cli('XGROUP', 'CREATE', 's', 'g', '0', 'MKSTREAM');
     for (let i = 0; i < 10 * seconds; i++) {
       cli('EVAL', fill, '0', value);
     }
-    show(`Redis Streams: ${what}`, take(mode, '--socket', path));
+    show(`Redis Streams: ${label}`, consumeRate(mode, '--socket', path));
   }
   child.kill('SIGKILL');
 }
 
 async function inserts(server: Server): Promise<void> {
   await server.root().ok('CREATE TOPIC bench.log');
-  for (const [i, how] of ['without', 'with', 'without', 'with'].entries()) {
-    await server.root().ok(`ALTER TOPIC bench.log ${how === 'with' ? 'ADD' : 'DROP'} SOURCE bench.messages ON INSERT`)
+  for (const [i, usage] of ['without', 'with', 'without', 'with'].entries()) {
+    await server.root().ok(`ALTER TOPIC bench.log ${usage === 'with' ? 'ADD' : 'DROP'} SOURCE bench.messages ON INSERT`)
       .catch(() => undefined); // the first DROP fails, because there is no source yet
     const { throughput } = run('kl_load', '--port', String(server.port), '--mode', 'insert', '--tokens', tokens,
       '--connections', '64', '--first-id', `${i + 1}0000000000000000`, '--duration-ms', String(seconds * 1000));
-    show(`INSERT at 64 clients ${how} a source`, throughput!);
+    show(`INSERT at 64 clients ${usage} a source`, throughput!);
   }
 }
 
@@ -77,8 +77,8 @@ writeFileSync(token, server.rootToken());
 await consume(server);
 await redis();
 run('kl_bench_setup', ...port, '--root-token', token, '--users', '64', '--tokens', tokens, '--rows', '0');
-const way = run('kl_topic_push', ...port, '--tokens', token);
-console.log(`from the commit of a row, p50: live event ${way.event_p50_us} us, message ${way.message_p50_us} us`);
+const push = run('kl_topic_push', ...port, '--tokens', token);
+console.log(`from the commit of a row, p50: live event ${push.event_p50_us} us, message ${push.message_p50_us} us`);
 await inserts(server);
 await server.stop();
 process.exit(0);

@@ -4,15 +4,15 @@ import { context } from 'esbuild';
 
 export const server = process.env.KALAMDB_URL ?? 'http://127.0.0.1:8080';
 
-export async function servePage(folder: string): Promise<void> {
+export async function servePage(dir: string): Promise<void> {
   const page = await context({
-    entryPoints: [resolve(folder, 'page')],
-    outdir: folder,
+    entryPoints: [resolve(dir, 'page')],
+    outdir: dir,
     bundle: true,
     write: false,
     define: { SERVER: JSON.stringify(server) },
   });
-  const serve = (at: number) => page.serve({ servedir: folder, host: '127.0.0.1', port: at });
+  const serve = (at: number) => page.serve({ servedir: dir, host: '127.0.0.1', port: at });
   const { PORT } = process.env;
   // If another example is using port 5180, a free port is chosen.
   const { port } = await (PORT ? serve(Number(PORT)) : serve(5180).catch(() => serve(0)));

@@ -13,11 +13,11 @@ import { execFileSync } from "node:child_process";
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 
-const MAX_CIRCLE = 3;
+const MAX_CYCLE = 3;
 const args = process.argv.slice(2);
 const build = args.includes("--build") ? args[args.indexOf("--build") + 1] : "build/release";
 const shown = args.includes("--all") ? Infinity : 40;
-const [steps, large] =
+const [allowedViolations, allowedCycles] =
     args.includes("--allow") ? args[args.indexOf("--allow") + 1].split(",").map(Number) : [0, 0];
 
 function listed(file: string, pattern: RegExp): string[] {
@@ -25,35 +25,35 @@ function listed(file: string, pattern: RegExp): string[] {
 }
 
 // The layer of each directory, counted from the bottom. A directory ranks above all of its subdirectories.
-const places = new Map<string, number>();
-for (const hall of listed("src/CMakeLists.txt", /foreach\(folder ([^)]*)\)/)) {
-    for (const inner of listed(`src/${hall}/CMakeLists.txt`, /set\(folders ([^)]*)\)/))
-        places.set(`src/${hall}/${inner}`, places.size);
-    places.set(`src/${hall}`, places.size);
+const ranks = new Map<string, number>();
+for (const outer of listed("src/CMakeLists.txt", /foreach\(folder ([^)]*)\)/)) {
+    for (const inner of listed(`src/${outer}/CMakeLists.txt`, /set\(folders ([^)]*)\)/))
+        ranks.set(`src/${outer}/${inner}`, ranks.size);
+    ranks.set(`src/${outer}`, ranks.size);
 }
 // Returns the layer of a file. More deeply nested directories have the layer of their second-level ancestor.
-const place = (file: string) =>
-    places.get(dirname(file).split("/").slice(0, 3).join("/"));
+const rankOf = (file: string) =>
+    ranks.get(dirname(file).split("/").slice(0, 3).join("/"));
 
-function files(folder: string): string[] {
-    return readdirSync(folder, { withFileTypes: true }).flatMap((e) => {
-        if (e.isDirectory()) return files(join(folder, e.name));
-        return /\.(c|h|def)$/.test(e.name) ? [join(folder, e.name)] : [];
+function files(dir: string): string[] {
+    return readdirSync(dir, { withFileTypes: true }).flatMap((e) => {
+        if (e.isDirectory()) return files(join(dir, e.name));
+        return /\.(c|h|def)$/.test(e.name) ? [join(dir, e.name)] : [];
     });
 }
 
 // Functions that may be called from only one directory.
-const doors = new Map([["kl_store_commit", "src/log"]]);
+const restricted = new Map([["kl_store_commit", "src/log"]]);
 
 const upward: string[] = [];
-function check(from: string, to: string, how: string) {
-    const a = place(from), b = place(to);
-    if (a !== undefined && b !== undefined && b > a) upward.push(`${from} ${how} ${to}`);
+function check(from: string, to: string, relation: string) {
+    const a = rankOf(from), b = rankOf(to);
+    if (a !== undefined && b !== undefined && b > a) upward.push(`${from} ${relation} ${to}`);
 }
 
 const sources = files("src");
 for (const file of sources) {
-    if (place(file) === undefined) upward.push(`${file} is in a directory that no CMakeLists.txt lists`);
+    if (rankOf(file) === undefined) upward.push(`${file} is in a directory that no CMakeLists.txt lists`);
     for (const m of readFileSync(file, "utf8").matchAll(/^#include "([^"]+)"/gm)) {
         if (existsSync(`src/${m[1]}`)) check(file, `src/${m[1]}`, "includes");
     }
@@ -88,14 +88,14 @@ for (const [file, names] of needs) {
         const other = owner.get(name);
         if (other && other !== file && !to.has(other) && !data.has(name)) to.set(other, name);
         if (other) check(file, other, `calls ${name} of`);
-        if (doors.has(name) && dirname(file) !== doors.get(name))
-            upward.push(`${file} calls ${name}, which only ${doors.get(name)}/ may call`);
+        if (restricted.has(name) && dirname(file) !== restricted.get(name))
+            upward.push(`${file} calls ${name}, which only ${restricted.get(name)}/ may call`);
     }
     calls.set(file, to);
 }
 
 // Finds cycles as strongly connected components; see Tarjan, "Depth-first search and linear graph algorithms" (1972).
-const circles: string[][] = [];
+const cycles: string[][] = [];
 const index = new Map<string, number>(), low = new Map<string, number>();
 const stack: string[] = [];
 function visit(file: string) {
@@ -107,8 +107,8 @@ function visit(file: string) {
         if (stack.includes(to)) low.set(file, Math.min(low.get(file)!, low.get(to)!));
     }
     if (low.get(file) !== index.get(file)) return;
-    const circle = stack.splice(stack.indexOf(file));
-    if (circle.length > MAX_CIRCLE) circles.push(circle.sort());
+    const cycle = stack.splice(stack.indexOf(file));
+    if (cycle.length > MAX_CYCLE) cycles.push(cycle.sort());
 }
 for (const file of calls.keys()) if (!index.has(file)) visit(file);
 
@@ -116,11 +116,11 @@ function print(lines: string[]) {
     for (const line of lines.slice(0, shown)) console.log(line);
     if (lines.length > shown) console.log(`... and ${lines.length - shown} more; see them with --all`);
 }
-const fine = upward.length <= steps && circles.length <= large;
+const fine = upward.length <= allowedViolations && cycles.length <= allowedCycles;
 if (!fine || args.includes("--all")) {
     print(upward.sort());
-    print(circles.map((c) => `cycle of ${c.length} files: ${c.join(" ")}`));
+    print(cycles.map((c) => `cycle of ${c.length} files: ${c.join(" ")}`));
 }
-console.log(`${sources.length} files, ${upward.length} layer violations, ${circles.length} cycles of more than ` +
-    `${MAX_CIRCLE} files`);
+console.log(`${sources.length} files, ${upward.length} layer violations, ${cycles.length} cycles of more than ` +
+    `${MAX_CYCLE} files`);
 process.exit(fine ? 0 : 1);

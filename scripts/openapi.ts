@@ -4,13 +4,13 @@ import type { Endpoint, Field, Messages } from './messages.js';
 type Schema = Record<string, unknown>;
 
 /** Splits a type at each separator that is not nested inside brackets. */
-function splitType(type: string, sign: string): string[] {
+function splitType(type: string, separator: string): string[] {
   const parts = [''];
   let depth = 0;
   for (const c of type) {
     if ('{(<'.includes(c)) depth++;
     else if ('})>'.includes(c)) depth--;
-    if (c === sign && depth === 0) parts.push('');
+    if (c === separator && depth === 0) parts.push('');
     else parts[parts.length - 1] += c;
   }
   return parts.map((part) => part.trim()).filter(Boolean);

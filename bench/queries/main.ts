@@ -8,16 +8,16 @@ import { Draw, asLiteral, type Statement } from '../../tests/it/lib/app/draw.js'
 import { sqlKinds } from '../../tests/it/lib/app/grammar.js';
 import { drizzleKinds, kyselyKinds, prismaKinds, type Kinds } from '../../tests/it/lib/app/orms.js';
 import { createIndexes, createTable, drawSchema, type Schema } from '../../tests/it/lib/app/schema.js';
-import { answer, difference, load, protect, work } from '../../tests/it/lib/app/sides.js';
+import { runStatement, difference, load, addPolicies, measureWork } from '../../tests/it/lib/app/sides.js';
 import { flush } from '../../tests/it/lib/cold.js';
 import { Postgres } from '../../tests/it/lib/pg.js';
-import { Pair } from '../../tests/it/lib/pgbeside.js';
+import { Pair } from '../../tests/it/lib/pgpair.js';
 import { freePort } from '../../tests/it/lib/ports.js';
 import { Random } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
 import { Wire } from '../../tests/it/lib/wire.js';
 import { isOver, report, type Both, type Result, type WriterEffect } from './report.js';
-import { HttpTimer, WireTimer, manners, medians, type Manner, type Run } from './timing.js';
+import { HttpTimer, WireTimer, sendModes, medians, type SendMode, type Run } from './timing.js';
 
 const usage = `make bench NAME=queries ARGS='...'
   --seed N          repeat an earlier run (default: a random seed)
@@ -27,7 +27,7 @@ const usage = `make bench NAME=queries ARGS='...'
   --policies        make all tables SHARED, and read them as a user whose policies hide some rows
   --kinds PATTERN   run only the kinds of statements whose names match, such as 'join|drizzle'
   --only 2.17,3     run only these statements and schemas of the seed, and print their tables
-  --sent MODE       send all statements in one mode: ${manners.join(', ')}
+  --sent MODE       send all statements in one mode: ${sendModes.join(', ')}
   --rows-only       compare results and the number of rows examined, without timing
   --quick           skip concurrent writers, the growth test and Prisma
   --worst N         number of statements to print with their plans (default 20)
@@ -40,13 +40,13 @@ const { values: options } = parseArgs({
     'rows-only': flag, 'quick': flag, 'worst': text, 'json': text, 'check': flag, 'policies': flag, 'help': flag,
   },
 });
-if (options.help || (options.sent && !manners.includes(options.sent as Manner))) {
+if (options.help || (options.sent && !sendModes.includes(options.sent as SendMode))) {
   console.log(usage);
   process.exit(options.help ? 0 : 2);
 }
 
 const TURNS_MS = 100; // time budget for alternating runs of one statement on both servers
-const MOST_ROWS = 5000; // statements with larger results are skipped
+const MAX_ROWS = 5000; // statements with larger results are skipped
 const seed = Number(options.seed ?? Math.floor(Math.random() * 2 ** 31));
 const only = options.only?.split(',');
 const timed = !options['rows-only'];
@@ -111,7 +111,7 @@ class Database {
     await db.pair.here.rows("SET statement_timeout = '10s'");
     const { here, there } = await db.connect();
     if (options.policies) {
-      await protect(db.pair, db.schema, db.namespace, r);
+      await addPolicies(db.pair, db.schema, db.namespace, r);
       await Promise.all([db.pair, new Pair(here, there)].map((pair) => pair.ok('SET ROLE reader')));
     }
     db.timers = [new WireTimer(here), new WireTimer(there)];
@@ -152,26 +152,26 @@ class Database {
     for (let i = 0; i < 2 * this.setting.statements && results.length < this.setting.statements; i++) {
       const [r, name] = [new Random(seeds.int(2 ** 31)), `${this.setting.number}.${i}`];
       if (!only || only.includes(name) || only.includes(`${this.setting.number}`)) {
-        const manner = r.pick(manners);
+        const manner = r.pick(sendModes);
         const statement = await kinds[r.pick(families[i % families.length])](new Draw(r, this.schema));
-        const result = await this.compare(name, statement, options.sent as Manner ?? manner);
+        const result = await this.compare(name, statement, options.sent as SendMode ?? manner);
         results.push(...(result ? [result] : []));
         skipped += result ? 0 : 1;
       }
     }
     await prisma?.close();
     if (skipped > 0) {
-      console.log(`  ${skipped} replaced, because PostgreSQL takes over a second or returns over ${MOST_ROWS} rows`);
+      console.log(`  ${skipped} replaced, because PostgreSQL takes over a second or returns over ${MAX_ROWS} rows`);
     }
     return results;
   }
 
-  private async compare(name: string, statement: Statement, manner: Manner): Promise<Result | undefined> {
-    const theirs = await answer(this.pair.there, statement, manner === 'literals');
-    if (theirs.error?.C === '57014' || theirs.rows.length > MOST_ROWS) {
+  private async compare(name: string, statement: Statement, manner: SendMode): Promise<Result | undefined> {
+    const theirs = await runStatement(this.pair.there, statement, manner === 'literals');
+    if (theirs.error?.C === '57014' || theirs.rows.length > MAX_ROWS) {
       return undefined;
     }
-    const ours = await answer(this.pair.here, statement, manner === 'literals');
+    const ours = await runStatement(this.pair.here, statement, manner === 'literals');
     let found = theirs.error ? `PostgreSQL rejects it: ${theirs.error.M}` : difference(statement.sql, ours, theirs);
     if (manner === 'http' && !found) {
       const { error, results } = await client.sql(statement.sql, statement.values, this.namespace);
@@ -185,7 +185,7 @@ class Database {
   }
 
   async countRows(x: Result): Promise<void> {
-    x.work = await work(this.pair, x.statement, x.manner === 'literals');
+    x.work = await measureWork(this.pair, x.statement, x.manner === 'literals');
   }
 
   private async prepare({ statement, manner }: Result): Promise<Both<Run>> {
@@ -206,7 +206,7 @@ class Database {
    * Measures how much each reader slows down while another connection inserts rows continuously into the same server.
    * This modifies the tables.
    */
-  async besideWriters(readers: Result[]): Promise<WriterEffect[]> {
+  async measureWithWriters(readers: Result[]): Promise<WriterEffect[]> {
     const { children } = this.schema;
     const writers = await this.connect();
     await writers.ok('CREATE TABLE elsewhere (id BIGINT PRIMARY KEY, body TEXT)');
@@ -259,7 +259,7 @@ for (const setting of drawSettings().filter((s) => !only || only.some((name) => 
   const thorough = timed && !options.quick && !only && setting.number === 1;
   if (thorough) {
     const readers = right.filter((x) => x.statement.sql.includes(db.schema.children.name));
-    writers = await db.besideWriters(readers.slice(0, 20));
+    writers = await db.measureWithWriters(readers.slice(0, 20));
   }
   await db.drop();
   if (thorough) {

@@ -1,13 +1,13 @@
 // Prints the benchmark's report, and checks its targets.
 import { withLiterals, type Statement } from '../../tests/it/lib/app/draw.js';
 import { isCliff, type Work } from '../../tests/it/lib/app/sides.js';
-import { geometricMean, type Manner } from './timing.js';
+import { geometricMean, type SendMode } from './timing.js';
 
 export type Both<T> = [ours: T, theirs: T];
 export interface Result {
   name: string; // schema number and statement number, such as "2.17"
   statement: Statement;
-  manner: Manner;
+  manner: SendMode;
   archived: boolean;
   difference?: string;
   work?: Both<Work>;
@@ -27,7 +27,7 @@ const hasCliff = (x: Result) => x.work !== undefined && isCliff(...x.work);
 const growth = (x: Result, side: number) => x.ms![side] / x.tenthMs![side];
 const grows = (x: Result) => x.tenthMs && x.ms && growth(x, 0) > 3 && growth(x, 1) < 1.5;
 const rowsRatio = ({ work }: Result) => (work ? work[0].rows / (4 * work[1].rows + 1000) : 0);
-function figure(n: number): string {
+function formatted(n: number): string {
   if (!Number.isFinite(n)) return '-';
   return n.toFixed(n < 10 ? 2 : 0);
 }
@@ -39,15 +39,15 @@ function printTable(title: string, results: Result[], groupOf: (x: Result) => st
   for (const name of [...new Set(results.map(groupOf))].sort()) {
     const group = results.filter((x) => groupOf(x) === name);
     const timed = group.filter((x) => x.ms);
-    line(name, group.length, ...[0, 1].map((side) => figure(geometricMean(timed.map((x) => x.ms![side])))),
-      figure(geometricMean(timed.map(ratio))), figure(Math.max(...timed.map(ratio))), group.filter(isOver).length,
+    line(name, group.length, ...[0, 1].map((side) => formatted(geometricMean(timed.map((x) => x.ms![side])))),
+      formatted(geometricMean(timed.map(ratio))), formatted(Math.max(...timed.map(ratio))), group.filter(isOver).length,
       group.filter(hasCliff).length, group.filter((x) => x.difference).length);
   }
 }
 
 function printStatement(x: Result, plans: boolean): void {
   const facts = [x.difference,
-    x.ms && `${figure(ratio(x))} times: ${x.ms.map((ms) => ms.toFixed(3)).join(' ms, PG ')} ms`,
+    x.ms && `${formatted(ratio(x))} times: ${x.ms.map((ms) => ms.toFixed(3)).join(' ms, PG ')} ms`,
     x.work && `${x.work[0].rows} rows, PG ${x.work[1].rows}`];
   console.log(`\n${x.name} ${x.statement.kind}, ${x.manner}${x.archived ? ', archived' : ''}: ` +
     `${facts.filter(Boolean).join('; ')}\n  ${withLiterals(x.statement).replace(/ +/g, ' ')}`);
@@ -86,12 +86,12 @@ export function report(results: Result[], writers: WriterEffect[], worst: number
   for (const { what, factors } of writers) {
     const [ours, theirs] = [0, 1].map((side) => geometricMean(factors.map((f) => f[side])));
     const [most, theirMost] = [0, 1].map((side) => Math.max(...factors.map((f) => f[side])));
-    target(ours < 1.25 || ours <= theirs, `a reader's median with ${what}: ${figure(ours)} times, ` +
-      `PostgreSQL's ${figure(theirs)}; the worst ${figure(most)} and ${figure(theirMost)}`);
+    target(ours < 1.25 || ours <= theirs, `a reader's median with ${what}: ${formatted(ours)} times, ` +
+      `PostgreSQL's ${formatted(theirs)}; the worst ${formatted(most)} and ${formatted(theirMost)}`);
   }
   const twice = timed.filter((x) => x.tenthMs);
   if (twice.length > 0) {
-    const [ours, theirs] = [0, 1].map((side) => figure(geometricMean(twice.map((x) => growth(x, side)))));
+    const [ours, theirs] = [0, 1].map((side) => formatted(geometricMean(twice.map((x) => growth(x, side)))));
     console.log(`       ten times the rows take ${ours} times as long, in PostgreSQL ${theirs}; over 3 times where ` +
       `PostgreSQL stays below 1.5: ${twice.filter(grows).map((x) => x.name).join(' ') || 'none'}`);
   }

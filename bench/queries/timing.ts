@@ -6,8 +6,8 @@ import { asText, withLiterals, type Statement } from '../../tests/it/lib/app/dra
 import { bind, close, describe, execute, message, parse, query, sync, type Wire } from '../../tests/it/lib/wire.js';
 
 /** The modes in which a statement can be sent. A statement over HTTP is compared with a prepared one on PostgreSQL. */
-export const manners = ['prepared', 'unnamed', 'literals', 'transaction', 'http'] as const;
-export type Manner = typeof manners[number];
+export const sendModes = ['prepared', 'unnamed', 'literals', 'transaction', 'http'] as const;
+export type SendMode = typeof sendModes[number];
 
 /** Runs a statement once, and returns the elapsed milliseconds. */
 export type Run = () => Promise<number>;
@@ -20,15 +20,15 @@ export const geometricMean = (values: number[]) =>
 function exchange(socket: Socket, request: Buffer, isLast: (chunk: Buffer) => boolean): Promise<number> {
   return new Promise((done, fail) => {
     const closed = () => fail(new Error('the server has closed the connection'));
-    const take = (chunk: Buffer) => {
+    const onData = (chunk: Buffer) => {
       const now = performance.now();
       if (isLast(chunk)) {
-        socket.off('data', take).off('close', closed);
+        socket.off('data', onData).off('close', closed);
         const failed = chunk.includes('SERROR\0') || /^HTTP\/1.1 [^2]/.test(chunk.toString('latin1', 0, 10));
         failed ? fail(new Error(`${chunk.toString()}\nfor ${request.toString()}`)) : done(now - start);
       }
     };
-    socket.on('data', take).on('close', closed);
+    socket.on('data', onData).on('close', closed);
     const start = performance.now();
     socket.write(request);
   });
@@ -49,7 +49,7 @@ export class WireTimer {
       });
     };
   }
-  async prepare(s: Statement, manner: Manner): Promise<Run> {
+  async prepare(s: Statement, manner: SendMode): Promise<Run> {
     const values = s.values.map(asText);
     if (manner === 'literals') {
       return this.send(query(withLiterals(s)));
@@ -93,10 +93,10 @@ export class HttpTimer {
  * Runs the statements in alternation, and returns the median time of each. Stops after `maxTurns` turns or when
  * `budgetMs` has elapsed, but runs at least 3 turns. The first third of the turns is a warmup and is discarded.
  */
-export async function medians(runs: Run[], budgetMs: number, most = 45): Promise<number[]> {
+export async function medians(runs: Run[], budgetMs: number, maxTurns = 45): Promise<number[]> {
   const times = runs.map((): number[] => []);
   const end = performance.now() + budgetMs;
-  for (let turn = 0; turn < 3 || (turn < most && performance.now() < end); turn++) {
+  for (let turn = 0; turn < 3 || (turn < maxTurns && performance.now() < end); turn++) {
     for (const [i, run] of runs.entries()) {
       times[i].push(await run());
     }

@@ -7,11 +7,11 @@ CREATE TABLE IF NOT EXISTS agent.messages (
   created_at TIMESTAMP DEFAULT NOW()
 ) WITH (TYPE = 'USER');
 
--- Somebody who asks, and the worker's account. Take passwords of your own where others reach the server.
+-- A sample user, and the worker's account. Change the passwords if other people can reach the server.
 CREATE USER IF NOT EXISTS 'ada' WITH PASSWORD 'Change-Me-7!' ROLE 'user';
 CREATE USER IF NOT EXISTS 'agent' WITH PASSWORD 'Change-Me-7!' ROLE 'service';
 
--- What a user writes becomes an event. One that fails five times goes to the second topic.
+-- Each user message is published to agent.questions. After five failed deliveries, it moves to agent.unanswered.
 CREATE TOPIC IF NOT EXISTS agent.unanswered;
 CREATE TOPIC IF NOT EXISTS agent.questions PARTITIONS 4 WITH (max_deliveries = 5, dead_letter = 'agent.unanswered');
 ALTER TOPIC agent.questions ADD SOURCE IF NOT EXISTS agent.messages ON INSERT WHERE role_id = 'user';

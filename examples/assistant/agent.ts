@@ -5,7 +5,7 @@ import { DurableStream, IdempotentProducer } from '@durable-streams/client';
 import { think, type Message, type Tool } from './model.js';
 
 const { KALAMDB_URL, ASSISTANT_TOKEN, CHAT_TOKEN } = process.env as Record<string, string>;
-const MOST_STEPS = 12;
+const MAX_STEPS = 12;
 const PROMPT = `You look after the table notes(id, folder, title, body) of one person, with PostgreSQL's SQL.
 Read with the tool query, then change with the tool write. Do not ask for permission: the person can undo it.
 Say briefly what you did, in plain text.`;
@@ -26,22 +26,22 @@ async function mcp(token: string, method: string, params: object = {}) {
   return result;
 }
 
-async function work(messages: Message[], say: (text: string) => void): Promise<void> {
+async function work(messages: Message[], onText: (text: string) => void): Promise<void> {
   const { tools }: { tools: Tool[] } = await mcp(ASSISTANT_TOKEN, 'tools/list');
-  for (let step = 0; step < MOST_STEPS; step++) {
-    const message = await think(messages, tools, say);
+  for (let step = 0; step < MAX_STEPS; step++) {
+    const message = await think(messages, tools, onText);
     messages.push(message);
     if (!message.tool_calls) {
       return;
     }
-    void (message.content && say('\n\n'));
+    void (message.content && onText('\n\n'));
     for (const { id, function: { name, arguments: json } } of message.tool_calls) {
       const call = async () =>
         (await mcp(ASSISTANT_TOKEN, 'tools/call', { name, arguments: JSON.parse(json || '{}') })).content[0].text;
       messages.push({ role: 'tool', tool_call_id: id, content: await call().catch(String) });
     }
   }
-  throw new Error(`I could not finish within ${MOST_STEPS} steps.`);
+  throw new Error(`I could not finish within ${MAX_STEPS} steps.`);
 }
 
 async function chat(name: string, args: object) {
@@ -56,8 +56,8 @@ async function chat(name: string, args: object) {
 async function answer(id: string, question: string): Promise<void> {
   const earlier = await chat('query',
     { sql: 'SELECT question, answer FROM chat WHERE id < $1 ORDER BY id DESC LIMIT 5', params: [id] });
-  const messages = earlier.rows.reverse().flatMap(([asked, answered]) =>
-    [{ role: 'user', content: asked }, { role: 'assistant', content: answered }]);
+  const messages = earlier.rows.reverse().flatMap(([prompt, reply]) =>
+    [{ role: 'user', content: prompt }, { role: 'assistant', content: reply }]);
   const stream = await DurableStream.create({
     url: `${KALAMDB_URL}/v1/streams/into/desk.chat/answer/${id}`,
     headers: { authorization: `Bearer ${CHAT_TOKEN}` },

@@ -10,7 +10,7 @@ export type Tool = { name: string; description: string; inputSchema: object };
 const { MODEL_URL, MODEL, MODEL_KEY } = process.env;
 
 /** Returns the model's next message. `onText` receives its text in chunks as they arrive. */
-export async function think(messages: Message[], tools: Tool[], say: (text: string) => void) {
+export async function think(messages: Message[], tools: Tool[], onText: (text: string) => void) {
   const response = await fetch(`${MODEL_URL!.replace(/\/$/, '')}/chat/completions`, {
     method: 'POST',
     headers: { 'content-type': 'application/json', ...(MODEL_KEY && { authorization: `Bearer ${MODEL_KEY}` }) },
@@ -31,7 +31,7 @@ export async function think(messages: Message[], tools: Tool[], say: (text: stri
     const delta = line.startsWith('data: {') && JSON.parse(line.slice(6)).choices?.[0]?.delta;
     if (delta?.content) {
       message.content += delta.content;
-      say(delta.content);
+      onText(delta.content);
     }
     for (const { index = 0, id, function: part } of delta?.tool_calls ?? []) {
       const call = (message.tool_calls ??= [])[index] ??=

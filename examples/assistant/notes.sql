@@ -1,6 +1,6 @@
 CREATE NAMESPACE desk;
 
--- USER tables: everybody has rows of their own. Nothing here is about agents, or about undo.
+-- In USER tables, each user has private rows. The schema needs nothing special for agents or undo.
 CREATE TABLE desk.notes (
   id SERIAL PRIMARY KEY,
   folder TEXT NOT NULL DEFAULT 'Inbox',
@@ -8,11 +8,11 @@ CREATE TABLE desk.notes (
   body TEXT NOT NULL DEFAULT ''
 ) WITH (TYPE = 'USER');
 
--- An answer is NULL while it is a stream.
+-- The column `answer` is NULL while the reply is still being streamed.
 CREATE TABLE desk.chat (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), question TEXT NOT NULL, answer TEXT)
   WITH (TYPE = 'USER');
 
--- Take a password of your own where others reach the server.
+-- Change the password if other people can reach the server.
 CREATE USER 'nora' WITH PASSWORD 'Change-Me-7!' ROLE 'user';
 EXECUTE AS USER 'nora' (INSERT INTO desk.notes (title, body) VALUES
   ('milk eggs', 'and coffee!!'),

@@ -16,7 +16,7 @@ addEventListener('unhandledrejection', ({ reason }) => alert(reason.message));
 const count = (n: number, thing: string) => `${n} ${thing}${n === 1 ? '' : 's'}`;
 
 /** Shows a reply that is still being streamed. It starts at the first word, even if the page is opened later. */
-function Growing({ id }: { id: string }) {
+function StreamedReply({ id }: { id: string }) {
   const [text, setText] = useState('');
   useEffect(() => {
     let isShown = true;
@@ -70,7 +70,7 @@ function Chat() {
   return <aside>
     <div><ol>{turns.map(({ id, question, answer }) => <li key={id}>
       <p className="question">{question}</p>
-      {answer === null ? <Growing id={id} /> : <p className="answer">{answer}</p>}
+      {answer === null ? <StreamedReply id={id} /> : <p className="answer">{answer}</p>}
     </li>)}</ol></div>
     <form action={(form) => void client.insert('desk.chat', { question: form.get('question') as string })}>
       <input name="question" placeholder="Try: Tidy up my notes" aria-label="Ask" autoComplete="off" required />

@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# Starts whatever is missing of a server, Nora's notes and a model, then the page and the assistant. Ctrl+C ends all
-# that it has started.
+# Starts a server, creates Nora's notes and loads a model, each only if necessary. Then serves the page and starts the
+# assistant. Ctrl+C stops every process that this script has started.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 build=${KALAMDB_BUILD:-build/release}
 trap 'jobs -p | xargs -r kill' EXIT
 
-# wait_for COMMAND...: until it succeeds, or the program that was started last has ended.
+# wait_for COMMAND...: retries COMMAND until it succeeds. Exits if the most recent background process has terminated.
 wait_for() {
     until "$@" >/dev/null 2>&1; do
         kill -0 $! 2>/dev/null || exit 1
@@ -15,16 +15,16 @@ wait_for() {
 }
 
 start_model() {
-    local folder=$PWD/build/deps/llama port=${MODEL_PORT:-5181}
-    PATH=$PATH:$folder/bin
+    local dir=$PWD/build/deps/llama port=${MODEL_PORT:-5181}
+    PATH=$PATH:$dir/bin
     if ! command -v llama-server >/dev/null && command -v micromamba >/dev/null; then
-        micromamba create --yes --prefix "$folder" --channel conda-forge 'llama.cpp=9222=cpu*'
+        micromamba create --yes --prefix "$dir" --channel conda-forge 'llama.cpp=9222=cpu*'
     elif ! command -v llama-server >/dev/null; then
-        echo "There is no model. Install llama.cpp or micromamba, or set MODEL_URL: examples/assistant/README.md" >&2
+        echo "No model found. Install llama.cpp or micromamba, or set MODEL_URL. See examples/assistant/README.md." >&2
         exit 1
     fi
     export MODEL=${MODEL:-unsloth/Qwen3-4B-Instruct-2507-GGUF} MODEL_URL=http://127.0.0.1:$port/v1
-    echo "Loading $MODEL; the first time this is a download"
+    echo "Loading $MODEL (downloaded on first use)"
     llama-server "$([ -f "$MODEL" ] && echo --model || echo --hf-repo)" "$MODEL" --port "$port" --ctx-size 8192 \
         --verbosity 1 &
     wait_for curl --fail "http://127.0.0.1:$port/health"

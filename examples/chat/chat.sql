@@ -1,6 +1,6 @@
 CREATE NAMESPACE team;
 
--- Everybody knows everybody's name, and chooses their own.
+-- All users can read all names, and each user chooses their own.
 CREATE TABLE team.people (id TEXT PRIMARY KEY DEFAULT CURRENT_USER(), name TEXT NOT NULL UNIQUE)
   WITH (OWNER_COLUMN = 'id');
 CREATE POLICY see ON team.people FOR SELECT USING (TRUE);
@@ -15,7 +15,7 @@ CREATE TABLE team.rooms (
 CREATE TABLE team.members (room BIGINT, user_id TEXT, seen BIGINT NOT NULL DEFAULT 0, PRIMARY KEY (user_id, room))
   WITH (OWNER_COLUMN = 'user_id');
 
--- Anybody makes a room. Its owner invites and removes.
+-- Any user can create a room. Only its owner can add and remove members.
 CREATE POLICY see ON team.rooms FOR SELECT
   USING (owner = CURRENT_USER() OR id IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
 CREATE POLICY make ON team.rooms FOR INSERT WITH CHECK (owner = CURRENT_USER());
@@ -24,7 +24,7 @@ CREATE POLICY see ON team.members FOR SELECT
 CREATE POLICY manage ON team.members USING (room IN (SELECT id FROM team.rooms WHERE owner = CURRENT_USER()));
 CREATE POLICY mark_read ON team.members FOR UPDATE USING (user_id = CURRENT_USER());
 
--- Members read, and write in their own name. Without a policy for UPDATE or DELETE, what was said stays.
+-- Members read a room's messages and post as themselves. Without UPDATE and DELETE policies, messages are permanent.
 CREATE TABLE team.messages (
   id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(),
   room BIGINT NOT NULL,
@@ -39,7 +39,7 @@ CREATE POLICY see ON team.messages FOR SELECT
 CREATE POLICY say ON team.messages FOR INSERT WITH CHECK (sender = CURRENT_USER() AND sent_at = NOW()
   AND room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
 
--- In memory, for three seconds: who is typing, and how far the assistant has come with its answer.
+-- Typing indicators and the assistant's partial reply. The rows are held in memory and expire after three seconds.
 CREATE TABLE team.typing (room BIGINT, sender TEXT DEFAULT CURRENT_USER(), draft TEXT, PRIMARY KEY (room, sender))
   WITH (TYPE = 'STREAM', SCOPE = 'SHARED', TTL_SECONDS = 3);
 CREATE POLICY see ON team.typing FOR SELECT
@@ -47,7 +47,7 @@ CREATE POLICY see ON team.typing FOR SELECT
 CREATE POLICY say ON team.typing FOR INSERT
   WITH CHECK (sender = CURRENT_USER() AND room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
 
--- The assistant, and the messages that call it. Take a password of your own where others reach the server.
+-- The assistant's account and the topic of its messages. Change the password if other people can reach the server.
 CREATE USER 'assistant' WITH PASSWORD 'Change-Me-7!' ROLE 'service';
 INSERT INTO team.people VALUES ('assistant', 'Assistant');
 CREATE TOPIC team.questions;

@@ -14,7 +14,7 @@ type Message = { id: string; room: string; sender: string; sent_at: Date; body: 
 const client = createClient({ url: SERVER, storage: sessionStorage, queue: createQueue() }); // one login per tab
 addEventListener('unhandledrejection', ({ reason }) => alert(reason.message));
 
-const Ask = ({ label, on, onInput }: { label: string; on(text: string): unknown; onInput?(): void }) =>
+const Field = ({ label, on, onInput }: { label: string; on(text: string): unknown; onInput?(): void }) =>
   <form action={(form) => void on(form.get('text') as string)}>
     <input name="text" placeholder={label} aria-label={label} autoComplete="off" required onInput={onInput} />
   </form>;
@@ -58,7 +58,7 @@ function Talk({ room: { id: room, name, owner }, me, people }: { room: Room; me:
       client.insert('team.typing', { room }).catch(() => undefined); // typing indicators are optional
     }
   }
-  const invite = (who?: Person) => (who ? members.insert({ room, user_id: who.id }) : alert('Unknown user name'));
+  const invite = (user?: Person) => (user ? members.insert({ room, user_id: user.id }) : alert('Unknown user name'));
   const send = (photo: File) =>
     client.queryWithFiles(`INSERT INTO team.messages (room, photo) VALUES ($1, FILE('photo'))`, { photo }, [room]);
 
@@ -67,7 +67,7 @@ function Talk({ room: { id: room, name, owner }, me, people }: { room: Room; me:
       <h2>{name}</h2>
       {members.rows.map((member) => <button key={member.$key} disabled={owner !== me || member.user_id === me}
         onClick={() => members.remove(member)}>{nameOf(member.user_id)}</button>)}
-      {owner === me && <Ask label="Invite" on={(guest) => invite(people.find((person) => person.name === guest))} />}
+      {owner === me && <Field label="Invite" on={(guest) => invite(people.find((person) => person.name === guest))} />}
     </header>
     <section><ol>
       {messages.rows.map(({ $key, $pending, id, sender, sent_at, body, photo }) =>
@@ -80,7 +80,7 @@ function Talk({ room: { id: room, name, owner }, me, people }: { room: Room; me:
     </ol></section>
     <footer>
       <label>Photo<input type="file" accept="image/*" value="" onChange={(e) => send(e.target.files![0]!)} /></label>
-      <Ask label="Message, or ask @assistant …" on={(body) => messages.insert({ room, body })} onInput={type} />
+      <Field label="Message, or ask @assistant …" on={(body) => messages.insert({ room, body })} onInput={type} />
     </footer>
   </main>;
 }
@@ -91,14 +91,14 @@ function Chat({ me }: { me: string }) {
   const [chosen, choose] = useState<string>();
   const open = rooms.find(({ id }) => id === chosen);
   const myself = people.rows.find(({ id }) => id === me);
-  const make = (name: string) => client.transaction(async (tx) => {
+  const createRoom = (name: string) => client.transaction(async (tx) => {
     const [{ id }] = await tx.sql<Room>`INSERT INTO team.rooms (name) VALUES (${name}) RETURNING id`;
     await tx.insert('team.members', { room: id, user_id: me });
     return id;
   }).then(choose);
 
   if (!myself) {
-    return people.status === 'live' && <Ask label="Your name" on={(name) => people.insert({ id: me, name })} />;
+    return people.status === 'live' && <Field label="Your name" on={(name) => people.insert({ id: me, name })} />;
   }
   return <>
     <nav>
@@ -106,7 +106,7 @@ function Chat({ me }: { me: string }) {
       {rooms.map(({ id, name }) => <button key={id} aria-current={id === chosen} onClick={() => choose(id)}>
         {name}{id !== chosen && <Unread room={id} me={me} />}
       </button>)}
-      <Ask label="New room" on={make} />
+      <Field label="New room" on={createRoom} />
     </nav>
     {open && <Talk key={open.id} room={open} me={me} people={people.rows} />}
   </>;

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Makes the chat on the server of this machine, unless it is there, serves its page, and starts the assistant.
+# Creates the chat's schema if it does not exist, serves the page, and starts the assistant.
 cd "$(dirname "$0")/../.." || exit 1
 export KALAMDB_URL="${KALAMDB_URL:-http://127.0.0.1:8080}"
 kalam="${KALAMDB_BUILD:-build/release}/kalam"

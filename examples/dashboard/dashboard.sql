@@ -6,6 +6,6 @@ CREATE TABLE IF NOT EXISTS cafe.sales (
   sold_at TIMESTAMP DEFAULT NOW()
 ) WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PUBLIC');
 
--- The till writes, whoever looks may read. Take passwords of your own where others reach the server.
+-- `till` inserts the sales and `viewer` reads them. Change the passwords if other people can reach the server.
 CREATE USER IF NOT EXISTS 'till' WITH PASSWORD 'Change-Me-7!' ROLE 'service';
 CREATE USER IF NOT EXISTS 'viewer' WITH PASSWORD 'Change-Me-7!' ROLE 'user';

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Makes the café's table on the server of this machine, unless it is there, sells coffee, and serves the page.
+# Creates the café's table if it does not exist, serves the page, and inserts simulated sales.
 cd "$(dirname "$0")/../.." || exit 1
 export KALAMDB_URL="${KALAMDB_URL:-http://127.0.0.1:8080}"
 "${KALAMDB_BUILD:-build/release}/kalam" -f examples/dashboard/dashboard.sql || exit 1

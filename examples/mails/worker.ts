@@ -18,7 +18,7 @@ const stop = new AbortController();
 process.once('SIGINT', () => stop.abort());
 
 interface Mail {
-  type: keyof typeof letters;
+  type: keyof typeof templates;
   email: string;
   token: string;
   expires_at: string;
@@ -27,7 +27,7 @@ interface Mail {
 // Customize the texts here. Tokens are in the URL fragment, which browsers do not send, so they stay out of server
 // logs.
 const ignore = 'If this was not you, you can ignore this email.';
-const letters = {
+const templates = {
   confirm: (token: string) => ({
     subject: 'Confirm your address',
     text: `You have signed up at ${app}. To choose your password, open\n\n${app}#confirm=${token}\n\n${ignore}\n`,
@@ -55,7 +55,7 @@ await runConsumer<Mail>({
     if (Date.parse(expires_at) < Date.now()) {
       return; // the link has already expired
     }
-    await send(smtp, { from, to: email, ...letters[type](token) }).catch((error: Error) => {
+    await send(smtp, { from, to: email, ...templates[type](token) }).catch((error: Error) => {
       if (!(error instanceof Undeliverable)) {
         throw error; // the worker retries the message
       }

@@ -48,10 +48,10 @@ test('live queries wait for a login, switch users with it, and never show rows o
   await assert.rejects(me(client), { code: 'NOT_LOGGED_IN' });
   const watch = client.watch<{ body: string }>('notes');
   const seen = { watch: [] as string[], live: [] as string[] };
-  const strangers: string[] = [];
+  const foreignRows: string[] = [];
   const show = (where: keyof typeof seen, bodies: string[]) => {
     seen[where] = bodies;
-    strangers.push(...bodies.filter((body) => !body.startsWith(`of ${client.currentUser()?.id}`)));
+    foreignRows.push(...bodies.filter((body) => !body.startsWith(`of ${client.currentUser()?.id}`)));
   };
   watch.subscribe(({ rows }) => show('watch', rows.map(({ body }) => body)));
   const live = client.live('SELECT body FROM notes', (rows) => show('live', rows.map(({ body }) => String(body))));
@@ -73,7 +73,7 @@ test('live queries wait for a login, switch users with it, and never show rows o
   assert.deepEqual([watch.getSnapshot().status, await sessions()], ['loading', []]);
   await client.login({ user: 'ann', password });
   await eventually(() => both('of ann'));
-  assert.deepEqual([users, strangers], [[undefined, 'ann', 'ben', undefined, 'ann'], []]);
+  assert.deepEqual([users, foreignRows], [[undefined, 'ann', 'ben', undefined, 'ann'], []]);
   await client.logout();
 });
 
@@ -120,9 +120,9 @@ test('watched rows stay visible when an anonymous user signs up', async (t) => {
 test('a session is restored from storage, and refreshed when its token is rejected', async (t) => {
   const storage = createStorage();
   await connect(t, { storage }).login(ann);
-  const [[key, kept]] = storage.items;
-  assert.doesNotMatch(kept, new RegExp(password));
-  storage.setItem(key, kept.replace('","refresh_token"', 'spoilt$&'));
+  const [[key, stored]] = storage.items;
+  assert.doesNotMatch(stored, new RegExp(password));
+  storage.setItem(key, stored.replace('","refresh_token"', 'spoilt$&'));
   const [one, other] = [connect(t, { storage }), connect(t, { storage })];
   assert.equal(one.currentUser()?.id, 'ann');
   assert.deepEqual(await Promise.all([me(one), me(other)]), ['ann', 'ann']);
@@ -171,7 +171,7 @@ test('all tabs share one user, and logout removes the data of that user from the
   await two.goto(site.url);
   const shows = (page: Page, text: string) =>
     eventually(async () => assert.equal(await page.textContent('body'), text));
-  const kept = () => one.evaluate(async () => {
+  const stored = () => one.evaluate(async () => {
     const opening = indexedDB.open((await indexedDB.databases())[0]!.name!);
     await new Promise((done) => (opening.onsuccess = done));
     return JSON.stringify(await Promise.all(['writes', 'rows'].map((store) => new Promise((done) => {
@@ -183,14 +183,14 @@ test('all tabs share one user, and logout removes the data of that user from the
   await one.evaluate((account) => client.login(account), ann);
   await shows(one, 'of ann');
   await shows(two, 'of ann');
-  await eventually(async () => assert.match(await kept(), /of ann/));
+  await eventually(async () => assert.match(await stored(), /of ann/));
   await two.evaluate((account) => client.login(account), ben);
   await shows(one, 'of ben');
   await shows(two, 'of ben');
-  assert.doesNotMatch(await kept(), /of ann/);
+  assert.doesNotMatch(await stored(), /of ann/);
 
   // When the server revokes the session, the user's rows are hidden, and queued writes wait for the next login.
-  await eventually(async () => assert.match(await kept(), /of ben/));
+  await eventually(async () => assert.match(await stored(), /of ben/));
   await two.close();
   await one.route('**/v1/api/sql', (route) => route.abort());
   await one.evaluate(() => void notes.insert({ body: 'waited' }));
@@ -208,6 +208,6 @@ test('all tabs share one user, and logout removes the data of that user from the
 
   await one.evaluate(() => client.logout());
   await shows(one, '');
-  assert.doesNotMatch(await kept(), /ben/);
+  assert.doesNotMatch(await stored(), /ben/);
   assert.equal(await one.evaluate(() => localStorage.length), 0);
 });

@@ -113,29 +113,29 @@ test('an administrator can manage the agents of another user, but an ordinary us
 });
 
 test('watchPending sends one request at a time, and never shows changes of the previous user', async () => {
-  const asked: { done: (pending: Pending[]) => void; fail: (error: Error) => void }[] = [];
+  const requests: { done: (pending: Pending[]) => void; fail: (error: Error) => void }[] = [];
   const tokens = { session: 0 };
-  const pending = () => new Promise<Pending[]>((done, fail) => asked.push({ done, fail }));
-  const watch = watchPending({ pending, tokens, afterAct: new Set() }, { everyMs: 3_600_000 });
-  const told: PendingSnapshot[] = [];
-  const stop = watch.subscribe((snapshot) => told.push(snapshot));
+  const pending = () => new Promise<Pending[]>((done, fail) => requests.push({ done, fail }));
+  const watch = watchPending({ pending, tokens, onAction: new Set() }, { everyMs: 3_600_000 });
+  const snapshots: PendingSnapshot[] = [];
+  const stop = watch.subscribe((snapshot) => snapshots.push(snapshot));
   const of = (tokenName: string) =>
     [{ tokenId: '1', tokenName, changes: 1, rows: 1, lastAt: new Date(0), until: '' }];
-  const next = (n: number) => eventually(() => asked[n] ?? assert.fail('the request was not sent'));
+  const next = (n: number) => eventually(() => requests[n] ?? assert.fail('the request was not sent'));
 
   watch.refresh();
   watch.refresh();
-  assert.equal(asked.length, 1);
-  asked[0]!.done(of('a'));
+  assert.equal(requests.length, 1);
+  requests[0]!.done(of('a'));
   (await next(1)).done(of('a')); // an identical result does not notify the listeners
   watch.refresh();
   await next(2);
   tokens.session++;
-  asked[2]!.done(of('late'));
+  requests[2]!.done(of('late'));
   (await next(3)).fail(new Error('not logged in'));
-  await eventually(() => assert.equal(told.length, 2));
+  await eventually(() => assert.equal(snapshots.length, 2));
   stop();
-  assert.deepEqual(told.map(({ status, pending: all }) => [status, all]), [['ready', of('a')], ['error', []]]);
+  assert.deepEqual(snapshots.map(({ status, pending: all }) => [status, all]), [['ready', of('a')], ['error', []]]);
 });
 
 test('streamOptions() uses the token of the client, and rejects paths that reach other routes', async () => {

@@ -29,16 +29,16 @@ const steps: { text: string; tool?: string; args?: object }[] = [
       `UPDATE notes SET folder = 'Home', title = 'Dentist' WHERE title = 'dentist'`) },
   { text: 'Done: nine notes are now six, in Home, Lisbon and Work.' },
 ];
-const said = (n: number) => steps.slice(0, n).map(({ text }) => text).join('\n\n');
+const replyAfter = (n: number) => steps.slice(0, n).map(({ text }) => text).join('\n\n');
 
 /** If set, the fake model pauses after sending the text of step `step`, until the promise `until` resolves. */
 let pause: { step: number; until: Promise<void> } | undefined;
-const heard: Message[] = [];
+const received: Message[] = [];
 const model = createServer(async (request, response) => {
   const { messages, tools } = await json(request) as { messages: Message[]; tools: { function: Tool }[] };
   const step = messages.slice(messages.findLastIndex(({ role }) => role === 'user')).filter((m) => m.tool_calls).length;
   const { text, tool, args } = steps[step]!;
-  heard.push(messages.at(-1)!);
+  received.push(messages.at(-1)!);
   const send = (delta: object) => response.write(`data: ${JSON.stringify({ choices: [{ delta }] })}\n\n`);
   text.split(/(?= )/).forEach((content) => send({ content }));
   await (pause?.step === step && pause.until);
@@ -55,7 +55,7 @@ let server: Server;
 let example: Example;
 let laptop: Page;
 let phone: Page;
-const complaints: string[] = [];
+const pageErrors: string[] = [];
 
 before(async () => {
   await once(model.listen(0, '127.0.0.1'), 'listening');
@@ -64,7 +64,7 @@ before(async () => {
     { MODEL_URL: `http://127.0.0.1:${(model.address() as AddressInfo).port}` });
   [laptop, phone] = await Promise.all([1000, 420].map(async (width) => {
     const page = await browser.newPage({ viewport: { width, height: 700 }, reducedMotion: 'reduce' });
-    page.on('pageerror', (error) => complaints.push(String(error)));
+    page.on('pageerror', (error) => pageErrors.push(String(error)));
     await page.goto(example.url);
     return page;
   })) as [Page, Page];
@@ -73,10 +73,10 @@ after(async () => {
   example.stop();
   model.close();
   await Promise.all([browser.close(), server.stop()]);
-  assert.deepEqual(complaints, []);
+  assert.deepEqual(pageErrors, []);
 });
 
-async function film(name: string): Promise<void> {
+async function screenshot(name: string): Promise<void> {
   if (process.env.KL_FILM) {
     const shots = await Promise.all([laptop, phone].map((page) => page.screenshot()));
     const frame = await browser.newPage({ viewport: { width: 1492, height: 748 } });
@@ -91,7 +91,7 @@ const bothShow = (selector: string, ...texts: string[]) => Promise.all([laptop, 
   eventually(async () => assert.deepEqual(await page.locator(selector).allTextContents(), texts), 20_000)));
 const stored = () => server.root().objects(
   `EXECUTE AS USER 'nora' (SELECT id, folder, title, body FROM desk.notes ORDER BY id)`);
-async function ask(): Promise<void> {
+async function sendPrompt(): Promise<void> {
   await laptop.getByLabel('Ask').fill('Tidy up my notes');
   await laptop.getByLabel('Ask').press('Enter');
 }
@@ -101,30 +101,30 @@ const tidy = ['Dentist', 'Shopping', 'Flight', 'Hotel', 'Q3 Plan', 'Standup Note
 
 test("both pages show the assistant's changes, and an undo in one page reverts both", async () => {
   await bothShow('h3', ...untidy);
-  await film('before');
+  await screenshot('before');
   const original = await stored();
 
-  let goOn = () => {};
-  pause = { step: 2, until: new Promise((done) => (goOn = done)) };
-  await ask();
-  await bothShow('[aria-busy]', said(3));
+  let resume = () => {};
+  pause = { step: 2, until: new Promise((done) => (resume = done)) };
+  await sendPrompt();
+  await bothShow('[aria-busy]', replyAfter(3));
   await phone.reload();
-  await bothShow('[aria-busy]', said(3));
+  await bothShow('[aria-busy]', replyAfter(3));
   await bothShow('[role=status] b', '5 notes');
-  await film('working');
-  assert.match(heard[1]!.content, /the one in Alfama/);
+  await screenshot('working');
+  assert.match(received[1]!.content, /the one in Alfama/);
 
-  goOn();
+  resume();
   await bothShow('h3', ...tidy);
-  await bothShow('.answer:not([aria-busy])', said(4));
+  await bothShow('.answer:not([aria-busy])', replyAfter(4));
   await bothShow('[role=status] b', '10 notes');
-  await film('tidy');
+  await screenshot('tidy');
 
   await phone.getByRole('button', { name: 'Undo' }).click();
   await bothShow('h3', ...untidy);
   await bothShow('[role=status]');
-  await bothShow('.answer', said(4));
-  await film('undone');
+  await bothShow('.answer', replyAfter(4));
+  await screenshot('undone');
   assert.deepEqual(await stored(), original);
   assert.deepEqual(await server.root().objects(`EXECUTE AS USER 'nora' (
     SELECT tool, reason FROM system.calls WHERE token_name = 'assistant' ORDER BY call_id)`),
@@ -132,7 +132,7 @@ test("both pages show the assistant's changes, and an undo in one page reverts b
 });
 
 test('an undo skips a note that its owner has edited since', async () => {
-  await ask();
+  await sendPrompt();
   await bothShow('h3', ...tidy);
   await laptop.getByLabel('Dentist').fill('moved to Thursday');
   await laptop.getByLabel('Dentist').blur();
@@ -145,6 +145,6 @@ test('an undo skips a note that its owner has edited since', async () => {
 
 test('the chat shows an error when the model is unreachable', async () => {
   model.close().closeAllConnections();
-  await ask();
+  await sendPrompt();
   await phone.getByText('cannot reach the model at MODEL_URL').waitFor();
 });

@@ -35,5 +35,5 @@ test('queries and live queries work under a strict Content-Security-Policy', asy
   await page.waitForFunction(() => document.title === '100');
   await page.click('html');
   await page.waitForFunction(() => document.title === '101');
-  assert.deepEqual(site.complaints, []);
+  assert.deepEqual(site.errors, []);
 });

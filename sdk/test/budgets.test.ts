@@ -43,8 +43,8 @@ function fileOf(entry: string, { name, path }: Package): string {
   return join(path, exports[`.${entry.slice(name.length)}`]!.import.default);
 }
 
-async function measure(what: string, from: Package): Promise<number> {
-  const [names, entry] = what.split(' from ') as [string, string];
+async function measure(spec: string, from: Package): Promise<number> {
+  const [names, entry] = spec.split(' from ') as [string, string];
   const file = names === '*' ? `export * from '${entry}'` : `export ${names} from '${entry}'`;
   const { outputFiles } = await build({
     stdin: { contents: file, resolveDir: from.path },
@@ -63,12 +63,12 @@ async function measure(what: string, from: Package): Promise<number> {
 test('every entry point is within its budget', async () => {
   const over: string[] = [];
   const entries = packages.filter((p) => p.name !== 'kalam-link').flatMap((p) => p.entries);
-  for (const what of ['{ createClient } from @kalamdb/client', ...entries.map((entry) => `* from ${entry}`)]) {
-    const from = packages.find((p) => p.entries.includes(what.split(' from ')[1]!))!;
-    const [size, most] = [await measure(what, from), budgets[what] ?? 0];
-    console.log(`${String(size).padStart(6)} of ${String(most).padStart(6)} bytes  ${what}`);
-    if (size > most) {
-      over.push(`${what}: ${size} bytes, but the budget is ${most}`);
+  for (const spec of ['{ createClient } from @kalamdb/client', ...entries.map((entry) => `* from ${entry}`)]) {
+    const from = packages.find((p) => p.entries.includes(spec.split(' from ')[1]!))!;
+    const [size, budget] = [await measure(spec, from), budgets[spec] ?? 0];
+    console.log(`${String(size).padStart(6)} of ${String(budget).padStart(6)} bytes  ${spec}`);
+    if (size > budget) {
+      over.push(`${spec}: ${size} bytes, but the budget is ${budget}`);
     }
   }
   assert.deepEqual(over, []);

@@ -152,15 +152,15 @@ test('events() yields typed rows until the signal aborts the loop', async () => 
 
 test('a slow events() loop receives every change, and its buffer stays bounded', async () => {
   let highest = 0;
-  let most = 0;
+  let maxBuffered = 0;
   const source: LiveSource = {
     subscribe({ from = '0' }, listener) {
       let lastSeq = from;
-      let isOver = false;
+      let isStopped = false;
       void Promise.resolve().then(() => { // emit all events in one burst
-        for (let seq = Number(from) + 1; seq <= 5000 && !isOver; seq++) {
+        for (let seq = Number(from) + 1; seq <= 5000 && !isStopped; seq++) {
           lastSeq = String(seq);
-          most = Math.max(most, seq - highest);
+          maxBuffered = Math.max(maxBuffered, seq - highest);
           listener(insert({ _seq: lastSeq }));
         }
       });
@@ -171,7 +171,7 @@ test('a slow events() loop receives every change, and its buffer stays bounded',
         get lastSeq() {
           return lastSeq;
         },
-        stop: () => void (isOver = true),
+        stop: () => void (isStopped = true),
       };
     },
     sync: async () => undefined,
@@ -183,13 +183,13 @@ test('a slow events() loop receives every change, and its buffer stays bounded',
       break;
     }
   }
-  assert.ok(most <= 1000, `${most} events were buffered`);
+  assert.ok(maxBuffered <= 1000, `${maxBuffered} events were buffered`);
 });
 
 test('disconnect() ends all subscriptions, and the next call reconnects', async () => {
-  const told: string[] = [];
+  const notifications: string[] = [];
   const events: string[] = [];
-  client.onConnect(() => told.push('connected'));
+  client.onConnect(() => notifications.push('connected'));
   assert.equal(client.isConnected(), false);
   await client.connect();
   assert.equal(client.isConnected(), true);
@@ -200,7 +200,7 @@ test('disconnect() ends all subscriptions, and the next call reconnects', async 
   assert.deepEqual(client.getSubscriptions(), []);
   await client.live('SELECT id FROM sdk.t WHERE id = 1', () => undefined);
   assert.equal(client.getSubscriptionCount(), 1);
-  assert.deepEqual(told, ['connected', 'connected']);
+  assert.deepEqual(notifications, ['connected', 'connected']);
   assert.ok(!events.includes('error'));
 });
 

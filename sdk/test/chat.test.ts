@@ -13,7 +13,7 @@ import { openBrowser } from './lib/browser.js';
 import { blocks } from './lib/documents.js';
 import { startExample } from './lib/example.js';
 
-const folder = resolve(import.meta.dirname, '../../examples/chat');
+const dir = resolve(import.meta.dirname, '../../examples/chat');
 const picture = resolve(import.meta.dirname, '../../docs/pictures/live.png');
 const config = { 'auth.allow_signup': true, 'auth.confirm_email': false };
 
@@ -22,13 +22,13 @@ before(async () => void (browser = await openBrowser()));
 after(() => browser.close());
 
 test('the chat example stays short, and its documentation page has the same SQL', () => {
-  const all = (ending: RegExp) => readdirSync(folder).filter((name) => ending.test(name))
-    .map((name) => readFileSync(join(folder, name), 'utf8')).join('');
+  const all = (ending: RegExp) => readdirSync(dir).filter((name) => ending.test(name))
+    .map((name) => readFileSync(join(dir, name), 'utf8')).join('');
   const lines = (text: string) => text.trimEnd().split('\n');
   assert.ok(lines(all(/\.sql$/)).length < 60);
   assert.ok(lines(all(/\.tsx?$/)).length < 150);
   const statements = (sql: string) => lines(sql).filter((line) => line && !line.startsWith('--'));
-  assert.deepEqual(statements(blocks('docs/chat.md', 'sql')), statements(all(/\.sql$/)));
+  assert.deepEqual(statements(blocks('docs/guides/group-chat.md', 'sql')), statements(all(/\.sql$/)));
 });
 
 /**
@@ -37,11 +37,11 @@ test('the chat example stays short, and its documentation page has the same SQL'
 async function signUp(name: string, site: string, named: Server, node: Server) {
   const account = { email: `${name}@example.org`, password: 'a long password' };
   const page = await (await browser.newContext()).newPage();
-  const complaints: string[] = [];
-  let heard = ''; // all WebSocket messages that the page has received
-  page.on('pageerror', (error) => complaints.push(String(error)));
+  const pageErrors: string[] = [];
+  let received = ''; // all WebSocket messages that the page has received
+  page.on('pageerror', (error) => pageErrors.push(String(error)));
   page.on('websocket', (socket) => socket.on('framereceived', ({ payload }) =>
-    (heard += typeof payload === 'string' ? payload : gunzipSync(payload))));
+    (received += typeof payload === 'string' ? payload : gunzipSync(payload))));
   await page.route('**/page.js', async (route) => {
     const response = await route.fetch();
     await route.fulfill({ response, body: (await response.text()).replaceAll(named.url, node.url) });
@@ -63,9 +63,9 @@ async function signUp(name: string, site: string, named: Server, node: Server) {
     eventually(async () => assert.deepEqual(await page.locator(selector).allTextContents(), texts, name), 20_000);
   await eventually(async () => assert.equal((await client.sql`SELECT 1 FROM team.people WHERE id = ${id}`).length, 1));
   return {
-    id, page, client, complaints, enter, shows,
-    heard: () => heard,
-    say: (text: string) => enter('Message', text),
+    id, page, client, pageErrors, enter, shows,
+    received: () => received,
+    send: (text: string) => enter('Message', text),
     reads: (...texts: string[]) => shows('li[aria-busy=false] p', ...texts),
     open: () => page.locator('nav > button').click(),
     /** Resolves to the URL of the photo after the browser has loaded the image. */
@@ -80,7 +80,7 @@ type Person = Awaited<ReturnType<typeof signUp>>;
 /**
  * Checks that the policies block unauthorized statements. `owner` and `member` are in the room, and `outsider` is not.
  */
-async function tryToCheat(owner: Person, member: Person, stranger: Person): Promise<void> {
+async function checkPolicies(owner: Person, member: Person, outsider: Person): Promise<void> {
   const [{ id: room }] = await owner.client.sql<{ id: string }>`SELECT id FROM team.rooms`;
   const outcome = ({ client }: Person, sql: string) =>
     client.query(sql).then(({ results }) => results[0]!.row_count, (error: KalamError) => error.sqlstate);
@@ -98,19 +98,19 @@ async function tryToCheat(owner: Person, member: Person, stranger: Person): Prom
     [owner, `INSERT INTO team.messages (id, room) SELECT id, room FROM team.messages
       ON CONFLICT (id) DO UPDATE SET body = 'x'`, '42501'],
 
-    [stranger, `INSERT INTO team.members (room, user_id) VALUES (${room}, '${stranger.id}')`, '42501'],
-    [member, `INSERT INTO team.members (room, user_id) VALUES (${room}, '${stranger.id}')`, '42501'],
+    [outsider, `INSERT INTO team.members (room, user_id) VALUES (${room}, '${outsider.id}')`, '42501'],
+    [member, `INSERT INTO team.members (room, user_id) VALUES (${room}, '${outsider.id}')`, '42501'],
     [member, 'DELETE FROM team.members WHERE TRUE', 0],
     [member, `UPDATE team.members SET seen = 0 WHERE user_id = '${owner.id}'`, 0],
     [member, `UPDATE team.rooms SET owner = '${member.id}' WHERE TRUE`, 0],
-    [stranger, `INSERT INTO team.rooms (id, name) VALUES (${room}, 'x')`, '23505'],
-    [stranger, `INSERT INTO team.messages (room, body) VALUES (${room}, 'x')`, '42501'],
-    [stranger, `INSERT INTO team.typing (room) VALUES (${room})`, '42501'],
+    [outsider, `INSERT INTO team.rooms (id, name) VALUES (${room}, 'x')`, '23505'],
+    [outsider, `INSERT INTO team.messages (room, body) VALUES (${room}, 'x')`, '42501'],
+    [outsider, `INSERT INTO team.typing (room) VALUES (${room})`, '42501'],
     ...['rooms', 'members', 'messages', 'typing'].map((table): [Person, string, number] =>
-      [stranger, `SELECT * FROM team.${table}`, 0]),
+      [outsider, `SELECT * FROM team.${table}`, 0]),
   ];
-  for (const [who, sql, expected] of attempts) {
-    assert.equal(await outcome(who, sql), expected, sql);
+  for (const [user, sql, expected] of attempts) {
+    assert.equal(await outcome(user, sql), expected, sql);
   }
 }
 
@@ -123,20 +123,20 @@ async function chat(nodes: Server[], site: string): Promise<void> {
   await ada.enter('New room', 'Lisbon');
   await ada.enter('Invite', 'Ben');
   await ada.shows('header button:enabled', 'Ben');
-  await ada.say('Are you coming?');
+  await ada.send('Are you coming?');
   await ada.reads('Are you coming?');
   await ada.page.setInputFiles('input[type=file]', picture);
   await ben.shows('nav mark', '2');
   await ben.open();
   const link = await ben.photo();
-  await ben.say('Yes');
+  await ben.send('Yes');
   const history = ['Are you coming?', '', 'Yes'];
   await Promise.all([ada.reads(...history), ben.reads(...history)]);
   await eventually(async () => assert.deepEqual(await ben.client.sql`SELECT 1 FROM team.members
     WHERE seen < (SELECT max(_seq) FROM team.messages)`, []));
   await ben.page.reload();
   await ben.shows('nav > button', 'Lisbon');
-  await ada.say('Good');
+  await ada.send('Good');
   history.push('Good');
   await ben.shows('nav mark', '1');
   await ben.open();
@@ -145,8 +145,8 @@ async function chat(nodes: Server[], site: string): Promise<void> {
     await ada.page.getByPlaceholder('Message').press('x');
     assert.deepEqual(await ben.page.locator('.typing b').allTextContents(), ['Ada']);
   });
-  await tryToCheat(ada, ben, cleo);
-  assert.doesNotMatch(cleo.heard(), /Lisbon|coming/);
+  await checkPolicies(ada, ben, cleo);
+  assert.doesNotMatch(cleo.received(), /Lisbon|coming/);
 
   // Cleo joins and can read the history. Ben is removed and loses access to all rows and files of the room.
   await ada.enter('Invite', 'Cleo');
@@ -166,23 +166,23 @@ async function chat(nodes: Server[], site: string): Promise<void> {
 
   // The assistant's reply is streamed as a draft, and is then stored as a message.
   const answer = 'You asked "a secret". I am a stand-in: a model would know.';
-  await cleo.say('@assistant a secret');
+  await cleo.send('@assistant a secret');
   history.push('@assistant a secret', answer);
   await Promise.all([ada.reads(...history), cleo.reads(...history)]);
-  assert.ok(new Set(ada.heard().match(/"draft":"You(\\.|[^"])*/g)).size > 2);
+  assert.ok(new Set(ada.received().match(/"draft":"You(\\.|[^"])*/g)).size > 2);
   await ada.shows('.typing');
   assert.deepEqual(watches.map((watch) => watch.getSnapshot().rows), [[], [], []]);
-  assert.doesNotMatch(ben.heard() + shown, /secret|You asked/);
+  assert.doesNotMatch(ben.received() + shown, /secret|You asked/);
 
   await cleo.page.context().setOffline(true);
-  await cleo.say('From the tunnel');
+  await cleo.send('From the tunnel');
   await cleo.shows('li[aria-busy=true] p', 'From the tunnel');
   await cleo.page.context().setOffline(false);
   history.push('From the tunnel');
   await Promise.all([ada.reads(...history), cleo.reads(...history)]);
 
   assert.equal(Number(await nodes[0]!.root().value('SELECT count(*) FROM team.messages')), history.length);
-  assert.deepEqual(people.flatMap(({ complaints }) => complaints), []);
+  assert.deepEqual(people.flatMap(({ pageErrors }) => pageErrors), []);
   await Promise.all(people.flatMap(({ page, client }) => [page.context().close(), client.disconnect()]));
 }
 

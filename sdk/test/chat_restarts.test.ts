@@ -24,7 +24,7 @@ function createPerson(url: string, name: string, random: Random) {
   const stops = Object.values(watches).map((watch) => watch.subscribe(({ error }) => error && errors.push(error)));
 
   /** Runs a statement with an idempotency key, and repeats it after every retryable error, as a user would. */
-  async function insist(sql: string, ...params: unknown[]): Promise<void> {
+  async function runWithRetries(sql: string, ...params: unknown[]): Promise<void> {
     const idempotencyKey = randomUUID();
     for (;;) {
       try {
@@ -38,11 +38,11 @@ function createPerson(url: string, name: string, random: Random) {
   }
 
   return {
-    name, client, sent, insist, errors, watches,
+    name, client, sent, runWithRetries, errors, watches,
     async write() {
       const body = `${sent.length % 4 ? 'I am' : '@assistant'} ${name} ${sent.length}`;
       await client.insert('team.typing', { room: 1 }).catch(() => undefined);
-      await insist('INSERT INTO team.messages (room, body) VALUES (1, $1)', body);
+      await runWithRetries('INSERT INTO team.messages (room, body) VALUES (1, $1)', body);
       sent.push(body);
       await sleep(random.int(400)); // think time
     },
@@ -64,30 +64,30 @@ test('the chat loses and duplicates no messages across server restarts', { timeo
     INSERT INTO team.members (room, user_id) VALUES (1, 'ada'), (1, 'ben')`);
   const people = names.map((name) => createPerson(server.url, name, random));
   const [ada, ben] = people;
-  let isOver = false;
+  let isDone = false;
   let isInvited = false;
   async function inviteOrRemove(): Promise<void> {
     isInvited = !isInvited;
-    await ada.insist(isInvited ? "INSERT INTO team.members (room, user_id) VALUES (1, 'cleo')"
+    await ada.runWithRetries(isInvited ? "INSERT INTO team.members (room, user_id) VALUES (1, 'cleo')"
       : "DELETE FROM team.members WHERE user_id = 'cleo'");
     await sleep(random.int(600)); // think time
   }
   try {
     const chats = Promise.all([ada.write, ben.write, inviteOrRemove].map(async (step) => {
-      while (!isOver) {
+      while (!isDone) {
         await step();
       }
     }));
     chats.catch(() => undefined); // a failure is reported by the await below
-    const ends = Array.from({ length: restarts }, () => ['stop', 'kill'] as const).flat();
-    while (ends.length > 0) {
-      const [how] = ends.splice(random.int(ends.length), 1);
+    const stopMethods = Array.from({ length: restarts }, () => ['stop', 'kill'] as const).flat();
+    while (stopMethods.length > 0) {
+      const [method] = stopMethods.splice(random.int(stopMethods.length), 1);
       await sleep(random.int(1500)); // stop the server at a random time
-      await server[how!]();
+      await server[method!]();
       await sleep(random.int(700)); // random downtime
       await server.start();
     }
-    isOver = true;
+    isDone = true;
     await chats;
     await ben.write();
     assert.ok(example.isRunning(), 'the assistant has exited');
@@ -109,7 +109,7 @@ test('the chat loses and duplicates no messages across server restarts', { timeo
     }
     console.log(`${ids.length} messages`);
   } finally {
-    isOver = true;
+    isDone = true;
     example.stop();
     await Promise.all(people.map((person) => person.leave()));
   }

@@ -25,18 +25,18 @@ function collect<T>(): { items: T[]; add(item: T): void; until(match: (item: T) 
     items,
     add(item) {
       items.push(item);
-      waiting.forEach((look) => look());
+      waiting.forEach((check) => check());
     },
     until: (match) => new Promise((done) => {
-      const look = () => {
+      const check = () => {
         const found = items.find(match);
         if (found !== undefined) {
-          waiting.delete(look);
+          waiting.delete(check);
           done(found);
         }
       };
-      waiting.add(look);
-      look();
+      waiting.add(check);
+      check();
     }),
   };
 }
@@ -114,12 +114,12 @@ test('sql returns plain rows with BIGINT as a string or bigint, and insert() acc
 test('onCheckpoint is called only after all earlier rows have been delivered', async () => {
   await client.query('CREATE TABLE sdk.many (id INT PRIMARY KEY)');
   await client.query('INSERT INTO sdk.many SELECT i FROM generate_series(1, 100) AS s(i)');
-  const told = collect<string>();
-  const onCheckpoint = ({ lastSeqId }: LiveCheckpoint) => told.add(`seq ${lastSeqId}`);
+  const calls = collect<string>();
+  const onCheckpoint = ({ lastSeqId }: LiveCheckpoint) => calls.add(`seq ${lastSeqId}`);
   const sql = 'SELECT id FROM sdk.many';
-  await client.live(sql, (rows) => told.add(`${rows.length} rows`), { batchSize: 10, onCheckpoint });
-  const last = await told.until((text) => text.startsWith('seq'));
-  assert.deepEqual(told.items, ['100 rows', last]);
+  await client.live(sql, (rows) => calls.add(`${rows.length} rows`), { batchSize: 10, onCheckpoint });
+  const last = await calls.until((text) => text.startsWith('seq'));
+  assert.deepEqual(calls.items, ['100 rows', last]);
   await client.query('INSERT INTO sdk.many VALUES (101)');
   const since = collect<string>();
   await client.live(sql, (rows) => since.add(rows.map((row) => `${row.id}`).join()), { from: last.slice(4) });

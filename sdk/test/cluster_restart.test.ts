@@ -14,12 +14,12 @@ import { Auth } from '@kalamdb/client';
 import { createConsumerClient, runConsumer } from '@kalamdb/consumer';
 import { build } from 'esbuild';
 import type { Browser } from 'playwright-core';
-import { findLeader, startCluster, untilWhole } from '../../tests/it/lib/cluster.js';
+import { findLeader, startCluster, untilHealthy } from '../../tests/it/lib/cluster.js';
 import { eventually, scaled, sleep } from '../../tests/it/lib/random.js';
 import { cleanEnv, cliBinary, type Server } from '../../tests/it/lib/server.js';
-import { connect, working, type Witness } from '../../tests/it/lib/witnesses.js';
+import { connect, runWorkloads, type Workload } from '../../tests/it/lib/workloads.js';
 import { bundle, openBrowser, Site } from './lib/browser.js';
-import type { Heard } from './lib/listeners.js';
+import type { Report } from './lib/listeners.js';
 
 const CONNECTIONS = scaled(12);
 const PROGRAMS = 3; // number of processes that share the connections
@@ -28,96 +28,96 @@ const PROGRAMS = 3; // number of processes that share the connections
 const PAUSE_MS = CONNECTIONS / 6;
 const IMPORTED = 20_000; // number of rows in the imported file
 
-interface Scene {
+interface Setup {
   nodes: Server[];
   token: string;
 }
-const urls = ({ nodes }: Scene) => nodes.map(({ url }) => url);
-const count = async (scene: Scene, from: string) =>
-  Number((await connect(scene, 0).queryOne(`SELECT count(*) AS n FROM ${from}`))!.n);
+const urls = ({ nodes }: Setup) => nodes.map(({ url }) => url);
+const count = async (setup: Setup, from: string) =>
+  Number((await connect(setup, 0).queryOne(`SELECT count(*) AS n FROM ${from}`))!.n);
 
 /** Starts the subscribers. Each must receive every row of app.news exactly once, and must never report a disconnect. */
-async function listeners(scene: Scene, signal: AbortSignal): Promise<Witness> {
-  const outfile = join(scene.nodes[0]!.dir, 'listeners.mjs'); // bundled, because tsx is too slow
+async function listeners(setup: Setup, signal: AbortSignal): Promise<Workload> {
+  const outfile = join(setup.nodes[0]!.dir, 'listeners.mjs'); // bundled, because tsx is too slow
   const source = fileURLToPath(new URL('./lib/listeners.ts', import.meta.url));
   await build({ entryPoints: [source], bundle: true, platform: 'node', format: 'esm', outfile });
   const programs = Array.from({ length: PROGRAMS }, () =>
-    fork(outfile, [scene.token, String(3 * CONNECTIONS / PROGRAMS), ...urls(scene)], { signal, execArgv: [] })
+    fork(outfile, [setup.token, String(3 * CONNECTIONS / PROGRAMS), ...urls(setup)], { signal, execArgv: [] })
       .on('error', () => undefined)); // ignore the AbortError that the signal causes
-  const answers = () => Promise.all(programs.map(async (program) => (await once(program, 'message'))[0] as Heard));
-  await answers();
-  const writer = connect(scene, 0);
+  const reports = () => Promise.all(programs.map(async (program) => (await once(program, 'message'))[0] as Report));
+  await reports();
+  const writer = connect(setup, 0);
   let news = 0;
   return {
     steps: [async () => {
       await writer.insert('app.news', { n: ++news });
       await sleep(CONNECTIONS);
     }],
-    async testify() {
-      let complaints: unknown[] = [];
+    async verify() {
+      let errors: unknown[] = [];
       await eventually(async () => {
         programs.forEach((program) => program.send('?'));
-        const heard = await answers();
-        complaints = heard.flatMap((one) => one.complaints);
-        assert.ok(complaints.length > 0 || heard.every(({ least }) => least === news), 'rows are missing');
+        const results = await reports();
+        errors = results.flatMap((one) => one.errors);
+        assert.ok(errors.length > 0 || results.every(({ minReceived }) => minReceived === news), 'rows are missing');
       }, 60_000);
-      assert.deepEqual(complaints, []);
+      assert.deepEqual(errors, []);
       return `${3 * CONNECTIONS} connections received ${news} rows`;
     },
   };
 }
 
 /** Starts clients that insert questions without an idempotency key, and a topic consumer that answers each question. */
-function conversation(scene: Scene, stopSignal: AbortSignal): Witness {
-  const complaints: unknown[] = [];
-  const worker = createConsumerClient({ url: urls(scene), auth: Auth.jwt(scene.token) });
+function conversation(setup: Setup, stopSignal: AbortSignal): Workload {
+  const errors: unknown[] = [];
+  const worker = createConsumerClient({ url: urls(setup), auth: Auth.jwt(setup.token) });
   const work = runConsumer<{ n: number }>({
     client: worker, name: 'answers', topic: 'app.asked', groupId: 'answers', start: 'earliest', concurrency: 8,
     stopSignal,
     onChange: (context, { data }) => context.once((tx) => tx.sql`INSERT INTO app.answers (n) VALUES (${data.n})`),
-    onError: ({ error }) => complaints.push(error),
+    onError: ({ error }) => errors.push(error),
     onConnectionRetry: () => undefined,
-  }).catch((error) => complaints.push(error)).finally(() => worker.disconnect());
-  let asked = 0;
+  }).catch((error) => errors.push(error)).finally(() => worker.disconnect());
+  let questions = 0;
   return {
-    steps: scene.nodes.map((_, first) => connect(scene, first)).map((client) => async () => {
-      const n = ++asked;
+    steps: setup.nodes.map((_, first) => connect(setup, first)).map((client) => async () => {
+      const n = ++questions;
       await (n % 2 ? client.insert('app.questions', { n })
         : client.transaction((tx) => tx.insert('app.questions', { n })));
       assert.equal((await client.sql`SELECT n FROM app.questions WHERE n = ${n}`).length, 1);
       await sleep(50 + PAUSE_MS); // limits the load; does not wait for an event
     }),
-    async testify() {
+    async verify() {
       await Promise.race([work, eventually(async () =>
-        assert.equal(await count(scene, '(SELECT DISTINCT n FROM app.answers) AS once'), asked), 120_000)]);
-      assert.deepEqual([complaints, await count(scene, 'app.answers')], [[], asked]);
-      return `${asked} questions, each answered once`;
+        assert.equal(await count(setup, '(SELECT DISTINCT n FROM app.answers) AS once'), questions), 120_000)]);
+      assert.deepEqual([errors, await count(setup, 'app.answers')], [[], questions]);
+      return `${questions} questions, each answered once`;
     },
   };
 }
 
-function imports(scene: Scene): Witness {
-  const { dir } = scene.nodes[0]!;
+function imports(setup: Setup): Workload {
+  const { dir } = setup.nodes[0]!;
   const file = join(dir, 'rows.csv');
   writeFileSync(file, 'n\n' + Array.from({ length: IMPORTED }, (_, n) => `${n}\n`).join(''));
   let done = 0;
   return {
     steps: [async () => {
-      await promisify(execFile)(cliBinary, ['--url', urls(scene).join(), 'import', file, 'app.imported'],
-        { cwd: dir, env: cleanEnv(dir, { KALAMDB_TOKEN: scene.token }) });
+      await promisify(execFile)(cliBinary, ['--url', urls(setup).join(), 'import', file, 'app.imported'],
+        { cwd: dir, env: cleanEnv(dir, { KALAMDB_TOKEN: setup.token }) });
       done++;
       await sleep(4 * PAUSE_MS);
     }],
-    async testify() {
-      assert.equal(await count(scene, 'app.imported'), done * IMPORTED);
+    async verify() {
+      assert.equal(await count(setup, 'app.imported'), done * IMPORTED);
       return `${done} imports`;
     },
   };
 }
 
 /** Opens two tabs that share one connection. Each writes through the offline queue and watches the rows of both. */
-async function tabs(scene: Scene, browser: Browser, site: Site): Promise<Witness> {
-  const hash = `#${[scene.token, ...urls(scene)].join()}`;
+async function tabs(setup: Setup, browser: Browser, site: Site): Promise<Workload> {
+  const hash = `#${[setup.token, ...urls(setup)].join()}`;
   const first = await site.open(browser, hash);
   const pages = [first, await first.context().newPage()];
   await pages[1]!.goto(first.url());
@@ -128,12 +128,12 @@ async function tabs(scene: Scene, browser: Browser, site: Site): Promise<Witness
       await page.evaluate(`write(${++written})`);
       await sleep(100 + PAUSE_MS); // typing delay
     }),
-    async testify() {
+    async verify() {
       for (const page of pages) {
         await page.waitForFunction((n) => document.title === String(n), written);
         assert.deepEqual(await page.evaluate('errors'), []);
       }
-      assert.equal(await count(scene, 'app.notes'), written);
+      assert.equal(await count(setup, 'app.notes'), written);
       return `${written} notes from two tabs`;
     },
   };
@@ -166,23 +166,23 @@ test('no error reaches an application while all servers are restarted', { timeou
     'CREATE TOPIC app.asked',
     'ALTER TOPIC app.asked ADD SOURCE app.questions ON INSERT',
   ].join(';'));
-  const scene = { nodes, token: (await leader.createUser('app', 'dba')).token };
+  const setup = { nodes, token: (await leader.createUser('app', 'dba')).token };
   const stop = new AbortController();
   const browser = await openBrowser();
   const site = await Site.start({
     'index.html': '<!doctype html><title></title><script type="module" src="page.js"></script>',
     'page.js': await bundle(PAGE),
-  }, `${urls(scene).join(' ')} ws://127.0.0.1:*`);
+  }, `${urls(setup).join(' ')} ws://127.0.0.1:*`);
   try {
-    const witnesses = [
-      await listeners(scene, stop.signal), await tabs(scene, browser, site), conversation(scene, stop.signal),
-      imports(scene),
+    const workloads = [
+      await listeners(setup, stop.signal), await tabs(setup, browser, site), conversation(setup, stop.signal),
+      imports(setup),
     ];
-    await working(witnesses, async () => {
+    await runWorkloads(workloads, async () => {
       for (const node of [leader, ...nodes.filter((n) => n !== leader)]) {
         await node.stop(60_000);
         await node.start();
-        await untilWhole(nodes);
+        await untilHealthy(nodes);
       }
     });
   } finally {

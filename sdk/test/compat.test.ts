@@ -24,10 +24,10 @@ test('sortColumns and normalizeQueryResponse reorder columns', () => {
   const names = sortColumns(['x', 'table_name', 'y', 'table_id'], SYSTEM_TABLES_ORDER);
   assert.deepEqual(names, ['table_id', 'table_name', 'x', 'y']);
   const schema = ['v', 'table_name', 'table_id'].map((name, index): Column => ({ name, index, data_type: 'Text' }));
-  const answer = (rows: unknown[]) =>
+  const response = (rows: unknown[]) =>
     ({ status: 'success', took: 1, results: [{ schema, rows, row_count: 2, as_user: 'root' }] }) as QueryResponse;
   const rows = [['1', 'users', 't1'], { table_id: 't2', v: '2' }];
-  const [result] = normalizeQueryResponse(answer(rows), SYSTEM_TABLES_ORDER).results;
+  const [result] = normalizeQueryResponse(response(rows), SYSTEM_TABLES_ORDER).results;
   assert.deepEqual(result!.schema!.map(({ index, name }) => index + name), ['0table_id', '1table_name', '2v']);
   assert.deepEqual(result!.rows, [['t1', 'users', '1'], ['t2', null, '2']]);
   const results = [{ row_count: 1, message: 'Inserted 1 row(s)', as_user: 'root' }];

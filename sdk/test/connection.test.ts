@@ -6,7 +6,7 @@ import { Auth, core, createClient, type Client, type LiveEvent, type Row } from 
 import { eventually } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
 
-type Trouble = 'cut' | 'half-close' | 'hold';
+type FaultKind = 'cut' | 'half-close' | 'hold';
 
 class Proxy {
   private readonly pairs = new Set<[Socket, Socket]>();
@@ -33,7 +33,7 @@ class Proxy {
     return `http://127.0.0.1:${(this.listener.address() as AddressInfo).port}`;
   }
   /** Injects the fault into all open connections. */
-  trouble(kind: Trouble): void {
+  injectFault(kind: FaultKind): void {
     for (const [near, far] of this.pairs) {
       if (kind === 'cut') {
         near.resetAndDestroy();
@@ -46,7 +46,7 @@ class Proxy {
     }
   }
   close(): void {
-    this.trouble('cut');
+    this.injectFault('cut');
     this.listener.close();
   }
 }
@@ -68,14 +68,14 @@ after(async () => {
 });
 
 /** Returns a condition variable: `until` resolves when its predicate is true, and `notify` evaluates the predicates. */
-function condition(): { poke(): void; until(holds: () => boolean): Promise<void> } {
+function condition(): { notify(): void; until(holds: () => boolean): Promise<void> } {
   const waiting = new Set<() => void>();
   return {
-    poke: () => waiting.forEach((look) => look()),
+    notify: () => waiting.forEach((check) => check()),
     until: (holds) => new Promise((done) => {
-      const look = () => void (holds() && (waiting.delete(look), done()));
-      waiting.add(look);
-      look();
+      const check = () => void (holds() && (waiting.delete(check), done()));
+      waiting.add(check);
+      check();
     }),
   };
 }
@@ -91,7 +91,7 @@ test('after network faults, live rows equal a new SELECT and no event is deliver
   let highest = 0n;
   let breaks = 0;
   let isUp = false;
-  const hear = (event: LiveEvent) => {
+  const onEvent = (event: LiveEvent) => {
     let delivered: readonly Row[] = [];
     if ('rows' in event) {
       delivered = event.rows;
@@ -104,29 +104,29 @@ test('after network faults, live rows equal a new SELECT and no event is deliver
     }
     breaks += Number(event.type === 'reconnecting');
     isUp = event.type !== 'reconnecting' && (isUp || event.type === 'initial_data_batch');
-    changed.poke();
+    changed.notify();
   };
-  await client[core].live.subscribe({ sql, batchSize: 50 }, hear).ready;
+  await client[core].live.subscribe({ sql, batchSize: 50 }, onEvent).ready;
   await client.live(sql, (now) => {
     rows = now;
-    changed.poke();
+    changed.notify();
   }, { batchSize: 50 });
 
-  const troubles: Trouble[] = ['cut', 'half-close', 'hold'];
+  const faultKinds: FaultKind[] = ['cut', 'half-close', 'hold'];
   for (let i = 0; i < 60; i++) {
     const id = 1 + Math.floor(Math.random() * 400);
     await writer.query(i % 4 === 0 ? 'DELETE FROM sdk.t WHERE id = $1'
       : `INSERT INTO sdk.t VALUES ($1, ${i}, 'y') ON CONFLICT (id) DO UPDATE SET n = ${i}`, [id]);
     if (i % 6 === 5) {
-      const kind = troubles[Math.floor(i / 6) % 3]!;
+      const kind = faultKinds[Math.floor(i / 6) % 3]!;
       if (i % 12 === 5 || kind === 'hold') { // stalling a connection attempt would cause a long timeout
         await changed.until(() => isUp);
       }
-      proxy.trouble(kind);
+      proxy.injectFault(kind);
     }
   }
-  const fresh = (await writer.query('SELECT id, n FROM sdk.t ORDER BY id')).results[0]!;
-  const expected = JSON.stringify('rows' in fresh && fresh.rows);
+  const selected = (await writer.query('SELECT id, n FROM sdk.t ORDER BY id')).results[0]!;
+  const expected = JSON.stringify('rows' in selected && selected.rows);
   const have = () => JSON.stringify(rows.map((row) => [row.id, row.n]).sort((a, b) => Number(a[0]) - Number(b[0])));
   await changed.until(() => have() === expected);
   assert.ok(breaks >= 5);
@@ -134,14 +134,14 @@ test('after network faults, live rows equal a new SELECT and no event is deliver
 });
 
 test('with reconnect disabled, a lost connection is reported and ends all subscriptions', async () => {
-  const told: string[] = [];
+  const log: string[] = [];
   const client = createClient({
     url: proxy.url, authProvider: auth, reconnect: false, logLevel: 5,
-    onDisconnect: () => told.push('disconnected'), onError: ({ recoverable }) => told.push(`error ${recoverable}`),
+    onDisconnect: () => log.push('disconnected'), onError: ({ recoverable }) => log.push(`error ${recoverable}`),
   });
-  await client.live('SELECT id FROM sdk.t', () => undefined, { onError: ({ code }) => told.push(code) });
-  proxy.trouble('cut');
-  await eventually(() => assert.deepEqual(told, ['NETWORK', 'error false', 'disconnected']));
+  await client.live('SELECT id FROM sdk.t', () => undefined, { onError: ({ code }) => log.push(code) });
+  proxy.injectFault('cut');
+  await eventually(() => assert.deepEqual(log, ['NETWORK', 'error false', 'disconnected']));
 });
 
 test('the client reconnects immediately when the page comes online or becomes visible', async () => {
@@ -157,12 +157,12 @@ test('the client reconnects immediately when the page comes online or becomes vi
   });
   try {
     await client.connect();
-    proxy.trouble('cut');
+    proxy.injectFault('cut');
     await eventually(() => assert.ok(client.isReconnecting()));
     page.dispatchEvent(new Event('online'));
     await eventually(() => assert.equal(connections, 2));
 
-    proxy.trouble('hold');
+    proxy.injectFault('hold');
     await eventually(() => { // passes once the connection has been idle for more than two ping intervals
       shown.dispatchEvent(new Event('visibilitychange'));
       assert.equal(connections, 3);

@@ -174,7 +174,7 @@ test('messages are processed concurrently, but in order for each key', async () 
   await add(...Array.from({ length: 30 }, (_, i): [number, string] => [100 + i, 'abc'[i % 3]!]));
   const busy = new Set<string>();
   const seen = new Map<string, number[]>();
-  let most = 0;
+  let maxBusy = 0;
   await workUntil(() => assert.equal([...seen.values()].flat().length, 30), {
     topic: 'work.rooms',
     concurrency: 3,
@@ -182,13 +182,13 @@ test('messages are processed concurrently, but in order for each key', async () 
     async onChange(_, { data: { id, room } }) {
       assert.ok(!busy.has(room));
       busy.add(room);
-      most = Math.max(most, busy.size);
+      maxBusy = Math.max(maxBusy, busy.size);
       await new Promise((done) => setTimeout(done, Number(id) % 4)); // vary the processing time
       seen.set(room, [...seen.get(room) ?? [], Number(id)]);
       busy.delete(room);
     },
   });
-  assert.equal(most, 3);
+  assert.equal(maxBusy, 3);
   for (const ids of seen.values()) {
     assert.deepEqual(ids, ids.toSorted((a, b) => a - b));
   }
@@ -231,12 +231,12 @@ test('once() does not repeat its writes when the response is lost', async () => 
   const { fetch } = globalThis;
   let lost = 0;
   globalThis.fetch = async (url, init) => {
-    const answer = await fetch(url, init);
+    const response = await fetch(url, init);
     if (lost < 1 && String(init?.body).includes('INSERT INTO work.done')) {
       lost++;
       throw new TypeError('fetch failed');
     }
-    return answer;
+    return response;
   };
   let calls = 0;
   try {
@@ -294,17 +294,17 @@ test('a worker recovers when its topic is recreated and its password is changed'
   let password = 'First-Secret-7!';
   const other = createConsumerClient({ url: server.url, authProvider: () => Auth.basic('changing', password) });
   const done: string[] = [];
-  const refused: number[] = [];
+  const statuses: number[] = [];
   await workUntil(async () => {
     const groups = await root.rows("SELECT lag FROM system.topic_groups WHERE topic_id = 'work.anew'");
     if (done.length === 0 && groups.length === 1 && groups[0]![0] === '0') {
       await add([500, 'a']);
       await eventually(() => assert.equal(done.length, 1));
-    } else if (done.length === 1 && refused.length === 0) {
+    } else if (done.length === 1 && statuses.length === 0) {
       await root.all('DROP TOPIC IF EXISTS work.anew');
-    } else if (refused.includes(404) && !refused.includes(401)) {
+    } else if (statuses.includes(404) && !statuses.includes(401)) {
       await root.all("ALTER USER 'changing' SET PASSWORD 'Second-Secret-7!'");
-    } else if (refused.includes(401) && password.startsWith('First')) {
+    } else if (statuses.includes(401) && password.startsWith('First')) {
       password = 'Second-Secret-7!';
       await createTopic('work.anew');
       await add([501, 'a']);
@@ -314,7 +314,7 @@ test('a worker recovers when its topic is recreated and its password is changed'
     client: other, topic: 'work.anew', start: 'latest',
     onChange: (_, { data }) => void done.push(data.id),
     connectionRetry: { initialBackoffMs: 10 },
-    onConnectionRetry: ({ error }) => refused.push((error as KalamError).status),
+    onConnectionRetry: ({ error }) => statuses.push((error as KalamError).status),
   });
   await other.disconnect();
 });
@@ -340,22 +340,22 @@ test('a handler can throw any value', async () => {
 
 test('the LangChain adapter passes the prompts to the model and joins its reply', async () => {
   await root.all("CREATE TOPIC work.questions; PUBLISH TO work.questions VALUE 'why?'");
-  const asked: unknown[] = [];
-  let answer = '';
-  await workUntil(() => assert.equal(answer, 'because of that'), {
+  const prompts: unknown[] = [];
+  let response = '';
+  await workUntil(() => assert.equal(response, 'because of that'), {
     topic: 'work.questions',
     systemPrompt: 'Be brief.',
     llm: createLangChainAdapter({
       async invoke(messages) {
-        asked.push(messages);
+        prompts.push(messages);
         return { content: [{ text: 'because ' }, { text: 'of that' }] };
       },
     }),
     async onChange({ llm }, { data }) {
-      answer = await llm!.complete(`${data}`);
+      response = await llm!.complete(`${data}`);
     },
   });
-  assert.deepEqual(asked, [[['system', 'Be brief.'], ['user', 'why?']]]);
+  assert.deepEqual(prompts, [[['system', 'Be brief.'], ['user', 'why?']]]);
 });
 
 // This function is only type-checked, never run. It verifies that wrong names are compile errors.

@@ -12,12 +12,12 @@ import { cleanEnv, cliBinary, Server } from '../../tests/it/lib/server.js';
 const root = join(import.meta.dirname, '../..');
 let server: Server;
 let client: Client;
-let folder: string; // inside the repository, so that packages can be resolved
+let dir: string; // inside the repository, so that packages can be resolved
 before(async () => {
   server = await Server.start();
   client = createClient({ url: server.url, authProvider: () => Auth.jwt(server.rootToken()) });
   mkdirSync(join(root, 'build'), { recursive: true });
-  folder = mkdtempSync(join(root, 'build/types-'));
+  dir = mkdtempSync(join(root, 'build/types-'));
   await server.root().all(`CREATE NAMESPACE shop;
     CREATE TABLE shop.orders (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), item TEXT NOT NULL,
       n INT DEFAULT 1 NOT NULL, price DECIMAL(10, 2), paid BOOLEAN, at TIMESTAMP DEFAULT NOW(), day DATE, clock TIME,
@@ -34,10 +34,10 @@ before(async () => {
 after(async () => {
   await client.disconnect();
   await server.stop();
-  rmSync(folder, { recursive: true, force: true });
+  rmSync(dir, { recursive: true, force: true });
 });
 
-const options = () => ({ env: cleanEnv(server.dir), cwd: folder, encoding: 'utf8' as const });
+const options = () => ({ env: cleanEnv(server.dir), cwd: dir, encoding: 'utf8' as const });
 function types(...args: string[]): string {
   const run = spawnSync(cliBinary, ['-p', String(server.port), 'types', ...args], options());
   assert.equal(run.status, 0, run.stderr);
@@ -47,14 +47,14 @@ function types(...args: string[]): string {
 // Type-checks the files, and asserts that exactly the lines that end with `// wrong` have errors.
 function compile(files: Record<string, string>): void {
   for (const [name, text] of Object.entries(files)) {
-    writeFileSync(join(folder, name), text);
+    writeFileSync(join(dir, name), text);
   }
-  writeFileSync(join(folder, 'tsconfig.json'), JSON.stringify({
+  writeFileSync(join(dir, 'tsconfig.json'), JSON.stringify({
     extends: join(root, 'tsconfig.json'),
     compilerOptions: { incremental: false, tsBuildInfoFile: null, noUnusedLocals: false },
     include: ['*.ts'],
   }));
-  const run = spawnSync(join(root, 'node_modules/.bin/tsc'), ['-p', folder], options());
+  const run = spawnSync(join(root, 'node_modules/.bin/tsc'), ['-p', dir], options());
   const found = [...run.stdout.matchAll(/^([^\s(]+)\((\d+),/gm)].map(([, file, line]) => `${file}:${line}`);
   const expected = Object.entries(files).flatMap(([name, text]) =>
     text.split('\n').flatMap((line, i) => line.endsWith('// wrong') ? [`${name}:${i + 1}`] : []));
@@ -131,9 +131,9 @@ untyped.watch<ShopOrders>('shop.orders', { where: { n: 1 } });
 `;
 
 test('the generated interfaces and query types compile and reject misuse', async () => {
-  mkdirSync(join(folder, 'src/node_modules'), { recursive: true });
-  writeFileSync(join(folder, 'src/app.ts'), program);
-  writeFileSync(join(folder, 'src/node_modules/other.ts'), 'client.sql`SELECT nonsense`');
+  mkdirSync(join(dir, 'src/node_modules'), { recursive: true });
+  writeFileSync(join(dir, 'src/app.ts'), program);
+  writeFileSync(join(dir, 'src/node_modules/other.ts'), 'client.sql`SELECT nonsense`');
   const text = types('--queries', 'src/**/*.ts');
   assert.match(text, /\/\*\* What people order \*\/\nexport interface ShopOrders {\n {2}id: string;/);
   assert.match(text, /\/\*\* Its name \* \/ and size \*\/\n {2}item: string;/);
@@ -166,7 +166,7 @@ test('--format json-schema describes every table', () => {
 });
 
 test('the output file is rewritten only when the tables have changed', async () => {
-  const file = join(folder, 'watched.ts');
+  const file = join(dir, 'watched.ts');
   types('-o', file);
   const before = statSync(file).mtimeMs;
   const watch = spawn(cliBinary, ['-p', String(server.port), 'types', '-o', file, '--watch'], options());
@@ -185,7 +185,7 @@ test('invalid queries and options are reported with an exit status and a message
     const run = spawnSync(cliBinary, ['-p', String(server.port), ...args], options());
     return `${run.status} ${run.stderr}`;
   };
-  writeFileSync(join(folder, 'src/wrong.ts'), 'const x = 1;\nclient.sql`SELECT nonsense FROM shop.people`;\n');
+  writeFileSync(join(dir, 'src/wrong.ts'), 'const x = 1;\nclient.sql`SELECT nonsense FROM shop.people`;\n');
   assert.match(
     fail('types', '--queries', 'src/wrong.ts'), /^1 .*src\/wrong\.ts:2: .*column "nonsense" does not exist/s);
   assert.match(fail('types', '--format', 'java'), /^2 .*ts, drizzle or json-schema/);

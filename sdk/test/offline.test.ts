@@ -76,7 +76,7 @@ const open = async (context: Awaited<ReturnType<Browser['newContext']>>, user = 
 const bodies = async () => (await ann.rows('SELECT body FROM sdk.notes ORDER BY id')).map(([body]) => body as string);
 
 /** Takes the page offline and waits until requests fail, because setOffline() returns before it takes effect. */
-async function cutOff(page: Page): Promise<void> {
+async function goOffline(page: Page): Promise<void> {
   await page.context().setOffline(true);
   await page.waitForFunction(() => fetch('/').then(() => false, () => true));
 }
@@ -84,7 +84,7 @@ async function cutOff(page: Page): Promise<void> {
 test('offline writes are applied once and in order, even after their page has been closed', async () => {
   const context = await browser.newContext();
   const first = await open(context);
-  await cutOff(first);
+  await goOffline(first);
   await first.evaluate(() => {
     for (let i = 0; i < 20; i++) {
       void insert(`a${i}`);
@@ -225,9 +225,9 @@ test('a rejected write is kept with its values until it is discarded or retried'
 
   const page = await open(context);
   await page.waitForFunction(() => queue.refused.length === 2);
-  const words = () => page.evaluate(() =>
+  const rejected = () => page.evaluate(() =>
     queue.refused.map(({ row, error }) => [row!.kind, row!.table, row!.values, error.sqlstate]));
-  assert.deepEqual(await words(),
+  assert.deepEqual(await rejected(),
     [['update', 'sdk.tasks', { body: '' }, '23514'], ['insert', 'sdk.tasks', { body: '', n: 8 }, '23514']]);
   await page.evaluate(async () => {
     const [update, insert] = queue.refused;
@@ -246,7 +246,7 @@ test('queued writes are sent only as their own user, and logout removes all stor
   const page = await open(context);
   await page.evaluate(() => show());
   await shows(page, 'a');
-  await cutOff(page);
+  await goOffline(page);
   await page.evaluate(() => void insert('by ann'));
   await page.waitForFunction(() => document.title === '1');
   await page.evaluate((token) => logIn(token), ben.token);
@@ -260,7 +260,7 @@ test('queued writes are sent only as their own user, and logout removes all stor
   await page.evaluate(() => insert('by ann again'));
   assert.deepEqual(await ours(), ['by ben', 'by ann', 'by ann again']);
 
-  await cutOff(page);
+  await goOffline(page);
   await page.evaluate(() =>
     void insert('unsent').catch((error: KalamError) => (document.body.textContent = error.code)));
   await page.waitForFunction(() => queue.pending === 1);
@@ -289,7 +289,7 @@ test('writes to a STREAM table are sent or dropped, but never queued', async () 
   const sign = (who: string) => page.evaluate((name) =>
     client.insert('sdk.typing', { who: name }).then(() => 'sent', (error: KalamError) => error.code), who);
   assert.deepEqual([await sign('ann'), await sign('ann')], ['sent', 'sent']);
-  await cutOff(page);
+  await goOffline(page);
   assert.equal(await sign('nobody'), 'NETWORK');
   assert.equal(await page.evaluate(() => queue.pending), 0);
   await context.setOffline(false);
@@ -306,7 +306,7 @@ test('if storage is full, a write is sent directly, or fails with NOT_STORED whe
     }` });
     const page = await open(context);
     assert.equal(await page.evaluate((body) => insert(body), `without ${fault}`), 'done');
-    await cutOff(page);
+    await goOffline(page);
     const lost = await page.evaluate(() =>
       insert('lost').catch(({ code, message }: KalamError) => `${code} ${message}`));
     assert.match(lost, /^NOT_STORED .*The disk is full/);
@@ -323,7 +323,7 @@ test('a user who loses access while offline has no cached rows, and queued write
     CREATE POLICY letterbox ON sdk.notes FOR INSERT WITH CHECK (body LIKE 'Dear %')`);
   const context = await browser.newContext();
   const page = await open(context, cleo);
-  const keptRows = (count: number) => eventually(async () => assert.equal(await page.evaluate(async () => {
+  const expectCachedRows = (count: number) => eventually(async () => assert.equal(await page.evaluate(async () => {
     const opening = indexedDB.open((await indexedDB.databases())[0]!.name!);
     await new Promise((done) => (opening.onsuccess = done));
     const reading = opening.result.transaction('rows').objectStore('rows').getAll();
@@ -332,15 +332,15 @@ test('a user who loses access while offline has no cached rows, and queued write
     return JSON.stringify(reading.result).split('\\"body\\":').length - 1;
   }), count));
   await page.evaluate(() => show());
-  await keptRows(1);
+  await expectCachedRows(1);
 
-  await cutOff(page);
+  await goOffline(page);
   await page.evaluate(() => void tasks.insert({ body: 'late' }).catch(() => undefined));
   await page.waitForFunction(() => queue.pending === 1);
   await ann.ok("DELETE FROM sdk.team WHERE name = 'cleo'");
   await context.setOffline(false);
   await page.waitForFunction(() => queue.pending === 0 && tasks.getSnapshot().rows.length === 0);
-  await keptRows(0);
+  await expectCachedRows(0);
 
   // A write without RETURNING is also retried without RETURNING, because this user may not read the row.
   await page.evaluate(() => insert('Hey').catch(() => undefined));
@@ -350,19 +350,19 @@ test('a user who loses access while offline has no cached rows, and queued write
   await eventually(async () => assert.ok((await bodies()).includes('Dear Ann')));
 
   await ann.ok("INSERT INTO sdk.team VALUES ('cleo')");
-  await keptRows(1);
+  await expectCachedRows(1);
   await ann.ok('ALTER TABLE sdk.tasks DISABLE ROW LEVEL SECURITY');
-  await keptRows(0);
+  await expectCachedRows(0);
   await context.close();
 });
 
 test('a rejected write is reported and does not block later writes', async () => {
   const context = await browser.newContext();
   const page = await open(context);
-  const answers = await page.evaluate(() =>
+  const results = await page.evaluate(() =>
     Promise.all([insert(null!), insert('good')].map((write) => write.catch((error: Error) => error.message))));
-  assert.match(answers[0]!, /null/i);
-  assert.equal(answers[1], 'done');
+  assert.match(results[0]!, /null/i);
+  assert.equal(results[1], 'done');
   assert.match(await page.innerText('body'), /^INSERT INTO .* 23502$/);
   await context.close();
 });

@@ -143,21 +143,21 @@ test('batch() and transaction() are both atomic', async () => {
 
 test('liveTable and subscribeTable deliver typed rows and events', async () => {
   const seen: string[][] = [];
-  let told = () => {};
+  let notify = () => {};
   const until = async (items: string[]) => {
     while (seen.at(-1)?.join() !== items.join()) {
-      await new Promise<void>((done) => (told = done));
+      await new Promise<void>((done) => (notify = done));
     }
   };
   const events: unknown[] = [];
   const stop = await liveTable(client, orders, (rows) => {
     rows.forEach((row) => assert.ok(row.at instanceof Date && typeof row.id === 'bigint'));
     seen.push(rows.map((row) => row.item));
-    told();
+    notify();
   }, { where: (table) => eq(table.userId, '2'), orderBy: asc(orders.item) });
   const stopEvents = await subscribeTable(client, orders, (event) => {
     events.push(...event.rows?.map((row) => [event.change_type, row.item, typeof row.id]) ?? []);
-    told();
+    notify();
   }, { where: eq(orders.userId, '2') });
   await until([]);
   await db.insert(orders).values({ userId: '2', item: 'milk' });
@@ -165,7 +165,7 @@ test('liveTable and subscribeTable deliver typed rows and events', async () => {
   await db.insert(orders).values([{ userId: '2', item: 'jam' }, { userId: '1', item: 'ham' }]);
   await until(['jam', 'milk']);
   while (events.length < 2) {
-    await new Promise<void>((done) => (told = done));
+    await new Promise<void>((done) => (notify = done));
   }
   assert.deepEqual(events, [['insert', 'milk', 'bigint'], ['insert', 'jam', 'bigint']]);
   await stop();
@@ -178,8 +178,8 @@ test('executeAsUser runs a Drizzle query as another user', async () => {
   const notes =
     kTable.user('shop.notes', { id: int64('id').primaryKey(), body: text('body') }, { systemColumns: true });
   await executeAsUser(client, db.insert(notes).values({ id: '1', body: "it's" }), 'ann');
-  const { results: [answer] } = await executeAsUser(client, db.select().from(notes).orderBy(desc(notes.id)), 'ann');
-  assert.deepEqual([answer!.row_count, answer!.as_user], [1, 'ann']);
+  const { results: [result] } = await executeAsUser(client, db.select().from(notes).orderBy(desc(notes.id)), 'ann');
+  assert.deepEqual([result!.row_count, result!.as_user], [1, 'ann']);
   assert.equal((await db.select().from(notes)).length, 0);
 });
 

@@ -49,7 +49,7 @@ before(async () => {
   // Link the peer dependencies, such as react, from the repository's pinned packages. Nothing else is installed.
   const peers = packages.flatMap((p) => Object.keys(p.peers)).flatMap((name) => [name, `@types/${name}`]);
   for (const name of new Set(peers)) {
-    const [there, here] = [root, project].map((folder) => join(folder, 'node_modules', name));
+    const [there, here] = [root, project].map((dir) => join(dir, 'node_modules', name));
     if (existsSync(there!) && !existsSync(here!)) {
       mkdirSync(dirname(here!), { recursive: true });
       symlinkSync(there!, here!);

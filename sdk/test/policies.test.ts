@@ -75,13 +75,13 @@ test('rows appear and disappear with a membership, even while the client is disc
 test('an optimistic write is rolled back if a policy rejects it or it matches no row', async () => {
   await join(1);
   const posts = await follow('p.posts', { orderBy: 'id' });
-  const refused = posts.insert({ id: 5, room: 2, body: 'e' });
+  const rejected = posts.insert({ id: 5, room: 2, body: 'e' });
   assert.equal(bodies(posts), 'ace');
-  await assert.rejects(refused, { sqlstate: '42501', retryable: false });
+  await assert.rejects(rejected, { sqlstate: '42501', retryable: false });
   await assert.rejects(posts.update(3, { author: 'ben', body: 'x' }), { sqlstate: '42501' });
-  const unfound = [posts.update(1, { body: 'x' }), posts.remove(3)];
+  const unmatched = [posts.update(1, { body: 'x' }), posts.remove(3)];
   assert.equal(bodies(posts), 'x');
-  assert.deepEqual(await Promise.all(unfound), [undefined, undefined]);
+  assert.deepEqual(await Promise.all(unmatched), [undefined, undefined]);
   assert.equal(bodies(posts), 'ac');
 
   // The policies allow inserting into room 0, but not reading from it.

@@ -44,10 +44,10 @@ async function begin(scene: Scene, ...bodies: string[]): Promise<void> {
   for (const [i, body] of bodies.entries()) {
     await client.insert('app.notes', { id: i + 1, body });
   }
-  site.complaints.length = 0;
+  site.errors.length = 0;
   await page.reload();
-  const given = [server.url, server.rootToken(), scene] as const;
-  await page.evaluate((all) => show(...all), given);
+  const args = [server.url, server.rootToken(), scene] as const;
+  await page.evaluate((all) => show(...all), args);
 }
 const texts = () => page.locator('li').allTextContents();
 const status = (text: string) => page.locator('p', { hasText: text }).waitFor();
@@ -63,7 +63,7 @@ test('useLiveQuery uses one subscription in strict mode, and shows inserts and o
   assert.deepEqual(await texts(), ['one', 'two', 'written here']);
   const [{ n }] = await client.sql<{ n: string }>('SELECT count(*) AS n FROM system.live');
   assert.equal(n, '1');
-  assert.deepEqual(site.complaints, []);
+  assert.deepEqual(site.errors, []);
 });
 
 test("an agent's pending changes appear with its rows, and disappear after an undo", async () => {
@@ -75,7 +75,7 @@ test("an agent's pending changes appear with its rows, and disappear after an un
   await status('ready: 2 rows, 1 agents');
   await page.getByText('Undo 1 by helper').click();
   await status('ready: 0 rows, 0 agents');
-  assert.deepEqual(site.complaints, []);
+  assert.deepEqual(site.errors, []);
 });
 
 test('a null query stays idle, an error has its code, and Suspense waits for the rows', async () => {
@@ -87,7 +87,7 @@ test('a null query stays idle, an error has its code, and Suspense waits for the
   await status('live');
   assert.deepEqual(await texts(), ['one']);
   assert.equal(await page.locator('i').count(), 0);
-  assert.deepEqual(site.complaints, []);
+  assert.deepEqual(site.errors, []);
 });
 
 test('a server-rendered page hydrates without a mismatch, and then receives changes', async () => {
@@ -101,11 +101,11 @@ test('a server-rendered page hydrates without a mismatch, and then receives chan
   await page.reload();
   files['index.html'] = html();
   await page.locator('li', { hasText: 'rendered' }).waitFor();
-  const given = [server.url, server.rootToken(), 'hydrated', initial] as const;
-  await page.evaluate((all) => show(...all), given);
+  const args = [server.url, server.rootToken(), 'hydrated', initial] as const;
+  await page.evaluate((all) => show(...all), args);
   await page.locator('li', { hasText: 'meanwhile' }).waitFor();
   assert.deepEqual(await texts(), ['rendered', 'meanwhile']);
-  assert.deepEqual(site.complaints, []);
+  assert.deepEqual(site.errors, []);
 });
 
 test('a component can be unmounted while loading, and hidden and shown again', async () => {
@@ -119,7 +119,7 @@ test('a component can be unmounted while loading, and hidden and shown again', a
   await client.insert('app.notes', { id: 2, body: 'while hidden' });
   await page.locator('#toggle').click();
   await page.locator('li', { hasText: 'while hidden' }).waitFor();
-  assert.deepEqual(site.complaints, []);
+  assert.deepEqual(site.errors, []);
 });
 
 test('in a list of 10,000 rows, only the changed row is rendered again', async () => {
@@ -129,8 +129,8 @@ test('in a list of 10,000 rows, only the changed row is rendered again', async (
   await page.evaluate(() => unmount());
   await client.query(`INSERT INTO app.notes VALUES ${values.join()}`);
   await page.reload();
-  const given = [server.url, server.rootToken(), 'list'] as const;
-  await page.evaluate((all) => show(...all), given);
+  const args = [server.url, server.rootToken(), 'list'] as const;
+  await page.evaluate((all) => show(...all), args);
   await page.locator('li', { hasText: 'row 10000' }).waitFor();
   const before = await page.evaluate(() => ({ ...counts }));
   await client.update('app.notes', 5000, { body: 'changed' });
@@ -148,11 +148,11 @@ test('the hooks and components for older applications and for Drizzle tables wor
   await page.getByText('Remove').click();
   await page.locator('b', { hasText: '1' }).waitFor();
   assert.deepEqual(await texts(), ['changed']);
-  assert.deepEqual(site.complaints, []);
+  assert.deepEqual(site.errors, []);
 
   await begin('drizzle', 'one', 'two', 'three');
   await page.getByText('Insert').click();
   await page.locator('li', { hasText: 'FOUR' }).waitFor();
   assert.deepEqual(await texts(), ['4 FOUR', '3 THREE', '2 TWO']);
-  assert.deepEqual(site.complaints, []);
+  assert.deepEqual(site.errors, []);
 });

@@ -17,13 +17,13 @@ const keysOf: Record<Identity, string[]> =
   { pk: ['id'], pair: ['id', 'part'], _seq: ['_seq'], values: ['id', 'part', 'n'], duplicates: ['id', 'part', 'n'] };
 
 class Model {
-  private readonly whole: boolean;
+  private readonly isKeyedByValues: boolean;
   private readonly schema: Column[];
   private readonly rows = createRows();
   /** The rows in the order of their last change, which is the order in which the server reads them. */
   private table: Row[] = [];
   /** The rows in the order in which the client is expected to list them. */
-  private places: Row[] = [];
+  private displayed: Row[] = [];
   /** The client's rows at the time of the last disconnect. */
   private known: Row[] = [];
   private seq = 0;
@@ -31,31 +31,31 @@ class Model {
   private last = this.rows.list();
 
   constructor(readonly random: Random, readonly identity: Identity, readonly order?: OrderKey[]) {
-    this.whole = identity === 'values' || identity === 'duplicates';
+    this.isKeyedByValues = identity === 'values' || identity === 'duplicates';
     const keys = identity.startsWith('p') ? keysOf[identity] : [];
     const flags = (name: string) => (keys.includes(name) ? ['pk' as const] : []);
     this.schema =
       [column('id', 'Int', ...flags('id')), column('part', 'Text', ...flags('part')), column('n', 'BigInt')];
-    if (!this.whole) {
+    if (!this.isKeyedByValues) {
       this.schema.push(column('_seq', 'BigInt', 'uq'));
     }
-    this.enter(false);
+    this.connect(false);
   }
 
   private sent(row: Row): Row {
     return Object.fromEntries(this.schema.map(({ name }) => [name, row[name]]));
   }
   /** Returns the `old_values` entry that the server sends for a replaced or deleted row version. */
-  private gone(row: Row, seq: string): Row {
+  private oldValues(row: Row, seq: string): Row {
     const known = Object.fromEntries(keysOf[this.identity].map((key) => [key, row[key]]));
-    return this.whole ? known : { ...known, _seq: seq, _prev_seq: row._seq };
+    return this.isKeyedByValues ? known : { ...known, _seq: seq, _prev_seq: row._seq };
   }
   private id(row: Row): string {
     return JSON.stringify(keysOf[this.identity].map((key) => row[key]));
   }
 
   write(): void {
-    const { random: r, table, places } = this;
+    const { random: r, table, displayed } = this;
     const _seq = String(++this.seq);
     const old = r.chance(0.6) && table.length > 0 ? r.pick(table) : undefined;
     const row = { id: r.int(30), part: r.pick(['a', 'b']), n: r.pick(['-12', '-3', '0', '4', '11']), _seq };
@@ -63,23 +63,23 @@ class Model {
       const same = (other: Row) => other.id === row.id && (this.identity === 'pk' || other.part === row.part);
       if (this.identity === 'duplicates' || !table.some(same)) {
         table.push(row);
-        places.push(row);
-        this.tell(insert(this.sent(row)));
+        displayed.push(row);
+        this.emit(insert(this.sent(row)));
       }
       return;
     }
     table.splice(table.indexOf(old), 1);
     if (r.chance(0.4)) {
-      places.splice(places.indexOf(old), 1);
-      this.tell(remove(this.gone(old, _seq)));
+      displayed.splice(displayed.indexOf(old), 1);
+      this.emit(remove(this.oldValues(old, _seq)));
     } else {
       const changed = { ...old, n: row.n, _seq };
       table.push(changed);
-      places[places.indexOf(old)] = changed;
-      this.tell(update(this.sent(changed), this.gone(old, String(old._seq))));
+      displayed[displayed.indexOf(old)] = changed;
+      this.emit(update(this.sent(changed), this.oldValues(old, String(old._seq))));
     }
   }
-  private tell(event: LiveEvent): void {
+  private emit(event: LiveEvent): void {
     if (this.missed) {
       this.missed.push(event);
     } else {
@@ -87,20 +87,20 @@ class Model {
     }
   }
 
-  leave(): void {
+  disconnect(): void {
     this.missed = [];
-    this.known = [...this.places];
+    this.known = [...this.displayed];
     assert.equal(this.rows.apply({ type: 'reconnecting' }), false);
   }
   /** Simulates a (re)connect. Checks that the previous rows stay visible until the last batch has arrived. */
-  enter(resync = this.whole || this.random.chance(0.5)): void {
+  connect(resync = this.isKeyedByValues || this.random.chance(0.5)): void {
     const events: LiveEvent[] = [ack(this.schema, { resync, order: this.order })];
     if (resync) {
       const rows = this.table.map((row) => this.sent(row));
       while (rows.length > 0) {
         events.push(batch(rows.splice(0, this.random.range(1, 9)), true));
       }
-      this.settle();
+      this.reorderAfterResync();
     } else {
       events.push(...this.missed!);
     }
@@ -113,19 +113,19 @@ class Model {
     this.missed = undefined;
   }
   /** Computes the expected order after a resync: known rows keep their relative order, and new rows follow them. */
-  private settle(): void {
+  private reorderAfterResync(): void {
     const rest = [...this.table];
     const known = this.known.flatMap((row) => {
       const at = rest.findIndex((other) => this.id(other) === this.id(row));
       return at < 0 ? [] : rest.splice(at, 1);
     });
-    this.places = [...known, ...rest];
+    this.displayed = [...known, ...rest];
   }
 
   check(): void {
     const list = this.rows.list();
     const text = (rows: readonly Row[]) => rows.map((row) => JSON.stringify(row));
-    const expected = this.places.map((row) => this.sent(row));
+    const expected = this.displayed.map((row) => this.sent(row));
     if (this.identity === 'duplicates') {
       assert.deepEqual(text(list).sort(), text(expected).sort());
     } else {
@@ -152,11 +152,11 @@ for (const identity of identities) {
           model.write();
           model.check();
           if (random.chance(0.05)) {
-            model.leave();
+            model.disconnect();
             for (let n = random.int(8); n > 0; n--) {
               model.write();
             }
-            model.enter();
+            model.connect();
             model.check();
           }
         }

@@ -100,14 +100,14 @@ test('a write without an idempotency key is retried only if it cannot have reach
     'FROM generate_series(1, 100000) a(i), generate_series(1, 100000) b(j) WHERE i + j < 0');
   await eventually(async () => assert.equal(Number(await server.root().value(
     "SELECT count(*) FROM system.queries WHERE sql LIKE 'INSERT INTO sdk.t SELECT%'")), 1));
-  before.trouble('cut');
+  before.injectFault('cut');
   await assert.rejects(writing, { code: 'NETWORK', retryable: true });
   assert.notEqual(inUse(client), before);
   await proxies[0]!.open();
 });
 
 /** Runs `work`. The first request whose body matches `of` is executed by the server, but its response is dropped. */
-async function withLostAnswer<T>(of: RegExp, work: () => Promise<T>): Promise<T> {
+async function withLostResponse<T>(of: RegExp, work: () => Promise<T>): Promise<T> {
   const { fetch } = globalThis;
   globalThis.fetch = async (url, init) => {
     const response = await fetch(url, init);
@@ -126,10 +126,10 @@ test('writes and transactions are applied once when their responses are lost', a
   const client = create();
   const add = 'UPDATE sdk.t SET n = n + 1 WHERE id = -3';
   await client.insert('sdk.t', { id: -3, n: 0 });
-  await withLostAnswer(/UPDATE/, () => client.query(add));
-  await withLostAnswer(/UPDATE/, () => client.transaction((tx) => tx.query(add)));
-  await withLostAnswer(/UPDATE/, () => client.transaction((tx) => tx.query(add).catch(() => undefined)));
-  await withLostAnswer(/COMMIT/, () => client.transaction((tx) => tx.query(add)));
+  await withLostResponse(/UPDATE/, () => client.query(add));
+  await withLostResponse(/UPDATE/, () => client.transaction((tx) => tx.query(add)));
+  await withLostResponse(/UPDATE/, () => client.transaction((tx) => tx.query(add).catch(() => undefined)));
+  await withLostResponse(/COMMIT/, () => client.transaction((tx) => tx.query(add)));
   assert.deepEqual(await client.sql`SELECT n FROM sdk.t WHERE id = -3`, [{ n: 4 }]);
   const [{ text }] = await client.sql`UPDATE sdk.t SET n = 9 WHERE id = -3 RETURNING repeat('x', 100000) AS text`;
   assert.equal(String(text).length, 100_000, 'a response that is too large to store is still returned');
@@ -152,7 +152,7 @@ test('the client fails over from a server that stops responding', async () => {
   const client = create({ pingIntervalMs: 50 });
   await client.connect();
   const silent = inUse(client);
-  silent.trouble('hold');
+  silent.injectFault('hold');
   await eventually(() => assert.notEqual(inUse(client), silent));
   await client.connect();
 });
@@ -161,15 +161,15 @@ test('a client that is asked to move skips a server that does not respond', asyn
   const [crowded, silent] = [createHttpServer(), createServer((socket) => t.after(() => socket.destroy()))];
   new WebSocketServer({ server: crowded }).on('connection', (ws) => ws.once('message', () => {
     ws.send('{"type":"auth_success","user":"root"}');
-    const asking = setInterval(() => ws.send('{"type":"moving","within_ms":0}'), 100);
-    ws.on('close', () => clearInterval(asking));
+    const timer = setInterval(() => ws.send('{"type":"moving","within_ms":0}'), 100);
+    ws.on('close', () => clearInterval(timer));
   }));
   const url = [`http://127.0.0.1:${await listen(crowded)}`, `http://127.0.0.1:${await listen(silent)}`, server.url];
   t.mock.method(Math, 'random', () => 0.5); // prevents shuffling of the URLs
-  const told: string[] = [];
-  const client = create({ url, onConnect: () => told.push('connected'), onDisconnect: () => told.push('lost') });
+  const log: string[] = [];
+  const client = create({ url, onConnect: () => log.push('connected'), onDisconnect: () => log.push('lost') });
   await client.connect();
-  await eventually(() => assert.deepEqual(told, ['connected', 'connected']), 20_000);
+  await eventually(() => assert.deepEqual(log, ['connected', 'connected']), 20_000);
 });
 
 test('a stopping node first moves its clients to another node, and accepts no new clients', async () => {
@@ -177,10 +177,10 @@ test('a stopping node first moves its clients to another node, and accepts no ne
   try {
     const root = (await findLeader(nodes)).root();
     await root.all('CREATE NAMESPACE sdk; CREATE TABLE sdk.t (id INT PRIMARY KEY)');
-    const told: string[] = [];
+    const log: string[] = [];
     const ann = await nodes[0]!.createUser('ann', 'dba');
     const client = create({
-      url: nodes.map(({ url }) => url), auth: Auth.jwt(ann.token), onDisconnect: ({ message }) => told.push(message),
+      url: nodes.map(({ url }) => url), auth: Auth.jwt(ann.token), onDisconnect: ({ message }) => log.push(message),
     });
     const [slow, late] = await Promise.all([1, 2].map(() => Socket.open(ann, { header: false }))) as [Socket, Socket];
     const authenticate = { type: 'authenticate', method: 'jwt', token: ann.token, moves: true };
@@ -188,24 +188,24 @@ test('a stopping node first moves its clients to another node, and accepts no ne
     await slow.find(({ type }) => type === 'auth_success');
     const seen: unknown[] = [];
     await client[core].live.subscribe({ sql: 'SELECT id FROM sdk.t' }, (event) => {
-      told.push(...(event.type === 'reconnecting' ? [event.type] : []));
+      log.push(...(event.type === 'reconnecting' ? [event.type] : []));
       seen.push(...('rows' in event ? event.rows.map((row) => row.id) : []));
     }).ready;
     const writer = nodes[1]!.root();
-    let isOver = false;
-    const stopping = nodes[0]!.stop().then(() => (isOver = true));
-    const refusal = slow.find(({ type }) => type === 'moving').then(async () => {
+    let isStopped = false;
+    const stopping = nodes[0]!.stop().then(() => (isStopped = true));
+    const rejection = slow.find(({ type }) => type === 'moving').then(async () => {
       late.send(authenticate);
       await assert.rejects(late.find(() => true), /connection closed \(1001/);
       slow.ws.close();
     });
     let last = 0;
-    while (!isOver || last < 20) {
+    while (!isStopped || last < 20) {
       await writer.ok(`INSERT INTO sdk.t VALUES (${last++})`);
     }
-    await Promise.all([stopping, refusal]);
+    await Promise.all([stopping, rejection]);
     await eventually(() => assert.deepEqual(seen, Array.from({ length: last }, (_, i) => i)));
-    assert.deepEqual(told, []);
+    assert.deepEqual(log, []);
     await client.disconnect();
   } finally {
     await Promise.all(nodes.slice(1).map((node) => node.stop()));

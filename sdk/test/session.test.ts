@@ -87,65 +87,65 @@ test('queries and subscriptions fail immediately with invalid credentials', asyn
 });
 
 // Starts an HTTP server that replies to each request with the next of `responses`, and records the requests.
-async function scripted(answers: [status: number, body: unknown, headers?: Record<string, string>][]) {
-  const asked: { request: IncomingMessage; atMs: number }[] = [];
+async function scripted(responses: [status: number, body: unknown, headers?: Record<string, string>][]) {
+  const calls: { request: IncomingMessage; atMs: number }[] = [];
   const listener = createServer((request, response) => {
-    asked.push({ request, atMs: Date.now() });
-    const [status, body, headers] = answers.shift() ?? [200, { status: 'success', results: [], took: 1 }];
+    calls.push({ request, atMs: Date.now() });
+    const [status, body, headers] = responses.shift() ?? [200, { status: 'success', results: [], took: 1 }];
     request.resume().on('end', () => response.writeHead(status, headers).end(JSON.stringify(body)));
   });
   await new Promise<void>((done) => listener.listen(0, '127.0.0.1', done));
   const url = `http://127.0.0.1:${(listener.address() as AddressInfo).port}`;
-  return { url, asked, close: () => listener.close(), client: createClient({ url, auth: Auth.jwt('t'), logLevel: 5 }) };
+  return { url, calls, close: () => listener.close(), client: createClient({ url, auth: Auth.jwt('t'), logLevel: 5 }) };
 }
 
 const overloaded = { status: 'error', error: { code: 'OVERLOADED', message: 'Try again', retryable: true } };
 
 test('reads and writes with an idempotency key are retried after a 503, but other writes are not', async () => {
   const again = { 'retry-after': '1' };
-  const { asked, client, close } = await scripted([
+  const { calls, client, close } = await scripted([
     [503, overloaded, again], [200, { status: 'success', results: [], took: 1 }], [503, overloaded],
     [503, overloaded], [200, { status: 'success', results: [], took: 1 }],
   ]);
   await client.query('SELECT 1');
-  assert.equal(asked.length, 2);
-  assert.ok(asked[1]!.atMs - asked[0]!.atMs >= 990);
+  assert.equal(calls.length, 2);
+  assert.ok(calls[1]!.atMs - calls[0]!.atMs >= 990);
   await assert.rejects(client.query('INSERT INTO t VALUES (1)'), { code: 'OVERLOADED', retryable: true });
-  assert.equal(asked.length, 3);
+  assert.equal(calls.length, 3);
   await client.query('INSERT INTO t VALUES (1)', [], { idempotencyKey: 'k1' });
-  assert.equal(asked.length, 5);
-  assert.equal(asked[4]!.request.headers['idempotency-key'], 'k1');
+  assert.equal(calls.length, 5);
+  assert.equal(calls[4]!.request.headers['idempotency-key'], 'k1');
   close();
 });
 
 test('after disconnect(), neither the old token nor a pending token request is reused', async () => {
   await server.createUser('eve'); // a user whose role has never changed
   let name = 'eve';
-  let answer = () => {};
+  let respond = () => {};
   const provide = () => {
     const credentials = Auth.jwt(token(name, 600));
-    return new Promise<AuthCredentials>((done) => (answer = () => done(credentials)));
+    return new Promise<AuthCredentials>((done) => (respond = () => done(credentials)));
   };
-  const ask = async (client: { query(sql: string): Promise<unknown> }) => {
-    const asking = client.query('SELECT CURRENT_USER() AS me') as Promise<{ results: { rows: unknown[][] }[] }>;
+  const currentUser = async (client: { query(sql: string): Promise<unknown> }) => {
+    const pending = client.query('SELECT CURRENT_USER() AS me') as Promise<{ results: { rows: unknown[][] }[] }>;
     await new Promise(setImmediate);
-    answer();
-    return (await asking).results[0]!.rows[0]![0];
+    respond();
+    return (await pending).results[0]!.rows[0]![0];
   };
   for (const create of [createClient, createSmallClient]) {
     const client = create({ url: server.url, authProvider: provide });
     name = 'eve';
-    assert.equal(await ask(client), 'eve');
+    assert.equal(await currentUser(client), 'eve');
     await client.disconnect();
     const early = client.query('SELECT 1'); // starts as eve, and is still pending when ben logs in
     await new Promise(setImmediate);
-    const answerEarly = answer;
+    const respondEarly = respond;
     await client.disconnect();
     name = 'ben';
-    assert.equal(await ask(client), 'ben');
-    answerEarly();
+    assert.equal(await currentUser(client), 'ben');
+    respondEarly();
     await early;
-    assert.equal(await ask(client), 'ben');
+    assert.equal(await currentUser(client), 'ben');
   }
 });
 
@@ -153,8 +153,8 @@ test('a rejected token is not reused, even by a caller that was already waiting 
   const login = (access_token: string): [number, unknown] => [200, { access_token }];
   const { url, close } = await scripted([login('first'), login('second')]);
   const tokens = createTokens(createServers(url), async () => Auth.basic('ann', password));
-  assert.equal(await tokens.fresh(), 'first');
-  assert.deepEqual(await Promise.all([tokens.fresh(), tokens.fresh('first')]), ['second', 'second']);
+  assert.equal(await tokens.renew(), 'first');
+  assert.deepEqual(await Promise.all([tokens.renew(), tokens.renew('first')]), ['second', 'second']);
   close();
 });
 
@@ -175,7 +175,7 @@ test('logout revokes the token, and the next call invokes the auth provider agai
 
 test('user names with non-ASCII characters are decoded from the token', async () => {
   const tokens = createTokens(createServers(server.url), () => Auth.jwt(token('Jürgen 😀', 600)));
-  await tokens.fresh();
+  await tokens.renew();
   assert.equal(await tokens.user(), 'Jürgen 😀');
 });
 

@@ -169,7 +169,7 @@ const expected = {
 const nulls = { ...Object.fromEntries(Object.keys(columns).map((name) => [name, null])), id: '2' };
 
 let server: Server;
-let answer: Result;
+let result: Result;
 before(async () => {
   server = await Server.start();
   const root = server.root();
@@ -177,14 +177,14 @@ before(async () => {
   await root.ok(`CREATE TABLE default.all_types (${types.join()})`);
   await root.ok(`INSERT INTO default.all_types (${names}) VALUES (${Object.values(columns).map((c) => c[1]).join()})`);
   await root.ok('INSERT INTO default.all_types (id) VALUES (2)');
-  answer = await root.ok(`SELECT ${names} FROM default.all_types ORDER BY id DESC`);
+  result = await root.ok(`SELECT ${names} FROM default.all_types ORDER BY id DESC`);
 });
 after(() => server.stop());
 
 test('every type converts to a plain value over HTTP', () => {
-  const rows = answer.rows!.map(plain(answer.schema as never));
+  const rows = result.rows!.map(plain(result.schema as never));
   assert.deepEqual(rows, [expected, nulls]);
-  const [row] = answer.rows!.map(plain<{ id: bigint }>(answer.schema as never, { bigint: 'bigint' }));
+  const [row] = result.rows!.map(plain<{ id: bigint }>(result.schema as never, { bigint: 'bigint' }));
   assert.equal(row.id, 9007199254740993n);
 });
 
@@ -228,7 +228,7 @@ test('numbers in JSON keep every digit, and timestamps work over the whole suppo
 });
 
 test('cell accessors convert every type', () => {
-  const [row, empty] = answer.rows!.map(wrapper(answer.schema as never));
+  const [row, empty] = result.rows!.map(wrapper(result.schema as never));
   assert.equal(row.id.asBigInt(), 9007199254740993n);
   assert.equal(row.yes.asBool(), true);
   assert.equal(row.small.asInt(), -3);

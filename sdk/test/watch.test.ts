@@ -20,65 +20,65 @@ interface Message {
 /** Checks every snapshot for duplicate rows, rows that disappear temporarily, and rows that revert to older values. */
 class Viewer {
   /** The rows that the watch has inserted, by uid. Every snapshot must contain them. */
-  readonly mine = new Map<string, { key?: string; n: number; m: number; isTakenBack?: boolean }>();
+  readonly mine = new Map<string, { key?: string; n: number; m: number; isRolledBack?: boolean }>();
   snapshots = 0;
   /** The first failed assertion. It is stored because errors thrown by a listener do not reach the test. */
-  trouble: Error | undefined;
+  failure: Error | undefined;
   see(snapshot: Snapshot<Message>): void {
     try {
-      this.look(snapshot);
+      this.check(snapshot);
     } catch (error) {
-      this.trouble ??= error as Error;
+      this.failure ??= error as Error;
     }
   }
 
-  look({ rows }: Snapshot<Message>): void {
+  check({ rows }: Snapshot<Message>): void {
     this.snapshots++;
     for (const field of ['uid', '$key', 'id'] as const) {
       const values = rows.map((row) => row[field]).filter((value) => value !== null);
       assert.equal(new Set(values).size, values.length, `duplicate ${field} in ${JSON.stringify(rows)}`);
     }
-    for (const [uid, was] of this.mine) {
+    for (const [uid, previous] of this.mine) {
       const row = rows.find((other) => other.uid === uid);
       assert.ok(row, `${uid} has vanished`);
-      assert.equal(row.$key, (was.key ??= row.$key), 'the key has changed');
-      const isBack = (row.n < was.n && !was.isTakenBack) || (row.m ?? 0) < was.m;
-      assert.ok(!isBack, `${uid} reverted from ${JSON.stringify(was)}`);
-      Object.assign(was, { n: row.n, m: row.m ?? 0 });
+      assert.equal(row.$key, (previous.key ??= row.$key), 'the key has changed');
+      const isReverted = (row.n < previous.n && !previous.isRolledBack) || (row.m ?? 0) < previous.m;
+      assert.ok(!isReverted, `${uid} reverted from ${JSON.stringify(previous)}`);
+      Object.assign(previous, { n: row.n, m: row.m ?? 0 });
     }
   }
 }
 
-interface Play {
+interface Scenario {
   /** Whether the table has a primary key. If it has none, the scenario makes no concurrent updates. */
   hasKey?: boolean;
-  refusals?: boolean;
+  rejections?: boolean;
   breaks?: boolean;
   order?: OrderKey[];
 }
 
-async function play(random: Random, { hasKey = true, refusals, breaks, order }: Play): Promise<void> {
+async function runScenario(random: Random, { hasKey = true, rejections, breaks, order }: Scenario): Promise<void> {
   const table = new Table(hasKey, { order });
   const watch = createWatches(table).watch<Message>('t');
   const viewer = new Viewer();
   const stop = watch.subscribe((snapshot) => viewer.see(snapshot));
   await table.settle();
-  table.refuses = (kind, values, keys) => {
-    const isRefused = refusals === true && random.chance(0.2);
-    for (const [uid, was] of isRefused ? viewer.mine : []) {
+  table.rejects = (kind, values, keys) => {
+    const isRejected = rejections === true && random.chance(0.2);
+    for (const [uid, previous] of isRejected ? viewer.mine : []) {
       if (uid === values.uid) {
         viewer.mine.delete(uid); // the optimistic insert will be rolled back
       } else if (table.rows.some((row) => row.uid === uid && row.id === keys.id)) {
-        was.isTakenBack = true;
+        previous.isRolledBack = true;
       }
     }
-    return isRefused;
+    return isRejected;
   };
   let count = 0;
   const failed = (error: Error & { code?: string }) => {
     // if the insert was rejected
-    const isExpected = error.code === 'REFUSED' || (refusals && error.code === 'NOT_FOUND');
-    viewer.trouble ??= isExpected ? undefined : error;
+    const isExpected = error.code === 'REFUSED' || (rejections && error.code === 'NOT_FOUND');
+    viewer.failure ??= isExpected ? undefined : error;
   };
   for (let i = 0; i < 60; i++) {
     act();
@@ -87,30 +87,30 @@ async function play(random: Random, { hasKey = true, refusals, breaks, order }: 
     }
     for (let n = random.int(5); n > 0; n--) {
       await table.step((below) => random.int(below));
-      if (viewer.trouble) {
-        throw viewer.trouble;
+      if (viewer.failure) {
+        throw viewer.failure;
       }
     }
   }
   function act(): void {
     const shown = watch.getSnapshot().rows;
     const row = shown.length > 0 ? random.pick(shown) : undefined;
-    const what = random.int(10);
+    const choice = random.int(10);
     const body = random.pick(['yes', 'no']);
-    if (what < 4 || !row) {
+    if (choice < 4 || !row) {
       const uid = `u${++count}`;
-      if (what < 2) {
+      if (choice < 2) {
         table.commit('INSERT', { body, uid, n: 0, m: 0 }, {});
       } else {
         watch.insert({ body, uid, n: 0, m: 0 }).catch(failed);
         viewer.mine.set(uid, { n: 0, m: 0 });
-        viewer.look(watch.getSnapshot()); // the row must be visible immediately
+        viewer.check(watch.getSnapshot()); // the row must be visible immediately
       }
-    } else if (what < 7) {
+    } else if (choice < 7) {
       watch.update(row, { n: row.n + 1 }).catch(failed);
-    } else if (what < 9 && row.id) {
+    } else if (choice < 9 && row.id) {
       hasKey && table.commit('UPDATE', { m: (row.m ?? 0) + 1 }, { id: row.id });
-    } else if (what === 9) {
+    } else if (choice === 9) {
       viewer.mine.delete(row.uid);
       watch.remove(row).catch(failed);
       assert.ok(!watch.getSnapshot().rows.some((other) => other.uid === row.uid), 'the row is still visible');
@@ -130,18 +130,18 @@ async function play(random: Random, { hasKey = true, refusals, breaks, order }: 
   stop();
 }
 
-const plays: Record<string, Play> = {
+const scenarios: Record<string, Scenario> = {
   'with a primary key': {},
   'without one': { hasKey: false },
-  'when some writes are refused': { refusals: true },
+  'when some writes are refused': { rejections: true },
   'when the connection breaks': { breaks: true },
-  'in an order': { breaks: true, refusals: true, order: [{ column: 'n', desc: true, nulls_first: true }] },
+  'in an order': { breaks: true, rejections: true, order: [{ column: 'n', desc: true, nulls_first: true }] },
 };
-for (const [name, options] of Object.entries(plays)) {
+for (const [name, options] of Object.entries(scenarios)) {
   test(`optimistic rows never duplicate, flicker or revert: ${name}`, async () => {
     const random = seeded(name);
     for (let run = scaled(30); run > 0; run--) {
-      await play(random, options);
+      await runScenario(random, options);
     }
   });
 }
@@ -152,7 +152,7 @@ test('a row does not reappear or vanish when write responses arrive before the l
   let shown: string[] = [];
   watch.subscribe(({ rows }) => shown.push(rows.map(({ body }) => body).join()));
   await table.settle();
-  async function answered<T>(write: Promise<T>): Promise<T> {
+  async function completeWrite<T>(write: Promise<T>): Promise<T> {
     await table.step(); // commit the write
     await table.step(); // deliver the response, while the events stay queued
     return write;
@@ -163,17 +163,17 @@ test('a row does not reappear or vanish when write responses arrive before the l
     return [...new Set(shown)];
   }
 
-  await answered(watch.remove(await answered(watch.insert({ body: 'ours' }))));
+  await completeWrite(watch.remove(await completeWrite(watch.insert({ body: 'ours' }))));
   assert.deepEqual(await deliverEvents(), ['']);
 
   table.commit('INSERT', { id: '1', body: 'of another' }, {});
-  await answered(watch.remove('1'));
+  await completeWrite(watch.remove('1'));
   assert.deepEqual(await deliverEvents(), ['']);
 
   table.commit('INSERT', { id: '2', body: 'first' }, {});
   await table.settle();
-  await answered(watch.remove('2'));
-  await answered(watch.insert({ id: '2', body: 'second' }));
+  await completeWrite(watch.remove('2'));
+  await completeWrite(watch.insert({ id: '2', body: 'second' }));
   assert.deepEqual(await deliverEvents(), ['second']);
 });
 
@@ -210,10 +210,10 @@ test('equal watches share one subscription, which stays open briefly after the l
 test('a watch with a null query does not subscribe', async () => {
   const table = new Table();
   const none = createWatches(table).watch(null);
-  let told: unknown;
-  none.subscribe((snapshot) => (told = snapshot));
-  assert.equal(told, none.getSnapshot());
-  assert.deepEqual(told, { status: 'idle', rows: [] });
+  let received: unknown;
+  none.subscribe((snapshot) => (received = snapshot));
+  assert.equal(received, none.getSnapshot());
+  assert.deepEqual(received, { status: 'idle', rows: [] });
   assert.equal(table.opened, 0);
   await assert.rejects(none.insert({}), { code: 'INVALID_INPUT' });
 });
@@ -226,7 +226,7 @@ test('an error keeps the rows, and refetch() subscribes again', async () => {
   watch.subscribe(({ status, rows }) => statuses.push(`${status} ${rows.length}`));
   await table.settle();
   const error = new KalamError('UNAUTHORIZED', 'access was revoked');
-  table.tell({ type: 'error', error });
+  table.emit({ type: 'error', error });
   await table.settle();
   assert.deepEqual(watch.getSnapshot(), { status: 'error', error, rows: watch.getSnapshot().rows });
   watch.refetch();
@@ -256,7 +256,7 @@ test('after a disconnect, neither new nor existing watches show rows of the prev
     }
   }
   table.tokens.session++;
-  table.tell({ type: 'error', error: new KalamError('DISCONNECTED', 'the client was disconnected') });
+  table.emit({ type: 'error', error: new KalamError('DISCONNECTED', 'the client was disconnected') });
   await table.settle();
   assert.deepEqual([seen.getSnapshot().rows, watch('t', { where: { n: null } }).getSnapshot().rows], [[], []]);
   const shown: string[] = [];
@@ -270,7 +270,8 @@ test('a preload that is interrupted by a reconnect returns every row once', asyn
   const preloading = createWatches(table).preload('t');
   const schema = table.schema;
   const [row] = table.rows;
-  table.hold(ack(schema), batch([row!], true), { type: 'reconnecting' }, ack(schema), update({ ...row!, n: 1 }, row!),
+  table.replaceEvents(ack(schema), batch([row!], true), { type: 'reconnecting' }, ack(schema),
+    update({ ...row!, n: 1 }, row!),
     batch([]));
   await table.settle();
   assert.deepEqual((await preloading).rows, [{ ...row, n: 1 }]);
@@ -307,7 +308,7 @@ test('writes work before the first rows have arrived, and without a listener', a
     const written = watch.insert({ body: 'same', uid: 'u2' }).then((row) => watch.update(row, { n: 1 }));
     await table.settle();
     assert.equal((await written)?.n, 1);
-    assert.equal(viewer.trouble, undefined);
+    assert.equal(viewer.failure, undefined);
     watch.subscribe((snapshot) => viewer.see(snapshot));
     await table.settle();
     assert.deepEqual(watch.getSnapshot().rows.map((row) => [row.uid, row.n, row.$key === row.id]),

@@ -19,7 +19,8 @@
 #define BY_ID 1
 #define BY_USER 2
 #define PREFIX_BYTES (sizeof(KL_AGENT_PREFIX) - 1)
-#define ENDED_KEPT_US (7 * KL_US_PER_DAY) /* an expired token is retained for as long as its changes can be undone */
+#define EXPIRED_RETENTION_US                                                                                           \
+    (7 * KL_US_PER_DAY) /* an expired token is retained for as long as its changes can be undone */
 
 struct key {
     char data[2 + KL_USER_ID_MAX + 1 + KL_AGENT_ID_BYTES];
@@ -80,7 +81,7 @@ void kl_agent_token_remove(struct kl_batch *b, const struct kl_agent_token *t) {
 
 bool kl_agent_is_record_key(struct kl_slice key) { return key.len >= 2 && key.ptr[1] == BY_USER; }
 
-static enum kl_rc fail_damaged(struct kl_err *err) {
+static enum kl_rc fail_corrupt(struct kl_err *err) {
     return kl_fail(err, KL_E_CORRUPT, "the record of an agent token is corrupt");
 }
 
@@ -104,7 +105,7 @@ enum kl_rc kl_agent_token_decode(
     t.created_by = kl_read_lstr(&r);
     if (r.failed || r.ptr != r.end || format != FORMAT || name.len == 0 || name.len > KL_AGENT_NAME_MAX ||
         key.len < 4 + KL_AGENT_ID_BYTES || key.len > sizeof(struct key)) {
-        return fail_damaged(err);
+        return fail_corrupt(err);
     }
     memcpy(t.hash, hash.ptr, sizeof(t.hash));
     memcpy(t.agent.name, name.ptr, name.len);
@@ -125,16 +126,16 @@ static enum kl_rc read_value(struct kl_store *s, struct kl_batch *b, struct kl_s
 
 enum kl_rc kl_agent_token_get(struct kl_store *s, struct kl_batch *b, struct kl_slice id, struct kl_arena *arena,
     struct kl_agent_token *ret, struct kl_err *err) {
-    struct key room;
+    struct key key_buf;
     struct kl_slice user, record;
     if (!kl_agent_is_id(id)) {
         return KL_E_NOT_FOUND;
     }
-    KL_TRY(read_value(s, b, make_key(&room, BY_ID, KL_SLICE_NONE, id), arena, &user, err));
+    KL_TRY(read_value(s, b, make_key(&key_buf, BY_ID, KL_SLICE_NONE, id), arena, &user, err));
     if (kl_user_id_check(user, NULL) != KL_OK) {
-        return fail_damaged(err);
+        return fail_corrupt(err);
     }
-    struct kl_slice key = make_key(&room, BY_USER, user, id);
+    struct kl_slice key = make_key(&key_buf, BY_USER, user, id);
     KL_TRY(read_value(s, b, key, arena, &record, err));
     KL_TRY(kl_agent_token_decode(key, record, ret, err));
     ret->user = user;
@@ -144,16 +145,16 @@ enum kl_rc kl_agent_token_get(struct kl_store *s, struct kl_batch *b, struct kl_
 /* ---- secrets ---- */
 
 bool kl_agent_is_id(struct kl_slice text) {
-    bool is = text.len == KL_AGENT_ID_BYTES;
-    for (size_t i = 0; is && i < text.len; i++) {
-        is = kl_hex_value(text.ptr[i]) >= 0;
+    bool valid = text.len == KL_AGENT_ID_BYTES;
+    for (size_t i = 0; valid && i < text.len; i++) {
+        valid = kl_hex_value(text.ptr[i]) >= 0;
     }
-    return is;
+    return valid;
 }
 
 struct kl_slice kl_agent_id_of(struct kl_slice secret) {
-    bool is = secret.len == KL_AGENT_SECRET_BYTES && kl_agent_is_secret(secret);
-    return is ? kl_slice(secret.ptr + PREFIX_BYTES, KL_AGENT_ID_BYTES) : KL_SLICE_NONE;
+    bool valid = secret.len == KL_AGENT_SECRET_BYTES && kl_agent_is_secret(secret);
+    return valid ? kl_slice(secret.ptr + PREFIX_BYTES, KL_AGENT_ID_BYTES) : KL_SLICE_NONE;
 }
 
 void kl_agent_token_issue(struct kl_agent_token *t, char ret_secret[KL_AGENT_SECRET_BYTES + 1]) {
@@ -187,7 +188,7 @@ static enum kl_rc check_token(struct kl_store *s, const struct kl_agent_token *t
     if (rc == KL_E_NOT_FOUND || (rc == KL_OK && !is_current(t, ret_user))) {
         return fail_invalid(err);
     }
-    if (rc == KL_OK && kl_agent_has_ended(&t->agent, kl_clock_wall_us())) {
+    if (rc == KL_OK && kl_agent_is_expired(&t->agent, kl_clock_wall_us())) {
         return kl_fail(
             err, KL_E_TOKEN_EXPIRED, "token \"%s\" has expired; its user can create a new one", t->agent.name);
     }
@@ -196,7 +197,7 @@ static enum kl_rc check_token(struct kl_store *s, const struct kl_agent_token *t
 
 /* Builds the agent's claims: those of its user with the role user, plus "token_id", by which a policy can recognize an
  * agent. */
-static enum kl_rc make_claims(
+static enum kl_rc build_claims(
     struct kl_user u, const struct kl_agent *a, struct kl_arena *arena, struct kl_slice *ret, struct kl_err *err) {
     struct kl_slice own;
     u.role = KL_ROLE_USER;
@@ -224,7 +225,7 @@ enum kl_rc kl_agent_verify(
         return fail_invalid(err);
     }
     KL_TRY(check_token(t->store, token, arena, &user, err));
-    KL_TRY(make_claims(user, &token->agent, arena, &ret->claims, err));
+    KL_TRY(build_claims(user, &token->agent, arena, &ret->claims, err));
     token->agent.user_role = user.role;
     token->agent.acts_for_all = kl_user_acts_for_all(&user);
     ret->user = ret->actor = token->user;
@@ -257,7 +258,8 @@ static int64_t last_use_us(const struct kl_map *in_use, const struct kl_agent_to
 
 /* If a change to the user has invalidated the token, sets the token's expires_us to the time of the user's last change,
  * unless the token had expired earlier. */
-static enum kl_rc note_end(struct kl_store *s, struct kl_batch *b, struct kl_agent_token *t, struct kl_err *err) {
+static enum kl_rc apply_invalidation(
+    struct kl_store *s, struct kl_batch *b, struct kl_agent_token *t, struct kl_err *err) {
     struct kl_arena arena;
     struct kl_user u;
     kl_arena_init(&arena, 0);
@@ -265,7 +267,7 @@ static enum kl_rc note_end(struct kl_store *s, struct kl_batch *b, struct kl_age
         b != NULL ? kl_user_get_in_batch(b, t->user, &arena, &u, err) : kl_user_get(s, t->user, &arena, &u, err);
     if (rc == KL_E_NOT_FOUND || (rc == KL_OK && !is_current(t, &u))) {
         int64_t end_us = KL_MIN(KL_MAX(rc == KL_OK ? u.updated_us : 0, t->created_us), kl_clock_wall_us());
-        t->agent.expires_us = kl_agent_has_ended(&t->agent, end_us) ? t->agent.expires_us : end_us;
+        t->agent.expires_us = kl_agent_is_expired(&t->agent, end_us) ? t->agent.expires_us : end_us;
         rc = KL_OK;
     }
     kl_arena_deinit(&arena);
@@ -285,7 +287,7 @@ enum kl_rc kl_agent_token_each(struct kl_tokens *t, struct kl_batch *b, struct k
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         struct kl_agent_token token;
         rc = kl_agent_token_decode(kl_iter_key(it), kl_iter_value(it), &token, err);
-        rc = rc == KL_OK ? note_end(t->store, b, &token, err) : rc;
+        rc = rc == KL_OK ? apply_invalidation(t->store, b, &token, err) : rc;
         if (rc == KL_OK) {
             pthread_mutex_lock(&t->lock);
             token.used_us = last_use_us(&t->in_use, &token);
@@ -296,7 +298,7 @@ enum kl_rc kl_agent_token_each(struct kl_tokens *t, struct kl_batch *b, struct k
     return kl_iter_end(it, rc, err);
 }
 
-enum kl_rc kl_agent_tokens_forget(struct kl_batch *b, struct kl_slice user, struct kl_err *err) {
+enum kl_rc kl_agent_tokens_erase(struct kl_batch *b, struct kl_slice user, struct kl_err *err) {
     struct kl_buf ids = {0};
     KL_ASSERT(user.len > 0);
     struct kl_iter *it = tokens_of(NULL, b, user);
@@ -313,20 +315,20 @@ enum kl_rc kl_agent_tokens_forget(struct kl_batch *b, struct kl_slice user, stru
 
 /* ---- sweep ---- */
 
-enum kl_rc kl_auth__agent_swept(struct kl_store *s, const struct kl_map *in_use, struct kl_slice key,
+enum kl_rc kl_auth__agent_sweep_record(struct kl_store *s, const struct kl_map *in_use, struct kl_slice key,
     struct kl_slice record, int64_t *ret_used_us, struct kl_err *err) {
     struct kl_agent_token t;
     if (!kl_agent_is_record_key(key)) {
         return KL_E_UNCHANGED;
     }
     KL_TRY(kl_agent_token_decode(key, record, &t, err));
-    KL_TRY(note_end(s, NULL, &t, err));
-    bool goes = kl_agent_has_ended(&t.agent, kl_clock_wall_us() - ENDED_KEPT_US);
-    *ret_used_us = goes ? 0 : last_use_us(in_use, &t);
-    return goes || *ret_used_us != t.used_us ? KL_OK : KL_E_UNCHANGED;
+    KL_TRY(apply_invalidation(s, NULL, &t, err));
+    bool should_delete = kl_agent_is_expired(&t.agent, kl_clock_wall_us() - EXPIRED_RETENTION_US);
+    *ret_used_us = should_delete ? 0 : last_use_us(in_use, &t);
+    return should_delete || *ret_used_us != t.used_us ? KL_OK : KL_E_UNCHANGED;
 }
 
-void kl_auth__agent_change(struct kl_batch *b, struct kl_slice key, struct kl_slice record, int64_t used_us) {
+void kl_auth__agent_apply_change(struct kl_batch *b, struct kl_slice key, struct kl_slice record, int64_t used_us) {
     struct kl_agent_token t;
     if (kl_agent_token_decode(key, record, &t, NULL) != KL_OK) {
         return;

@@ -1,4 +1,5 @@
-/* Agent tokens: secrets with which a program acts for one user, limited by scopes. docs/agents.md describes the scopes.
+/* Agent tokens: secrets with which a program acts for one user, limited by scopes. docs/guides/agents.md describes the
+ * scopes.
  *
  * A token is valid until it expires or is dropped, and only while the user's token_epoch equals the epoch at which the
  * token was created. A password change, a role change or DROP USER therefore invalidates all of the user's tokens.
@@ -30,14 +31,15 @@ struct kl_agent_token {
  * Returns KL_E_INVALID_INPUT if a name is unknown or "read" is missing. */
 enum kl_rc kl_agent_scopes_parse(struct kl_slice text, unsigned *ret, struct kl_err *err);
 /* Appends the names of the scopes in the bit mask to `out`, joined by `separator`. */
-void kl_agent_scopes_text(unsigned scopes, const char *separator, struct kl_buf *out);
+void kl_agent_scopes_format(unsigned scopes, const char *separator, struct kl_buf *out);
 /* Returns the scopes that a token of this account can have. */
 unsigned kl_agent_scopes_of_user(const struct kl_user *u);
 /* Returns KL_E_SCOPE, with the scope in err->detail, if the session belongs to an agent that lacks the scope. `action`
  * is the subject of the error message, such as "appending to a stream". */
-enum kl_rc kl_agent_need(const struct kl_session *s, enum kl_agent_scope scope, const char *action, struct kl_err *err);
+enum kl_rc kl_agent_require_scope(
+    const struct kl_session *s, enum kl_agent_scope scope, const char *action, struct kl_err *err);
 /* Returns KL_E_SCOPE if the session belongs to an agent, and otherwise KL_OK. Used for actions that no scope allows. */
-enum kl_rc kl_agent_refuse(const struct kl_session *s, const char *action, struct kl_err *err);
+enum kl_rc kl_agent_reject(const struct kl_session *s, const char *action, struct kl_err *err);
 
 /* ---- secrets ---- */
 /* Returns true if the token starts with the prefix of agent secrets. Does not validate the rest. */
@@ -51,7 +53,7 @@ struct kl_slice kl_agent_id_of(struct kl_slice secret);
 /* Returns true if `text` has the form of a token id: KL_AGENT_ID_BYTES hex digits. */
 bool kl_agent_is_id(struct kl_slice text);
 /* Sets the error for an agent token presented at an endpoint that does not accept agents, and returns KL_E_SCOPE. */
-enum kl_rc kl_agent_wrong_door(struct kl_err *err);
+enum kl_rc kl_agent_fail_endpoint(struct kl_err *err);
 /* Authenticates a request by its agent secret and records the use of the token. Sets the session's user, actor, both
  * roles, ns, claims and agent, all allocated in the arena. Returns KL_E_INVALID_CREDENTIALS or KL_E_TOKEN_EXPIRED if
  * the token is not valid. */
@@ -77,7 +79,7 @@ enum kl_rc kl_agent_token_decode(
     struct kl_slice key, struct kl_slice record, struct kl_agent_token *ret, struct kl_err *err);
 /* Returns true if the token has expired by now_us. Expired and invalidated tokens stay listed for another week, with an
  * expires_us in the past. */
-static inline bool kl_agent_has_ended(const struct kl_agent *a, int64_t now_us) {
+static inline bool kl_agent_is_expired(const struct kl_agent *a, int64_t now_us) {
     return a->expires_us != 0 && a->expires_us <= now_us;
 }
 /* Looks up a token of any user by its id. The strings in *ret are allocated in the arena. Returns KL_E_NOT_FOUND,
@@ -90,6 +92,6 @@ enum kl_rc kl_agent_token_get(struct kl_store *s, struct kl_batch *b, struct kl_
 enum kl_rc kl_agent_token_each(struct kl_tokens *t, struct kl_batch *b, struct kl_slice user,
     enum kl_rc (*visit)(void *ctx, const struct kl_agent_token *token), void *ctx, struct kl_err *err);
 /* Deletes all tokens of a user who is being erased, in the batch. */
-enum kl_rc kl_agent_tokens_forget(struct kl_batch *b, struct kl_slice user, struct kl_err *err);
+enum kl_rc kl_agent_tokens_erase(struct kl_batch *b, struct kl_slice user, struct kl_err *err);
 
 #endif

@@ -151,15 +151,15 @@ bool kl_email_is_newer(const struct kl_user *u, struct kl_slice email, int64_t i
 enum kl_rc kl_user_by_email(struct kl_store *s, struct kl_batch *b, struct kl_slice email, struct kl_arena *arena,
     struct kl_user *ret, struct kl_err *err);
 enum kl_email_conflict { /* how to proceed if another account already has the address */
-    KL_EMAIL_REFUSE,     /* return KL_E_EXISTS and leave the batch unchanged */
-    KL_EMAIL_TAKE_OVER,  /* point the index at this account, so that the address no longer finds the other one */
+    KL_EMAIL_REJECT,     /* return KL_E_EXISTS and leave the batch unchanged */
+    KL_EMAIL_REASSIGN,   /* point the index at this account, so that the address no longer finds the other one */
 };
 /* Adds the user's record to the batch like kl_user_put, and also updates the email index. `conflict` selects the
  * behavior if another account has the address. */
 enum kl_rc kl_user_change(struct kl_batch *b, const struct kl_user *u, enum kl_email_conflict conflict,
     struct kl_arena *arena, struct kl_err *err);
 /* Builds the email index in the batch if the store has no index entries. Sets *ret_n to the number of entries added. */
-enum kl_rc kl_emails_fill(struct kl_store *s, struct kl_batch *b, size_t *ret_n, struct kl_err *err);
+enum kl_rc kl_email_index_build(struct kl_store *s, struct kl_batch *b, size_t *ret_n, struct kl_err *err);
 
 /* ---- tokens sent by email (mail_token.c) ---- */
 #define KL_MAIL_PAUSE_S 60 /* minimum time between two emails with the same address, purpose and account */
@@ -218,7 +218,7 @@ struct kl_password_policy {
     unsigned min_len, max_len; /* length limits in bytes; bcrypt reads at most 72 */
     bool complexity;           /* require an uppercase letter, a lowercase letter, a digit and a special character */
     int bcrypt_cost;           /* bcrypt work factor, from 4 to 16 */
-    bool takes_short;          /* CREATE USER and ALTER USER accept a password below min_len, with a notice */
+    bool allows_short;         /* CREATE USER and ALTER USER accept a password below min_len, with a notice */
 };
 /* Checks a new password against the policy and the list of common passwords. Returns KL_E_INVALID_INPUT, with the
  * reason, if the password is not acceptable. */
@@ -257,23 +257,24 @@ bool kl_scram_verify(
 /* ---- throttling of failed logins (throttle.c; any thread) ----
  * `address` is the client address to which the limits apply, or empty for a caller who is already logged in. `account`
  * is the account name as the client sent it. */
-struct kl_guesses;
+struct kl_throttle;
 /* Creates an empty throttle. The caller frees it with kl_throttle_free. */
-struct kl_guesses *kl_guesses_new(void);
+struct kl_throttle *kl_throttle_new(void);
 /* Frees the throttle. Accepts NULL. */
-void kl_guesses_free(struct kl_guesses *g);
+void kl_throttle_free(struct kl_throttle *g);
 /* Returns the number of seconds until this address may try another password for the account, or 0 if it may do so
  * now. */
-unsigned kl_guesses_wait(struct kl_guesses *g, struct kl_slice address, struct kl_slice account, int64_t now_ns);
+unsigned kl_throttle_delay(struct kl_throttle *g, struct kl_slice address, struct kl_slice account, int64_t now_ns);
 /* Records a wrong password, both for the account at this address and for the address as a whole. */
-void kl_guesses_wrong(struct kl_guesses *g, struct kl_slice address, struct kl_slice account, int64_t now_ns);
+void kl_throttle_record_failure(
+    struct kl_throttle *g, struct kl_slice address, struct kl_slice account, int64_t now_ns);
 /* Records a successful login, which clears the account's failures at this address and marks the pair as known. */
-void kl_guesses_right(struct kl_guesses *g, struct kl_slice address, struct kl_slice account);
+void kl_throttle_record_success(struct kl_throttle *g, struct kl_slice address, struct kl_slice account);
 /* Returns a nonzero hash of the address, which is stable until the process exits. */
-uint64_t kl_guesses_address(const struct kl_guesses *g, struct kl_slice address);
+uint64_t kl_throttle_address_key(const struct kl_throttle *g, struct kl_slice address);
 /* Returns true if the throttle remembers a successful login to the account from this address since the server
  * started. */
-bool kl_guesses_known(struct kl_guesses *g, struct kl_slice address, struct kl_slice account);
+bool kl_throttle_is_known(struct kl_throttle *g, struct kl_slice address, struct kl_slice account);
 
 /* ---- single-use login codes, valid for one minute (login_code.c; any thread) ---- */
 #define KL_LOGIN_CODE_BYTES 32 /* length of a code in hex digits */
@@ -284,7 +285,7 @@ struct kl_login_codes *kl_login_codes_new(void);
 /* Wipes and frees the set of login codes. Accepts NULL. */
 void kl_login_codes_free(struct kl_login_codes *c);
 /* Generates a code and writes it to `ret` as a C string. If the set is full, the new code replaces the oldest one. */
-void kl_login_code_make(struct kl_login_codes *c, int64_t now_ns, char ret[KL_LOGIN_CODE_BYTES + 1]);
+void kl_login_code_create(struct kl_login_codes *c, int64_t now_ns, char ret[KL_LOGIN_CODE_BYTES + 1]);
 /* Consumes a login code. Returns false if the code is unknown, expired or already used. */
 bool kl_login_code_use(struct kl_login_codes *c, struct kl_slice code, int64_t now_ns);
 
@@ -348,7 +349,8 @@ void kl_tokens_revoke(struct kl_tokens *t, struct kl_batch *b, const struct kl_t
 uint64_t kl_tokens_generation(const struct kl_tokens *t);
 /* Updates the in-memory state from a revocation record or signing secret that another node has written to the meta
  * column family. value.ptr is NULL if the record was deleted. Runs on the metadata writer thread. */
-enum kl_rc kl_tokens_follow(struct kl_tokens *t, struct kl_slice key, struct kl_slice value, struct kl_err *err);
+enum kl_rc kl_tokens_apply_replicated(
+    struct kl_tokens *t, struct kl_slice key, struct kl_slice value, struct kl_err *err);
 /* Increments the counter that kl_tokens_generation returns, which invalidates cached authentication results. Call it
  * after changing a user. */
 void kl_tokens_touch(struct kl_tokens *t);
@@ -369,7 +371,7 @@ struct kl_grant {
 /* Returns the grant for a token's claims, with acts_for_all set to false. */
 struct kl_grant kl_grant_of(const struct kl_token_claims *claims);
 enum kl_grant_state {
-    KL_GRANT_HOLDS,
+    KL_GRANT_VALID,
     KL_GRANT_STALE, /* the user's role or password has changed, so a new token is needed */
     KL_GRANT_ENDED, /* the token was revoked, or the user was dropped or cannot be read */
 };
@@ -392,10 +394,10 @@ enum kl_rc kl_login_put(struct kl_tokens *t, struct kl_batch *b, const struct kl
 void kl_login_used(struct kl_tokens *t, const struct kl_grant *g);
 /* Appends the ids of the sessions used since the previous call to `out`, and drops old entries from memory. Called on
  * followers, which do not run the sweep themselves. */
-void kl_logins_put_used(struct kl_tokens *t, struct kl_buf *out);
+void kl_logins_encode_used(struct kl_tokens *t, struct kl_buf *out);
 /* Marks the sessions listed by a follower's kl_logins_encode_used as used. Called on the leader, which runs the
  * sweep. */
-void kl_logins_take_used(struct kl_tokens *t, struct kl_slice used);
+void kl_logins_merge_used(struct kl_tokens *t, struct kl_slice used);
 /* Calls `visit` for each active session of `user`, or of all users if `user` is empty. The strings are valid only
  * during the callback. Stops at the first result other than KL_OK and returns it. */
 enum kl_rc kl_login_each(struct kl_tokens *t, struct kl_slice user,
@@ -407,16 +409,16 @@ typedef enum kl_rc kl_logins_commit(void *ctx, struct kl_slice changes, struct k
  * the changes to `commit` in chunks, and returns the first error. */
 enum kl_rc kl_logins_sweep(struct kl_tokens *t, kl_logins_commit *commit, void *ctx, struct kl_err *err);
 /* Applies a chunk of changes from kl_logins_sweep to the batch. Runs on the metadata writer thread. */
-void kl_logins_change(struct kl_batch *b, struct kl_slice changes);
+void kl_logins_apply_changes(struct kl_batch *b, struct kl_slice changes);
 /* Deletes all session records of a user who is being erased, in the batch. */
-enum kl_rc kl_logins_forget(struct kl_tokens *t, struct kl_batch *b, struct kl_slice user, struct kl_err *err);
+enum kl_rc kl_logins_erase(struct kl_tokens *t, struct kl_batch *b, struct kl_slice user, struct kl_err *err);
 
 /* Appends the path of the local root token file to `out`, creating its directory if create_dir is true. The path is
  * $XDG_RUNTIME_DIR/kalamdb/<port>.token, or else ~/.kalam/run/<port>.token. Returns KL_E_IO if neither can be used.
  *
  * The token is a bearer secret of 64 hex digits, not a JWT. The file has mode 0600, so that only the server's OS user
  * can read it. It is written at startup and removed at exit. */
-enum kl_rc kl_root_token_path(int port, struct kl_buf *out, bool make_folder, struct kl_err *err);
+enum kl_rc kl_root_token_path(int port, struct kl_buf *out, bool create_dir, struct kl_err *err);
 /* Generates a new root token, writes it to the token file, and copies it to ret_token as a C string. Returns KL_E_IO if
  * the file cannot be written. */
 enum kl_rc kl_root_token_write(int port, char ret_token[65], struct kl_err *err);
@@ -467,17 +469,17 @@ enum kl_rc kl_auth_may_read(enum kl_role role, const struct kl_table *t, struct 
 enum kl_rc kl_auth_may_write(enum kl_role role, const struct kl_table *t, struct kl_err *err);
 /* ---- row-level security (policy.c) ---- */
 /* Returns true if the caller bypasses the policies of tables without FORCE ROW LEVEL SECURITY. */
-bool kl_auth_passes_policies(const struct kl_session *s);
+bool kl_auth_bypasses_policies(const struct kl_session *s);
 /* Returns true if the caller bypasses the policies of this table. With FORCE ROW LEVEL SECURITY, only the dba and
  * system roles do. */
-bool kl_auth_passes_policies_of(const struct kl_session *s, const struct kl_table *t);
+bool kl_auth_bypasses_policies_of(const struct kl_session *s, const struct kl_table *t);
 /* Returns true if the table's policies filter the caller's rows. Such a caller may use the table, but has access only
  * to the rows that the policies allow. */
-bool kl_auth_is_guarded(const struct kl_session *s, const struct kl_table *t);
+bool kl_auth_has_policy_filter(const struct kl_session *s, const struct kl_table *t);
 /* Returns the role to pass to kl_auth_may_read, kl_auth_may_write and kl_auth_may_alter for this table. If the table
  * has policies, or its row-level security was explicitly enabled or disabled, a service account that does not bypass
  * the policies is treated as the role user. */
-enum kl_role kl_auth_role_at(const struct kl_session *s, const struct kl_table *t);
+enum kl_role kl_auth_role_for_table(const struct kl_session *s, const struct kl_table *t);
 /* Returns true for a service account that may act for every user. This is the value of kl_session.acts_for_all in the
  * account's sessions. */
 bool kl_user_acts_for_all(const struct kl_user *u);

@@ -37,26 +37,27 @@ static void put_claim(struct kl_buf *json, struct kl_slice name, struct kl_slice
 
 enum kl_rc kl_session_claims(const struct kl_user *u, const struct kl_token_claims *token, struct kl_arena *arena,
     struct kl_slice *ret, struct kl_err *err) {
-    const struct kl_slice given = token->issuer_claims;
+    const struct kl_slice issuer_claims = token->issuer_claims;
     KL_TRY(kl_user_claims(u, arena, ret, err));
-    if (given.len == 0) {
+    if (issuer_claims.len == 0) {
         return KL_OK;
     }
     struct kl_buf json;
     struct kl_json_walk w;
     struct kl_slice name, value;
-    bool takes_email = kl_claims_email_is_verified(given); /* policies treat an email address as proof of identity */
+    bool accepts_email =
+        kl_claims_email_is_verified(issuer_claims); /* policies treat an email address as proof of identity */
     kl_buf_init(&json, KL_CLAIMS_MAX);
     kl_buf_putc(&json, '{');
-    for (bool is_object = kl_json_walk(&w, given, true); is_object && kl_json_next(&w, &name, &value);) {
-        if (takes_email || !kl_json_string_is(name, KL_S("email"))) {
+    for (bool is_object = kl_json_walk(&w, issuer_claims, true); is_object && kl_json_next(&w, &name, &value);) {
+        if (accepts_email || !kl_json_string_is(name, KL_S("email"))) {
             put_claim(&json, name, value);
         }
     }
     for (bool is_object = kl_json_walk(&w, *ret, true); is_object && kl_json_next(&w, &name, &value);) {
         /* the names of the account's claims contain no escape sequences */
         struct kl_slice plain = kl_slice(name.ptr + 1, name.len - 2);
-        if (kl_json_member(given, plain).ptr == NULL || (!takes_email && kl_slice_eq_str(plain, "email"))) {
+        if (kl_json_member(issuer_claims, plain).ptr == NULL || (!accepts_email && kl_slice_eq_str(plain, "email"))) {
             put_claim(&json, name, value);
         }
     }
@@ -67,14 +68,14 @@ enum kl_rc kl_session_claims(const struct kl_user *u, const struct kl_token_clai
 }
 
 /* Advances to the next claim, skipping those that differ in every token. Returns false at the end of the object. */
-static bool next_lasting(struct kl_json_walk *w, struct kl_slice *ret_name, struct kl_slice *ret_value) {
-    static const char *const passing[] = {"exp", "iat", "nbf", "jti"};
+static bool next_stable_claim(struct kl_json_walk *w, struct kl_slice *ret_name, struct kl_slice *ret_value) {
+    static const char *const per_token[] = {"exp", "iat", "nbf", "jti"};
     while (kl_json_next(w, ret_name, ret_value)) {
-        bool lasts = true;
-        for (size_t i = 0; i < KL_LEN(passing); i++) {
-            lasts = lasts && !kl_json_string_is(*ret_name, kl_slice_str(passing[i]));
+        bool is_stable = true;
+        for (size_t i = 0; i < KL_LEN(per_token); i++) {
+            is_stable = is_stable && !kl_json_string_is(*ret_name, kl_slice_str(per_token[i]));
         }
-        if (lasts) {
+        if (is_stable) {
             return true;
         }
     }
@@ -91,7 +92,7 @@ bool kl_claims_same(struct kl_slice a, struct kl_slice b) {
     }
     for (;;) {
         struct kl_slice name, value, other_name, other_value;
-        bool more = next_lasting(&x, &name, &value), other_more = next_lasting(&y, &other_name, &other_value);
+        bool more = next_stable_claim(&x, &name, &value), other_more = next_stable_claim(&y, &other_name, &other_value);
         if (!more || !other_more) {
             return more == other_more;
         }

@@ -134,18 +134,18 @@ enum kl_rc kl_user_change(struct kl_batch *b, const struct kl_user *u, enum kl_e
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         return rc;
     }
-    struct kl_slice was = rc == KL_OK ? login_email(&old) : KL_SLICE_NONE, is = login_email(u);
-    bool stays = kl_slice_ieq(was, is);
-    KL_TRY(find_holder(b, was, arena, &old_holder, err));
-    KL_TRY(find_holder(b, is, arena, &holder, err));
-    if (holder.len > 0 && !stays && conflict == KL_EMAIL_REFUSE) {
+    struct kl_slice old_email = rc == KL_OK ? login_email(&old) : KL_SLICE_NONE, new_email = login_email(u);
+    bool unchanged = kl_slice_ieq(old_email, new_email);
+    KL_TRY(find_holder(b, old_email, arena, &old_holder, err));
+    KL_TRY(find_holder(b, new_email, arena, &holder, err));
+    if (holder.len > 0 && !unchanged && conflict == KL_EMAIL_REJECT) {
         return kl_fail(err, KL_E_EXISTS, "another account already has this email address");
     }
-    if (!stays && kl_slice_eq(old_holder, u->id)) {
-        kl_batch_del(b, KL_CF_META, index_key(was, &key));
+    if (!unchanged && kl_slice_eq(old_holder, u->id)) {
+        kl_batch_del(b, KL_CF_META, index_key(old_email, &key));
     }
-    if (is.len > 0 && (holder.len == 0 || conflict == KL_EMAIL_TAKE_OVER)) {
-        kl_batch_put(b, KL_CF_META, index_key(is, &key), u->id);
+    if (new_email.len > 0 && (holder.len == 0 || conflict == KL_EMAIL_REASSIGN)) {
+        kl_batch_put(b, KL_CF_META, index_key(new_email, &key), u->id);
     }
     kl_user_put(b, u);
     kl_err_clear(err);
@@ -154,13 +154,13 @@ enum kl_rc kl_user_change(struct kl_batch *b, const struct kl_user *u, enum kl_e
 
 /* ---- building the index for accounts that predate it ---- */
 
-struct filling {
+struct index_build {
     struct kl_batch *batch;
     size_t n;
 };
 
 static enum kl_rc add_entry(void *ctx, const struct kl_user *u) {
-    struct filling *f = ctx;
+    struct index_build *f = ctx;
     struct kl_auth__key key;
     if (login_email(u).len > 0) {
         kl_batch_put(f->batch, KL_CF_META, index_key(u->email, &key), u->id);
@@ -169,14 +169,14 @@ static enum kl_rc add_entry(void *ctx, const struct kl_user *u) {
     return KL_OK;
 }
 
-enum kl_rc kl_emails_fill(struct kl_store *s, struct kl_batch *b, size_t *ret_n, struct kl_err *err) {
-    struct filling f = {.batch = b};
+enum kl_rc kl_email_index_build(struct kl_store *s, struct kl_batch *b, size_t *ret_n, struct kl_err *err) {
+    struct index_build f = {.batch = b};
     char prefix = KL_META_EMAIL;
     struct kl_iter *it = kl_iter_new(s, &(struct kl_iter_options){.cf = KL_CF_META, .prefix = kl_slice(&prefix, 1)});
     kl_iter_seek_first(it);
-    bool is_filled = kl_iter_valid(it);
+    bool has_entries = kl_iter_valid(it);
     KL_TRY(kl_iter_end(it, KL_OK, err));
-    if (!is_filled) {
+    if (!has_entries) {
         KL_TRY(kl_user_each(s, add_entry, &f, err));
     }
     *ret_n = f.n;

@@ -28,8 +28,8 @@ struct kl_tokens {
     /* maps each session or agent token used since the last sweep to its time of last use in seconds; protected by
      * lock */
     struct kl_map in_use;
-    int64_t told_used_s;  /* time of the last call of kl_logins_encode_used; protected by lock */
-    int64_t next_purge_s; /* earliest time of the next purge of expired entries; protected by lock */
+    int64_t reported_used_s; /* time of the last call of kl_logins_encode_used; protected by lock */
+    int64_t next_purge_s;    /* earliest time of the next purge of expired entries; protected by lock */
 };
 
 struct kl_auth__key {
@@ -69,18 +69,19 @@ void kl_auth__login_remove(struct kl_batch *b, struct kl_slice user, const char 
 /* ---- agent.c: the part of kl_logins_sweep that handles agent tokens ---- */
 /* Determines how the sweep changes a KL_META_AGENT_TOKEN record. Sets *ret_used_us to the time of last use to store, or
  * to 0 if the token should be deleted. Returns KL_E_UNCHANGED if the record needs no change. */
-enum kl_rc kl_auth__agent_swept(struct kl_store *s, const struct kl_map *in_use, struct kl_slice key,
+enum kl_rc kl_auth__agent_sweep_record(struct kl_store *s, const struct kl_map *in_use, struct kl_slice key,
     struct kl_slice record, int64_t *ret_used_us, struct kl_err *err);
 /* Applies a change from the sweep to an agent token: deletes the token if used_us is 0, and otherwise advances its time
  * of last use. Ignores a corrupt record. */
-void kl_auth__agent_change(struct kl_batch *b, struct kl_slice key, struct kl_slice record, int64_t used_us);
+void kl_auth__agent_apply_change(struct kl_batch *b, struct kl_slice key, struct kl_slice record, int64_t used_us);
 
 /* ---- revoked.c ---- */
 /* Loads the revoked sessions and used refresh tokens from the store into memory. Called while `t` is being created. */
 enum kl_rc kl_auth__revoked_load(struct kl_tokens *t, struct kl_err *err);
 /* Applies a revocation record that another node has written, or deleted if value.ptr is NULL, to the in-memory lists.
  * Returns KL_E_CORRUPT if the record is malformed. */
-enum kl_rc kl_auth__revoked_follow(struct kl_tokens *t, struct kl_slice id, struct kl_slice value, struct kl_err *err);
+enum kl_rc kl_auth__revoked_apply_replicated(
+    struct kl_tokens *t, struct kl_slice id, struct kl_slice value, struct kl_err *err);
 /* Returns true if the session with this hex id has been revoked. May be called from any thread. */
 bool kl_auth__is_revoked(struct kl_tokens *t, struct kl_slice session);
 

@@ -15,8 +15,8 @@
 
 #define FORMAT 1
 #define SESSION_BYTES 16
-#define KEEP_USED_S 3600 /* after this time, the leader's sweep has stored the time of use */
-#define AT_ONCE 1000     /* maximum changes per batch, so that the sweep does not hold up the writer thread */
+#define KEEP_USED_S 3600       /* after this time, the leader's sweep has stored the time of use */
+#define CHANGES_PER_BATCH 1000 /* maximum changes per batch, so that the sweep does not hold up the writer thread */
 
 _Static_assert(KL_AGENT_ID_BYTES == SESSION_BYTES, "agent token ids and session ids are both keys of in_use");
 
@@ -102,7 +102,7 @@ void kl_auth__login_remove(struct kl_batch *b, struct kl_slice user, const char 
     kl_batch_del(b, KL_CF_META, view(&key));
 }
 
-enum kl_rc kl_logins_forget(struct kl_tokens *t, struct kl_batch *b, struct kl_slice user, struct kl_err *err) {
+enum kl_rc kl_logins_erase(struct kl_tokens *t, struct kl_batch *b, struct kl_slice user, struct kl_err *err) {
     struct key prefix;
     make_prefix(&prefix, user);
     struct kl_iter *it = kl_iter_new(t->store, &(struct kl_iter_options){.cf = KL_CF_META, .prefix = view(&prefix)});
@@ -122,23 +122,23 @@ void kl_login_used(struct kl_tokens *t, const struct kl_grant *g) {
     pthread_mutex_unlock(&t->lock);
 }
 
-void kl_logins_put_used(struct kl_tokens *t, struct kl_buf *out) {
+void kl_logins_encode_used(struct kl_tokens *t, struct kl_buf *out) {
     int64_t now_s = kl_clock_wall_us() / 1000000;
     struct kl_map_entry *e;
     pthread_mutex_lock(&t->lock);
     for (size_t it = 0; (e = kl_map_next(&t->in_use, &it)) != NULL;) {
         int64_t used_s = (int64_t)(intptr_t)e->value;
-        if (used_s >= t->told_used_s) {
+        if (used_s >= t->reported_used_s) {
             kl_buf_append(out, e->key, SESSION_BYTES);
         } else if (now_s - used_s > KEEP_USED_S) {
             kl_map_del(&t->in_use, kl_slice(e->key, e->key_len));
         }
     }
-    t->told_used_s = now_s;
+    t->reported_used_s = now_s;
     pthread_mutex_unlock(&t->lock);
 }
 
-void kl_logins_take_used(struct kl_tokens *t, struct kl_slice used) {
+void kl_logins_merge_used(struct kl_tokens *t, struct kl_slice used) {
     for (struct kl_grant g; used.len >= SESSION_BYTES; used = kl_slice_from(used, SESSION_BYTES)) {
         memcpy(g.session, used.ptr, SESSION_BYTES);
         kl_login_used(t, &g);
@@ -162,7 +162,7 @@ enum kl_rc kl_login_each(struct kl_tokens *t, struct kl_slice user,
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         struct kl_login l;
         rc = decode(kl_iter_key(it), kl_iter_value(it), &l, err);
-        if (rc == KL_OK && l.expires_us > now_us && kl_grant_check(t, t->store, l.user, &l.grant) == KL_GRANT_HOLDS) {
+        if (rc == KL_OK && l.expires_us > now_us && kl_grant_check(t, t->store, l.user, &l.grant) == KL_GRANT_VALID) {
             pthread_mutex_lock(&t->lock);
             l.used_us = used_us(&t->in_use, &l);
             pthread_mutex_unlock(&t->lock);
@@ -176,7 +176,7 @@ enum kl_rc kl_login_each(struct kl_tokens *t, struct kl_slice user,
 
 /* Each change is encoded as: i64 time of last use, or 0 to delete the record | s key. The key belongs to a session or
  * to an agent token. */
-void kl_logins_change(struct kl_batch *b, struct kl_slice changes) {
+void kl_logins_apply_changes(struct kl_batch *b, struct kl_slice changes) {
     struct kl_reader r;
     struct kl_buf bytes = {0};
     struct kl_login l;
@@ -189,7 +189,7 @@ void kl_logins_change(struct kl_batch *b, struct kl_slice changes) {
             continue;
         }
         if (key.ptr[0] == KL_META_AGENT_TOKEN) {
-            kl_auth__agent_change(b, key, kl_buf_view(&bytes), used);
+            kl_auth__agent_apply_change(b, key, kl_buf_view(&bytes), used);
         } else if (used == 0) {
             kl_batch_del(b, KL_CF_META, key);
         } else if (decode(key, kl_buf_view(&bytes), &l, NULL) == KL_OK) {
@@ -205,13 +205,13 @@ void kl_logins_change(struct kl_batch *b, struct kl_slice changes) {
 static enum kl_rc sweep_record(
     struct kl_tokens *t, const struct kl_map *in_use, struct kl_iter *it, int64_t *ret_used_us, struct kl_err *err) {
     /* sessions that expired before this time can no longer be refreshed */
-    int64_t gone_us = kl_clock_wall_us() - 2 * KL_AUTH_LEEWAY_S * 1000000LL;
+    int64_t cutoff_us = kl_clock_wall_us() - 2 * KL_AUTH_LEEWAY_S * 1000000LL;
     struct kl_login l;
     if (kl_iter_key(it).ptr[0] == KL_META_AGENT_TOKEN) {
-        return kl_auth__agent_swept(t->store, in_use, kl_iter_key(it), kl_iter_value(it), ret_used_us, err);
+        return kl_auth__agent_sweep_record(t->store, in_use, kl_iter_key(it), kl_iter_value(it), ret_used_us, err);
     }
     KL_TRY(decode(kl_iter_key(it), kl_iter_value(it), &l, err));
-    bool ended = l.expires_us < gone_us || kl_grant_check(t, t->store, l.user, &l.grant) != KL_GRANT_HOLDS;
+    bool ended = l.expires_us < cutoff_us || kl_grant_check(t, t->store, l.user, &l.grant) != KL_GRANT_VALID;
     *ret_used_us = ended ? 0 : used_us(in_use, &l);
     return *ret_used_us != l.used_us ? KL_OK : KL_E_UNCHANGED;
 }
@@ -234,7 +234,7 @@ static enum kl_rc sweep_kind(struct kl_tokens *t, char kind, const struct kl_map
             n++;
         }
         rc = rc == KL_E_UNCHANGED ? KL_OK : rc;
-        if (n == AT_ONCE) {
+        if (n == CHANGES_PER_BATCH) {
             rc = commit(ctx, kl_buf_view(&changes), err);
             kl_buf_clear(&changes);
             n = 0;

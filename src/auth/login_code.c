@@ -13,7 +13,7 @@
 
 struct code {
     char text[KL_LOGIN_CODE_BYTES];
-    int64_t ends_ns; /* expiration time; 0 marks a free slot */
+    int64_t expires_ns; /* expiration time; 0 marks a free slot */
 };
 
 struct kl_login_codes {
@@ -35,7 +35,7 @@ void kl_login_codes_free(struct kl_login_codes *c) {
     }
 }
 
-void kl_login_code_make(struct kl_login_codes *c, int64_t now_ns, char ret[KL_LOGIN_CODE_BYTES + 1]) {
+void kl_login_code_create(struct kl_login_codes *c, int64_t now_ns, char ret[KL_LOGIN_CODE_BYTES + 1]) {
     unsigned char noise[KL_LOGIN_CODE_BYTES / 2];
     struct kl_buf text = kl_buf_on(ret, KL_LOGIN_CODE_BYTES + 1);
     kl_random_bytes(noise, sizeof noise);
@@ -46,10 +46,10 @@ void kl_login_code_make(struct kl_login_codes *c, int64_t now_ns, char ret[KL_LO
     pthread_mutex_lock(&c->lock);
     struct code *oldest = &c->open[0];
     for (size_t i = 1; i < OPEN_MAX; i++) {
-        oldest = c->open[i].ends_ns < oldest->ends_ns ? &c->open[i] : oldest;
+        oldest = c->open[i].expires_ns < oldest->expires_ns ? &c->open[i] : oldest;
     }
     memcpy(oldest->text, ret, sizeof oldest->text);
-    oldest->ends_ns = now_ns + KL_LOGIN_CODE_S * 1000000000LL;
+    oldest->expires_ns = now_ns + KL_LOGIN_CODE_S * 1000000000LL;
     pthread_mutex_unlock(&c->lock);
 }
 
@@ -62,8 +62,8 @@ bool kl_login_code_use(struct kl_login_codes *c, struct kl_slice code, int64_t n
     for (size_t i = 0; i < OPEN_MAX; i++) {
         /* compare every slot, so that timing does not depend on which one matches */
         struct code *o = &c->open[i];
-        if (CRYPTO_memcmp(o->text, code.ptr, sizeof o->text) == 0 && o->ends_ns != 0) {
-            good = now_ns < o->ends_ns;
+        if (CRYPTO_memcmp(o->text, code.ptr, sizeof o->text) == 0 && o->expires_ns != 0) {
+            good = now_ns < o->expires_ns;
             *o = (struct code){0};
         }
     }

@@ -54,9 +54,9 @@ static struct kl_auth__key with_suffix(struct kl_auth__key k, char tag, const un
 
 /* Returns the key of the latest request for a token with the purpose, address and account of `t`. */
 static struct kl_auth__key request_key(const struct kl_mail_token *t) {
-    char room[KL_USER_ID_MAX + 8];
+    char buffer[KL_USER_ID_MAX + 8];
     unsigned char hash[SHA256_DIGEST_LENGTH];
-    struct kl_buf account = kl_buf_on(room, sizeof(room));
+    struct kl_buf account = kl_buf_on(buffer, sizeof(buffer));
     if (kl_format() < KL_FORMAT_LIMITS) {
         return address_key_of(t);
     }
@@ -95,10 +95,10 @@ static enum kl_rc read_token(struct kl_store *s, struct kl_batch *b, struct kl_s
     struct kl_mail_token *ret, struct kl_slice *ret_hash, struct kl_err *err) {
     struct kl_buf record = {0};
     enum kl_rc rc = kl_auth__get(s, b, key, &record, err);
-    struct kl_slice kept = rc == KL_OK ? kl_arena_dup(arena, kl_buf_view(&record)) : KL_SLICE_NONE;
+    struct kl_slice copy = rc == KL_OK ? kl_arena_dup(arena, kl_buf_view(&record)) : KL_SLICE_NONE;
     kl_buf_deinit(&record);
     KL_TRY(rc);
-    return kept.ptr != NULL ? decode_token(kept, ret, ret_hash, err) : kl_fail(err, KL_E_NOMEM, "out of memory");
+    return copy.ptr != NULL ? decode_token(copy, ret, ret_hash, err) : kl_fail(err, KL_E_NOMEM, "out of memory");
 }
 
 /* Returns KL_E_RATE_LIMIT if the record under `key` is less than KL_MAIL_PAUSE_S older than `now_us`. */
@@ -115,7 +115,7 @@ static enum kl_rc check_pause(
 
 /* Stores the record of an anonymous user's sign-up in a free slot of its address. Returns KL_E_RATE_LIMIT if all slots
  * were used within the pause. */
-static enum kl_rc take_slot(struct kl_batch *b, const struct kl_mail_token *t, struct kl_slice record,
+static enum kl_rc claim_slot(struct kl_batch *b, const struct kl_mail_token *t, struct kl_slice record,
     struct kl_arena *arena, struct kl_err *err) {
     enum kl_rc rc = KL_E_RATE_LIMIT;
     for (char slot = 0; rc == KL_E_RATE_LIMIT && slot < ANONYMOUS_MAILS; slot++) {
@@ -155,7 +155,7 @@ enum kl_rc kl_mail_token_put(
         const struct kl_auth__key token_key = with_suffix(address_key_of(t), 't', hash);
         kl_batch_put(b, KL_CF_META, kl_auth__key_view(&token_key), kl_buf_view(&record));
         if (t->user_exists) {
-            rc = take_slot(b, t, kl_buf_view(&record), arena, err);
+            rc = claim_slot(b, t, kl_buf_view(&record), arena, err);
         }
     }
     kl_buf_deinit(&record);
@@ -173,22 +173,22 @@ enum kl_rc kl_mail_token_check(struct kl_store *s, struct kl_batch *b, struct kl
     char bytes[KL_AUTH_EMAIL_DIGEST + SECRET_BYTES + 1];
     struct kl_buf decoded = kl_buf_on(bytes, sizeof(bytes));
     struct kl_auth__key old_key;
-    struct kl_slice kept_hash;
+    struct kl_slice stored_hash;
     if (token.len != 2 * (sizeof(bytes) - 1) || !kl_hex_decode(&decoded, token) || decoded.len != sizeof(bytes) - 1) {
         return KL_E_NOT_FOUND;
     }
     SHA256((const unsigned char *)bytes + KL_AUTH_EMAIL_DIGEST, SECRET_BYTES, t->secret_hash);
     address_key(t->purpose, bytes, &old_key);
     const struct kl_auth__key key = with_suffix(old_key, 't', t->secret_hash);
-    enum kl_rc rc = read_token(s, b, kl_auth__key_view(&key), arena, t, &kept_hash, err);
+    enum kl_rc rc = read_token(s, b, kl_auth__key_view(&key), arena, t, &stored_hash, err);
     t->is_old_format = rc == KL_E_NOT_FOUND;
     if (t->is_old_format) {
-        rc = read_token(s, b, kl_auth__key_view(&old_key), arena, t, &kept_hash, err);
+        rc = read_token(s, b, kl_auth__key_view(&old_key), arena, t, &stored_hash, err);
     }
     KL_TRY(rc);
-    bool holds = CRYPTO_memcmp(t->secret_hash, kept_hash.ptr, SHA256_DIGEST_LENGTH) == 0 && t->user.len > 0 &&
-                 kl_clock_wall_us() < t->expires_us;
-    return holds ? KL_OK : KL_E_NOT_FOUND;
+    bool is_valid = CRYPTO_memcmp(t->secret_hash, stored_hash.ptr, SHA256_DIGEST_LENGTH) == 0 && t->user.len > 0 &&
+                    kl_clock_wall_us() < t->expires_us;
+    return is_valid ? KL_OK : KL_E_NOT_FOUND;
 }
 
 enum kl_rc kl_mail_token_requested(
@@ -210,7 +210,7 @@ void kl_mail_token_remove(struct kl_batch *b, const struct kl_mail_token *t) {
     kl_batch_del(b, KL_CF_META, kl_auth__key_view(&key));
 }
 
-static bool concerns(const struct kl_mail_token *t, const struct kl_user *u) {
+static bool belongs_to_user(const struct kl_mail_token *t, const struct kl_user *u) {
     return u != NULL && (kl_slice_eq(t->user, u->id) || (t->email.len > 0 && kl_slice_ieq(t->email, u->email)));
 }
 
@@ -224,8 +224,8 @@ enum kl_rc kl_mail_tokens_sweep(
         struct kl_mail_token t;
         struct kl_slice hash;
         rc = decode_token(kl_iter_value(it), &t, &hash, err);
-        bool goes = rc == KL_OK && (now_us >= t.expires_us || concerns(&t, erased));
-        if (goes && !kl_batch_has(b, KL_CF_META, kl_iter_key(it))) {
+        bool should_delete = rc == KL_OK && (now_us >= t.expires_us || belongs_to_user(&t, erased));
+        if (should_delete && !kl_batch_has(b, KL_CF_META, kl_iter_key(it))) {
             /* a key that is already in the batch is being replaced */
             kl_batch_del(b, KL_CF_META, kl_iter_key(it));
         }

@@ -140,7 +140,7 @@ bool kl_password_verify(struct kl_slice hash, struct kl_slice password, int cost
         snprintf(setting, sizeof(setting), "$2b$%02d$abcdefghijklmnopqrstuu", cost);
     }
     bool fits = fits_bcrypt(password);
-    bool made = bcrypt(setting, fits ? password : KL_SLICE_NONE, got);
-    bool same = made && CRYPTO_memcmp(got, setting, BCRYPT_HASH_LEN) == 0;
+    bool hashed = bcrypt(setting, fits ? password : KL_SLICE_NONE, got);
+    bool same = hashed && CRYPTO_memcmp(got, setting, BCRYPT_HASH_LEN) == 0;
     return real && fits && same;
 }

@@ -7,7 +7,7 @@ bool kl_user_acts_for_all(const struct kl_user *u) {
 }
 
 /* A service session bypasses policies only if acts_for_all was explicitly set, so the default is safe. */
-bool kl_auth_passes_policies(const struct kl_session *s) {
+bool kl_auth_bypasses_policies(const struct kl_session *s) {
     return s->role > KL_ROLE_SERVICE || (s->role == KL_ROLE_SERVICE && s->acts_for_all);
 }
 
@@ -27,21 +27,21 @@ enum kl_rc kl_auth_reject_bound(const struct kl_session *s, const char *action, 
     return KL_E_PERMISSION_DENIED;
 }
 
-bool kl_auth_passes_policies_of(const struct kl_session *s, const struct kl_table *t) {
-    return t->options.force_row_security ? kl_role_is_admin(s->role) : kl_auth_passes_policies(s);
+bool kl_auth_bypasses_policies_of(const struct kl_session *s, const struct kl_table *t) {
+    return t->options.force_row_security ? kl_role_is_admin(s->role) : kl_auth_bypasses_policies(s);
 }
 
-enum kl_role kl_auth_role_at(const struct kl_session *s, const struct kl_table *t) {
-    bool is_ruled = t->n_policies > 0 || t->options.row_security != KL_ROW_SECURITY_UNSAID;
-    return is_ruled && !kl_auth_passes_policies_of(s, t) ? KL_MIN(s->role, KL_ROLE_USER) : s->role;
+enum kl_role kl_auth_role_for_table(const struct kl_session *s, const struct kl_table *t) {
+    bool is_restricted = t->n_policies > 0 || t->options.row_security != KL_ROW_SECURITY_UNSET;
+    return is_restricted && !kl_auth_bypasses_policies_of(s, t) ? KL_MIN(s->role, KL_ROLE_USER) : s->role;
 }
 
-bool kl_auth_is_guarded(const struct kl_session *s, const struct kl_table *t) {
-    return kl_table_has_row_security(t) && !kl_auth_passes_policies_of(s, t);
+bool kl_auth_has_policy_filter(const struct kl_session *s, const struct kl_table *t) {
+    return kl_table_has_row_security(t) && !kl_auth_bypasses_policies_of(s, t);
 }
 
 bool kl_auth_may_query(const struct kl_session *s, const struct kl_table *t) {
-    return kl_auth_is_guarded(s, t) || kl_auth_may_read(kl_auth_role_at(s, t), t, NULL) == KL_OK;
+    return kl_auth_has_policy_filter(s, t) || kl_auth_may_read(kl_auth_role_for_table(s, t), t, NULL) == KL_OK;
 }
 
 bool kl_auth_sees_namespace(const struct kl_session *s, const char *ns) {
@@ -52,7 +52,7 @@ bool kl_auth_policy_applies(const struct kl_session *s, const struct kl_policy *
     unsigned role = KL_POLICY_TO_USER;
     if (s->role == KL_ROLE_ANONYMOUS) {
         role = KL_POLICY_TO_ANONYMOUS;
-    } else if (kl_auth_passes_policies(s)) { /* such a caller is subject to policies only on a table with FORCE */
+    } else if (kl_auth_bypasses_policies(s)) { /* such a caller is subject to policies only on a table with FORCE */
         role = KL_POLICY_TO_SERVICE;
     }
     return p->commands & command && p->roles & role;

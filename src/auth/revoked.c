@@ -18,13 +18,13 @@
 #include "auth/single_use.h"
 
 #define PURGE_EVERY_S 60
-#define USED_AGAIN_S 60
+#define REUSE_GRACE_S 60
 #define FORMAT_ENDED 1
 #define FORMAT_USED 2
 
 static int64_t now_s(void) { return kl_clock_wall_us() / 1000000; }
 
-static bool is_past(int64_t expires_s, int64_t now) { return expires_s < now - KL_AUTH_LEEWAY_S; }
+static bool is_expired(int64_t expires_s, int64_t now) { return expires_s < now - KL_AUTH_LEEWAY_S; }
 
 /* Adds an id to the in-memory list for its format. The map stores the expiration time in place of a pointer; the time
  * is positive, so the value is never NULL. */
@@ -98,7 +98,8 @@ enum kl_rc kl_auth__revoked_load(struct kl_tokens *t, struct kl_err *err) {
     return kl_iter_end(it, rc, err);
 }
 
-enum kl_rc kl_auth__revoked_follow(struct kl_tokens *t, struct kl_slice id, struct kl_slice value, struct kl_err *err) {
+enum kl_rc kl_auth__revoked_apply_replicated(
+    struct kl_tokens *t, struct kl_slice id, struct kl_slice value, struct kl_err *err) {
     struct record rec = {0};
     if (value.ptr) {
         KL_TRY(decode(id, value, &rec, err));
@@ -130,7 +131,7 @@ static void purge_map(struct kl_map *m, struct kl_batch *b, int64_t now) {
     struct kl_buf past = {0};
     struct kl_map_entry *e;
     for (size_t it = 0; (e = kl_map_next(m, &it));) {
-        if (is_past((int64_t)(intptr_t)e->value, now)) {
+        if (is_expired((int64_t)(intptr_t)e->value, now)) {
             kl_buf_append(&past, e->key, 32);
         }
     }
@@ -181,7 +182,7 @@ enum kl_rc kl_refresh_use(struct kl_tokens *t, struct kl_batch *b, const struct 
     } else if (rc == KL_OK) {
         int64_t now = rec.used_s;
         rc = decode(id, kl_buf_view(&bytes), &rec, err);
-        if (rc == KL_OK && (now - rec.used_s > USED_AGAIN_S || rec.used_s - now > USED_AGAIN_S)) {
+        if (rc == KL_OK && (now - rec.used_s > REUSE_GRACE_S || rec.used_s - now > REUSE_GRACE_S)) {
             kl_tokens_revoke(t, b, claims);
             rc = kl_fail(err, KL_E_INVALID_CREDENTIALS,
                 "the refresh token was already used, so its session was revoked; log in again");

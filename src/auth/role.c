@@ -62,7 +62,7 @@ bool kl_role_parse(struct kl_slice s, enum kl_role *ret) {
     return false;
 }
 
-enum kl_rc kl_auth_may(enum kl_role role, enum kl_action what, struct kl_err *err) {
+enum kl_rc kl_auth_may(enum kl_role role, enum kl_action action, struct kl_err *err) {
     static const struct {
         enum kl_role least;
         const char *area; /* completes the standard "Admin privileges" message, or NULL */
@@ -89,15 +89,15 @@ enum kl_rc kl_auth_may(enum kl_role role, enum kl_action what, struct kl_err *er
         [KL_MAY_READ_SYSTEM] = {KL_ROLE_DBA, NULL, "System tables require 'dba' or 'system' role."},
         [KL_MAY_STORAGE_FILES] = {KL_ROLE_DBA, "files in storages", NULL},
     };
-    KL_ASSERT((size_t)what < KL_LEN(rules));
-    if (role >= rules[what].least) {
+    KL_ASSERT((size_t)action < KL_LEN(rules));
+    if (role >= rules[action].least) {
         return KL_OK;
     }
-    if (rules[what].area) {
+    if (rules[action].area) {
         return kl_fail(
-            err, KL_E_PERMISSION_DENIED, "Admin privileges (DBA or System role) required for %s", rules[what].area);
+            err, KL_E_PERMISSION_DENIED, "Admin privileges (DBA or System role) required for %s", rules[action].area);
     }
-    return kl_fail(err, KL_E_PERMISSION_DENIED, "%s", rules[what].text);
+    return kl_fail(err, KL_E_PERMISSION_DENIED, "%s", rules[action].text);
 }
 
 enum kl_rc kl_auth_may_create(enum kl_role role, enum kl_table_type type, enum kl_access access, struct kl_err *err) {
@@ -156,7 +156,7 @@ static enum kl_rc deny(enum kl_role role, const struct kl_table *t, const char *
 
 /* Returns true for the system tables that the role user may read. Most of them show a non-administrator only that
  * user's own rows. */
-static bool is_for_everyone(uint32_t relation) {
+static bool is_readable_by_users(uint32_t relation) {
     return relation == KL_SYS_TOKENS || relation == KL_SYS_NAMESPACES || relation == KL_SYS_QUERIES ||
            relation == KL_SYS_SESSIONS || relation == KL_SYS_USER_STATS || relation == KL_SYS_REQUESTS ||
            relation == KL_SYS_POLICIES || relation == KL_SYS_STREAMS || relation == KL_SYS_CALLS ||
@@ -164,7 +164,7 @@ static bool is_for_everyone(uint32_t relation) {
 }
 
 /* Returns the least privileged role that may read the table without the help of a policy. */
-static enum kl_role least_to_read(const struct kl_table *t) {
+static enum kl_role min_role_to_read(const struct kl_table *t) {
     if (kl_table_is_for_admins(t)) {
         return KL_ROLE_DBA;
     }
@@ -175,20 +175,20 @@ static enum kl_role least_to_read(const struct kl_table *t) {
     case KL_TABLE_STREAM:
         return kl_table_is_shared(t) ? KL_ROLE_SERVICE : KL_ROLE_USER;
     case KL_TABLE_SHARED:
-        return t->options.access == KL_ACCESS_PUBLIC && t->options.row_security == KL_ROW_SECURITY_UNSAID
+        return t->options.access == KL_ACCESS_PUBLIC && t->options.row_security == KL_ROW_SECURITY_UNSET
                    ? KL_ROLE_ANONYMOUS
                    : KL_ROLE_SERVICE;
     case KL_TABLE_SYSTEM:
         if (strcmp(t->ns, "information_schema") == 0 || strcmp(t->ns, "pg_catalog") == 0) {
             return KL_ROLE_ANONYMOUS;
         }
-        return is_for_everyone(t->id) ? KL_ROLE_USER : KL_ROLE_DBA;
+        return is_readable_by_users(t->id) ? KL_ROLE_USER : KL_ROLE_DBA;
     }
     KL_UNREACHABLE();
 }
 
 enum kl_rc kl_auth_may_read(enum kl_role role, const struct kl_table *t, struct kl_err *err) {
-    if (role >= least_to_read(t)) {
+    if (role >= min_role_to_read(t)) {
         return KL_OK;
     }
     if (t->type == KL_TABLE_SYSTEM) {

@@ -18,13 +18,13 @@
 
 #define PATH_MAX_BYTES 4096
 
-static const char *runtime_folder(void) {
+static const char *runtime_dir(void) {
     const char *dir = getenv("XDG_RUNTIME_DIR");
     struct stat st;
     return dir && dir[0] == '/' && stat(dir, &st) == 0 && S_ISDIR(st.st_mode) ? dir : NULL;
 }
 
-static bool home_folder(char *ret, size_t size) {
+static bool home_dir(char *ret, size_t size) {
     const char *home = getenv("HOME");
     if (home && home[0] == '/') {
         return snprintf(ret, size, "%s", home) < (int)size;
@@ -35,7 +35,7 @@ static bool home_folder(char *ret, size_t size) {
            snprintf(ret, size, "%s", found->pw_dir) < (int)size;
 }
 
-static enum kl_rc check_folder(const char *path, struct kl_err *err) {
+static enum kl_rc check_dir(const char *path, struct kl_err *err) {
     struct stat st;
     if (lstat(path, &st) != 0) {
         return kl_fail(err, KL_E_IO, "%s: %s", path, strerror(errno));
@@ -47,37 +47,37 @@ static enum kl_rc check_folder(const char *path, struct kl_err *err) {
     return KL_OK;
 }
 
-static enum kl_rc make_folder_at(const char *path, struct kl_err *err) {
+static enum kl_rc create_private_dir(const char *path, struct kl_err *err) {
     if (mkdir(path, 0700) != 0 && errno != EEXIST) {
         return kl_fail(err, KL_E_IO, "%s: %s", path, strerror(errno));
     }
-    return check_folder(path, err);
+    return check_dir(path, err);
 }
 
-static void put_path(struct kl_buf *out, const char *base, const char *folders, int port) {
+static void put_path(struct kl_buf *out, const char *base, const char *dirs, int port) {
     kl_buf_clear(out);
-    kl_buf_printf(out, "%s/%s/%d.token", base, folders, port);
+    kl_buf_printf(out, "%s/%s/%d.token", base, dirs, port);
     kl_buf_putc(out, '\0');
 }
 
-static enum kl_rc make_folders(const char *base, const char *const *steps, size_t n, struct kl_err *err) {
+static enum kl_rc create_dirs(const char *base, const char *const *steps, size_t n, struct kl_err *err) {
     char path[PATH_MAX_BYTES];
     for (size_t i = 0; i < n; i++) {
         if (snprintf(path, sizeof(path), "%s/%s", base, steps[i]) >= (int)sizeof(path)) {
             return kl_fail(err, KL_E_IO, "the path of the token file is too long");
         }
-        KL_TRY(make_folder_at(path, err));
+        KL_TRY(create_private_dir(path, err));
     }
     return KL_OK;
 }
 
 /* Stores the path of the token file in `out`, including a terminating NUL so that out->data is a C string. Creates the
  * file's directories if create_dir is true. */
-static enum kl_rc find_path(int port, struct kl_buf *out, bool make_folder, struct kl_err *err) {
+static enum kl_rc find_path(int port, struct kl_buf *out, bool create_dir, struct kl_err *err) {
     static const char *const runtime_steps[] = {"kalamdb"}, *const home_steps[] = {".kalam", ".kalam/run"};
-    const char *runtime = runtime_folder();
+    const char *runtime = runtime_dir();
     char home[PATH_MAX_BYTES];
-    bool has_home = home_folder(home, sizeof(home));
+    bool has_home = home_dir(home, sizeof(home));
     if (!runtime && !has_home) {
         return kl_fail(
             err, KL_E_IO, "cannot locate the token file: there is neither an XDG_RUNTIME_DIR nor a home directory");
@@ -85,9 +85,9 @@ static enum kl_rc find_path(int port, struct kl_buf *out, bool make_folder, stru
     if (runtime) {
         put_path(out, runtime, "kalamdb", port);
         /* A reader's environment may differ from the server's, so use whichever of the two files exists. */
-        bool elsewhere = !make_folder && has_home && access(out->data, F_OK) != 0;
-        if (!elsewhere) {
-            return make_folder ? make_folders(runtime, runtime_steps, KL_LEN(runtime_steps), err) : KL_OK;
+        bool try_home = !create_dir && has_home && access(out->data, F_OK) != 0;
+        if (!try_home) {
+            return create_dir ? create_dirs(runtime, runtime_steps, KL_LEN(runtime_steps), err) : KL_OK;
         }
         put_path(out, home, ".kalam/run", port);
         if (access(out->data, F_OK) != 0) {
@@ -96,13 +96,13 @@ static enum kl_rc find_path(int port, struct kl_buf *out, bool make_folder, stru
         return KL_OK;
     }
     put_path(out, home, ".kalam/run", port);
-    return make_folder ? make_folders(home, home_steps, KL_LEN(home_steps), err) : KL_OK;
+    return create_dir ? create_dirs(home, home_steps, KL_LEN(home_steps), err) : KL_OK;
 }
 
-enum kl_rc kl_root_token_path(int port, struct kl_buf *out, bool make_folder, struct kl_err *err) {
+enum kl_rc kl_root_token_path(int port, struct kl_buf *out, bool create_dir, struct kl_err *err) {
     struct kl_buf path;
     kl_buf_init(&path, PATH_MAX_BYTES * 2);
-    enum kl_rc rc = find_path(port, &path, make_folder, err);
+    enum kl_rc rc = find_path(port, &path, create_dir, err);
     if (rc == KL_OK && path.failed) {
         rc = kl_fail(err, KL_E_IO, "the path of the token file is too long");
     }

@@ -30,7 +30,7 @@ enum kl_rc kl_agent_scopes_parse(struct kl_slice text, unsigned *ret, struct kl_
     return KL_OK;
 }
 
-void kl_agent_scopes_text(unsigned scopes, const char *separator, struct kl_buf *out) {
+void kl_agent_scopes_format(unsigned scopes, const char *separator, struct kl_buf *out) {
     const char *before = "";
     for (size_t i = 0; i < KL_LEN(names); i++) {
         if (scopes & 1u << i) {
@@ -41,11 +41,11 @@ void kl_agent_scopes_text(unsigned scopes, const char *separator, struct kl_buf 
 }
 
 unsigned kl_agent_scopes_of_user(const struct kl_user *u) {
-    unsigned of_users = KL_AGENT_READ | KL_AGENT_WRITE | KL_AGENT_WRITE_SHARED | KL_AGENT_TOPIC;
-    return kl_role_is_admin(u->role) || kl_user_acts_for_all(u) ? of_users | KL_AGENT_DEFINE : of_users;
+    unsigned user_scopes = KL_AGENT_READ | KL_AGENT_WRITE | KL_AGENT_WRITE_SHARED | KL_AGENT_TOPIC;
+    return kl_role_is_admin(u->role) || kl_user_acts_for_all(u) ? user_scopes | KL_AGENT_DEFINE : user_scopes;
 }
 
-enum kl_rc kl_agent_need(
+enum kl_rc kl_agent_require_scope(
     const struct kl_session *s, enum kl_agent_scope scope, const char *action, struct kl_err *err) {
     if (s->agent == NULL || s->agent->scopes & scope) {
         return KL_OK;
@@ -59,7 +59,7 @@ enum kl_rc kl_agent_need(
     return KL_E_SCOPE;
 }
 
-enum kl_rc kl_agent_refuse(const struct kl_session *s, const char *action, struct kl_err *err) {
+enum kl_rc kl_agent_reject(const struct kl_session *s, const char *action, struct kl_err *err) {
     if (s->agent == NULL) {
         return KL_OK;
     }
@@ -68,7 +68,7 @@ enum kl_rc kl_agent_refuse(const struct kl_session *s, const char *action, struc
     return KL_E_SCOPE;
 }
 
-enum kl_rc kl_agent_wrong_door(struct kl_err *err) {
+enum kl_rc kl_agent_fail_endpoint(struct kl_err *err) {
     return kl_fail(
         err, KL_E_SCOPE, "an agent token is accepted only at /mcp and /v1/streams/; log in to use other endpoints");
 }

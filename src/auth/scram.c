@@ -82,13 +82,13 @@ void kl_scram_add(struct kl_slice password, char hash[KL_PASSWORD_HASH_MAX]) {
 
 bool kl_scram_of(struct kl_slice hash, struct kl_scram *ret) {
     const char *at = hash.len > 0 ? memmem(hash.ptr, hash.len, MARK, strlen(MARK)) : NULL;
-    char room[KL_PASSWORD_HASH_MAX];
-    struct kl_buf raw = kl_buf_on(room, sizeof room);
+    char buffer[KL_PASSWORD_HASH_MAX];
+    struct kl_buf raw = kl_buf_on(buffer, sizeof buffer);
     if (at == NULL || !kl_base64_decode(&raw, kl_slice_from(hash, (size_t)(at - hash.ptr) + strlen(MARK)), false) ||
         raw.len != sizeof *ret) {
         return false;
     }
-    memcpy(ret, room, sizeof *ret);
+    memcpy(ret, buffer, sizeof *ret);
     return true;
 }
 

@@ -122,7 +122,7 @@ void kl_tokens_free(struct kl_tokens *t) {
 
 /* ---- records replicated from another node ---- */
 
-static enum kl_rc follow_secret(struct kl_tokens *t, struct kl_slice record, struct kl_err *err) {
+static enum kl_rc replace_secret(struct kl_tokens *t, struct kl_slice record, struct kl_err *err) {
     struct kl_buf secret = {0};
     enum kl_rc rc = kl_auth__secret_decode(record, &secret, err);
     EVP_MAC_CTX *mac = rc == KL_OK ? keyed_mac(kl_buf_view(&secret)) : NULL;
@@ -137,12 +137,13 @@ static enum kl_rc follow_secret(struct kl_tokens *t, struct kl_slice record, str
     return KL_OK;
 }
 
-enum kl_rc kl_tokens_follow(struct kl_tokens *t, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
+enum kl_rc kl_tokens_apply_replicated(
+    struct kl_tokens *t, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
     enum kl_rc rc = KL_OK;
     if (key.ptr[0] == KL_META_REVOKED) {
-        rc = kl_auth__revoked_follow(t, kl_slice_from(key, 1), value, err);
+        rc = kl_auth__revoked_apply_replicated(t, kl_slice_from(key, 1), value, err);
     } else if (value.ptr && !t->configured) {
-        rc = follow_secret(t, value, err);
+        rc = replace_secret(t, value, err);
     }
     kl_tokens_touch(t);
     return rc;
@@ -158,7 +159,7 @@ void kl_tokens_touch(struct kl_tokens *t) { atomic_fetch_add_explicit(&t->genera
 
 /* ---- signing ---- */
 
-static bool make_mac(const EVP_MAC_CTX *keyed, struct kl_slice text, unsigned char ret[MAC_BYTES]) {
+static bool compute_mac(const EVP_MAC_CTX *keyed, struct kl_slice text, unsigned char ret[MAC_BYTES]) {
     size_t len = 0;
     EVP_MAC_CTX *ctx = EVP_MAC_CTX_dup(keyed);
     bool ok = ctx && EVP_MAC_update(ctx, (const unsigned char *)text.ptr, text.len) == 1 &&
@@ -169,7 +170,7 @@ static bool make_mac(const EVP_MAC_CTX *keyed, struct kl_slice text, unsigned ch
 
 static bool sign(const EVP_MAC_CTX *keyed, struct kl_slice text, char ret[MAC_TEXT]) {
     unsigned char mac[MAC_BYTES];
-    if (!make_mac(keyed, text, mac)) {
+    if (!compute_mac(keyed, text, mac)) {
         return false;
     }
     struct kl_buf encoded = {0};
@@ -252,7 +253,7 @@ enum kl_rc kl_tokens_exchange(struct kl_tokens *t, const struct kl_token_claims 
     char text[48]; /* cannot collide with the signed text of a token, which starts with the encoded header */
     int len =
         snprintf(text, sizeof(text), "%s after %s", claims->kind == KL_TOKEN_ACCESS ? "access" : "refresh", used->id);
-    if (!make_mac(t->mac, kl_slice(text, (size_t)len), mac)) {
+    if (!compute_mac(t->mac, kl_slice(text, (size_t)len), mac)) {
         return KL_E_INTERNAL;
     }
     hex_id(mac, claims->id);
@@ -263,8 +264,8 @@ enum kl_rc kl_tokens_exchange(struct kl_tokens *t, const struct kl_token_claims 
 
 /* `use` never equals the signed text of a token, so a derived key is never a valid token signature. */
 void kl_tokens_derive(struct kl_tokens *t, const char *use, uint8_t ret[32], uint8_t ret_previous[32]) {
-    KL_ASSERT(make_mac(t->mac, kl_slice_str(use), ret));
-    KL_ASSERT(make_mac(t->previous_mac ? t->previous_mac : t->mac, kl_slice_str(use), ret_previous));
+    KL_ASSERT(compute_mac(t->mac, kl_slice_str(use), ret));
+    KL_ASSERT(compute_mac(t->previous_mac ? t->previous_mac : t->mac, kl_slice_str(use), ret_previous));
 }
 
 /* ---- verification ---- */
@@ -357,7 +358,7 @@ static enum kl_rc check_times(struct kl_slice claims, struct kl_token_claims *re
 
 static bool is_our_id(struct kl_slice id) { return id.len == 32 && strspn(id.ptr, "0123456789abcdef") == 32; }
 
-static void take_id(struct kl_slice jti, struct kl_slice signed_text, char ret[33]) {
+static void resolve_token_id(struct kl_slice jti, struct kl_slice signed_text, char ret[33]) {
     if (is_our_id(jti)) {
         memcpy(ret, jti.ptr, 33);
         return;
@@ -374,7 +375,7 @@ static bool kind_of(struct kl_slice name, enum kl_token_kind *ret) {
 
 /* Extracts the required claims into *ret. The signature has been verified, so the token's issuer holds the secret, and
  * the error may safely name the missing or invalid claims. */
-static enum kl_rc take_claims(struct kl_slice claims, struct kl_slice signed_text, struct kl_arena *arena,
+static enum kl_rc extract_claims(struct kl_slice claims, struct kl_slice signed_text, struct kl_arena *arena,
     struct kl_token_claims *ret, struct kl_err *err) {
     int64_t epoch = 0;
     ret->subject = kl_json_text(claims, "sub", arena);
@@ -390,7 +391,7 @@ static enum kl_rc take_claims(struct kl_slice claims, struct kl_slice signed_tex
             has_kind ? "" : " token_type (access)", good_epoch ? "" : " epoch (a number, if present)");
     }
     ret->epoch = (uint32_t)epoch;
-    take_id(kl_json_text(claims, "jti", arena), signed_text, ret->id);
+    resolve_token_id(kl_json_text(claims, "jti", arena), signed_text, ret->id);
     struct kl_slice session = kl_json_text(claims, "sid", arena);
     memcpy(ret->session, is_our_id(session) ? session.ptr : ret->id, sizeof(ret->id));
     return KL_OK;
@@ -404,7 +405,7 @@ static enum kl_rc read_claims(struct kl_tokens *t, const struct parts *p, struct
         return invalid(err);
     }
     ret->issuer_claims = kl_slice_eq_str(issuer, ISSUER) ? KL_SLICE_NONE : claims;
-    KL_TRY(take_claims(claims, p->text, arena, ret, err));
+    KL_TRY(extract_claims(claims, p->text, arena, ret, err));
     return check_times(claims, ret, err);
 }
 
@@ -443,7 +444,7 @@ enum kl_rc kl_tokens_verify(
 }
 
 /* Returns true if the user has not been dropped and still has the role and epoch with which the token was issued. */
-static bool user_is(const struct kl_user *user, enum kl_role role, uint32_t epoch) {
+static bool user_matches(const struct kl_user *user, enum kl_role role, uint32_t epoch) {
     return user->deleted_us == 0 && user->role == role && user->token_epoch == epoch;
 }
 
@@ -465,7 +466,7 @@ enum kl_rc kl_auth_token(struct kl_tokens *t, struct kl_store *s, struct kl_slic
     if (rc != KL_OK) {
         return rc;
     }
-    if (!user_is(&user, claims.role, claims.epoch)) {
+    if (!user_matches(&user, claims.role, claims.epoch)) {
         return invalid(err);
     }
     *ret_claims = claims;
@@ -477,10 +478,10 @@ enum kl_rc kl_auth_token(struct kl_tokens *t, struct kl_store *s, struct kl_slic
 
 struct kl_grant kl_grant_of(const struct kl_token_claims *claims) {
     struct kl_grant g = {.epoch = claims->epoch, .role = (uint8_t)claims->role};
-    char room[sizeof g.session + 1];
-    struct kl_buf id = kl_buf_on(room, sizeof room);
+    char buffer[sizeof g.session + 1];
+    struct kl_buf id = kl_buf_on(buffer, sizeof buffer);
     KL_ASSERT(kl_hex_decode(&id, kl_slice_str(claims->session)) && id.len == sizeof g.session);
-    memcpy(g.session, room, sizeof g.session);
+    memcpy(g.session, buffer, sizeof g.session);
     return g;
 }
 
@@ -499,5 +500,5 @@ enum kl_grant_state kl_grant_check(
     if (rc != KL_OK || now.deleted_us != 0) {
         return KL_GRANT_ENDED;
     }
-    return user_is(&now, (enum kl_role)g->role, g->epoch) ? KL_GRANT_HOLDS : KL_GRANT_STALE;
+    return user_matches(&now, (enum kl_role)g->role, g->epoch) ? KL_GRANT_VALID : KL_GRANT_STALE;
 }

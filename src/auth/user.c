@@ -108,7 +108,7 @@ static bool dup_slice(struct kl_arena *arena, struct kl_slice *s) {
     return s->ptr != NULL;
 }
 
-static enum kl_rc keep(struct kl_arena *arena, struct kl_user *u, struct kl_err *err) {
+static enum kl_rc copy_strings(struct kl_arena *arena, struct kl_user *u, struct kl_err *err) {
     if (dup_slice(arena, &u->id) && dup_slice(arena, &u->password_hash) && dup_slice(arena, &u->email) &&
         dup_slice(arena, &u->auth_data) && dup_slice(arena, &u->storage_id) && dup_slice(arena, &u->acts_for)) {
         return KL_OK;
@@ -121,11 +121,11 @@ static enum kl_rc not_found(struct kl_slice id, struct kl_err *err) {
     return kl_fail(err, KL_E_NOT_FOUND, "User '%.*s' not found", KL_FMT(id));
 }
 
-static enum kl_rc decode_kept(
+static enum kl_rc decode_and_copy(
     struct kl_slice id, struct kl_slice rec, struct kl_arena *arena, struct kl_user *ret, struct kl_err *err) {
     struct kl_user u;
     KL_TRY(kl_user_decode(id, rec, &u, err));
-    KL_TRY(keep(arena, &u, err));
+    KL_TRY(copy_strings(arena, &u, err));
     *ret = u;
     return KL_OK;
 }
@@ -144,7 +144,7 @@ enum kl_rc kl_user_get(
         return not_found(id, err);
     }
     if (rc == KL_OK) {
-        rc = decode_kept(id, pinned.value, arena, ret, err);
+        rc = decode_and_copy(id, pinned.value, arena, ret, err);
         kl_pinned_release(&pinned);
     }
     return rc;
@@ -162,7 +162,7 @@ enum kl_rc kl_user_get_in_batch(
     if (rc == KL_E_NOT_FOUND) {
         rc = not_found(id, err);
     } else if (rc == KL_OK) {
-        rc = decode_kept(id, kl_buf_view(&rec), arena, ret, err);
+        rc = decode_and_copy(id, kl_buf_view(&rec), arena, ret, err);
     }
     kl_buf_deinit(&rec);
     return rc;

@@ -31,14 +31,14 @@
 #define DEFAULT_LIMIT ((size_t)64 << 20)
 #define FIRST_CHUNK ((size_t)4 << 10)
 #define LARGEST_CHUNK ((size_t)1 << 20)
-#define LARGEST_KEPT ((size_t)64 << 10)
+#define LARGEST_REUSED ((size_t)64 << 10)
 #define STEP ((size_t)16)
 
 struct big_block {
     struct big_block *older;
-    size_t size;   /* size in bytes, including this header */
-    char *made_at; /* the arena's `cur` at the time this block was allocated */
-    void *unused_; /* keeps the payload 16-byte aligned */
+    size_t size;        /* size in bytes, including this header */
+    char *allocated_at; /* the arena's `cur` at the time this block was allocated */
+    void *unused_;      /* keeps the payload 16-byte aligned */
 };
 
 struct kl_arena_chunk {
@@ -57,7 +57,7 @@ static size_t budget_left(const struct kl_arena *a) {
 }
 
 /* Allocates memory and adds it to the arena's charge. Returns NULL if the budget or malloc rejects the request. */
-static void *take_memory(struct kl_arena *a, size_t size) {
+static void *alloc_charged(struct kl_arena *a, size_t size) {
     if (a->charge && !kl_charge_add(a->charge, size)) {
         return NULL;
     }
@@ -70,7 +70,7 @@ static void *take_memory(struct kl_arena *a, size_t size) {
     return p;
 }
 
-static void give_memory(struct kl_arena *a, void *p, size_t size) {
+static void free_charged(struct kl_arena *a, void *p, size_t size) {
     a->used -= size;
     free(p);
     if (a->charge) {
@@ -101,7 +101,7 @@ static bool add_chunk(struct kl_arena *a, size_t size) {
         return false;
     }
     want = KL_MIN(KL_MAX(want, sizeof(struct kl_arena_chunk) + size), left);
-    struct kl_arena_chunk *c = take_memory(a, want);
+    struct kl_arena_chunk *c = alloc_charged(a, want);
     if (!c) {
         return false;
     }
@@ -119,12 +119,12 @@ static void *alloc_big(struct kl_arena *a, size_t size) {
     if (left < sizeof(struct big_block) || size > left - sizeof(struct big_block)) {
         return NULL;
     }
-    struct big_block *big = take_memory(a, sizeof *big + size);
+    struct big_block *big = alloc_charged(a, sizeof *big + size);
     if (!big) {
         return NULL;
     }
     big->size = sizeof *big + size;
-    big->made_at = a->cur;
+    big->allocated_at = a->cur;
     big->older = a->head->bigs;
     a->head->bigs = big;
     a->cur += STEP;
@@ -133,16 +133,16 @@ static void *alloc_big(struct kl_arena *a, size_t size) {
 
 /* Frees the big blocks of a chunk that were allocated at or after the position `since`. */
 static void free_bigs(struct kl_arena *a, struct kl_arena_chunk *c, const char *since) {
-    while (c->bigs && c->bigs->made_at >= since) {
+    while (c->bigs && c->bigs->allocated_at >= since) {
         struct big_block *big = c->bigs;
         c->bigs = big->older;
-        give_memory(a, big, big->size);
+        free_charged(a, big, big->size);
     }
 }
 
 static void free_chunk(struct kl_arena *a, struct kl_arena_chunk *c) {
     free_bigs(a, c, (char *)c);
-    give_memory(a, c, c->size);
+    free_charged(a, c, c->size);
 }
 
 void kl_arena_init(struct kl_arena *a, size_t limit) { *a = (struct kl_arena){.limit = limit}; }
@@ -162,13 +162,13 @@ void kl_arena_reset(struct kl_arena *a) {
     for (struct kl_arena_chunk *c = a->head, *older; c; c = older) {
         older = c->older;
         free_bigs(a, c, (char *)c);
-        struct kl_arena_chunk *loser = c;
-        if (c->size <= LARGEST_KEPT && (!kept || c->size > kept->size)) {
-            loser = kept;
+        struct kl_arena_chunk *to_free = c;
+        if (c->size <= LARGEST_REUSED && (!kept || c->size > kept->size)) {
+            to_free = kept;
             kept = c;
         }
-        if (loser) {
-            free_chunk(a, loser);
+        if (to_free) {
+            free_chunk(a, to_free);
         }
     }
     a->head = NULL;

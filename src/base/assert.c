@@ -8,9 +8,9 @@
 #include <string.h>
 #include <unistd.h>
 
-_Noreturn void kl_panic(const char *file, int line, const char *what) {
+_Noreturn void kl_panic(const char *file, int line, const char *message) {
     char text[512];
-    int n = snprintf(text, sizeof text, "panic: %s:%d: %s\n", file, line, what);
+    int n = snprintf(text, sizeof text, "panic: %s:%d: %s\n", file, line, message);
     size_t len = n < 0 ? 0 : KL_MIN((size_t)n, sizeof text - 1);
     ssize_t ignored = write(STDERR_FILENO, text, len);
     (void)ignored;

@@ -8,7 +8,7 @@
 #include <stdint.h>
 
 /* Prints the source location and a message to standard error, and aborts the process. Any thread. */
-_Noreturn void kl_panic(const char *file, int line, const char *what);
+_Noreturn void kl_panic(const char *file, int line, const char *message);
 
 #define KL_ASSERT(cond) ((cond) ? (void)0 : kl_panic(__FILE__, __LINE__, #cond))
 #define KL_UNREACHABLE() kl_panic(__FILE__, __LINE__, "unreachable")

@@ -15,7 +15,7 @@
 #include "base/buf.h"
 #include "base/map.h"
 #include "base/clock.h"
-#include "base/until.h"
+#include "base/deadline.h"
 #include "base/count.h"
 #include "base/random.h"
 #include "base/snowflake.h"

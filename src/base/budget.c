@@ -29,8 +29,8 @@ struct kl_holder {
 };
 
 struct kl_budget {
-    size_t most, user_most; /* total and per-user limits in bytes; constant */
-    pthread_mutex_t lock;   /* protects the following fields */
+    size_t limit, user_limit; /* total and per-user limits in bytes; constant */
+    pthread_mutex_t lock;     /* protects the following fields */
     size_t bytes;
     size_t evicted_bytes; /* bytes of evicted charges, which are about to be released */
     size_t wanted;        /* total bytes needed by the user who was last rejected because of other users */
@@ -43,8 +43,8 @@ struct kl_budget {
 
 struct kl_budget *kl_budget_new(size_t bytes, size_t user_bytes) {
     struct kl_budget *b = kl_xcalloc(1, sizeof *b);
-    b->most = bytes;
-    b->user_most = KL_MIN(user_bytes, bytes);
+    b->limit = bytes;
+    b->user_limit = KL_MIN(user_bytes, bytes);
     KL_ASSERT(pthread_mutex_init(&b->lock, NULL) == 0);
     kl_map_init(&b->holders);
     return b;
@@ -69,7 +69,7 @@ void kl_charge_begin(struct kl_charge *c, struct kl_budget *b, struct kl_slice u
 }
 
 /* Returns the holder for a user, creating it if necessary. The caller holds the lock. */
-static struct kl_holder *holder_of(struct kl_budget *b, struct kl_slice user) {
+static struct kl_holder *get_holder(struct kl_budget *b, struct kl_slice user) {
     struct kl_holder *h = kl_map_get(&b->holders, user);
     if (!h) {
         h = kl_xcalloc(1, sizeof *h + user.len);
@@ -83,7 +83,7 @@ static struct kl_holder *holder_of(struct kl_budget *b, struct kl_slice user) {
 }
 
 /* Removes and frees a holder if it has no charges. The caller holds the lock. */
-static void leave(struct kl_budget *b, struct kl_holder *h) {
+static void free_if_unused(struct kl_budget *b, struct kl_holder *h) {
     if (h->charges == 0) {
         kl_map_del(&b->holders, kl_slice(h->name, h->name_len));
         free(h);
@@ -92,16 +92,16 @@ static void leave(struct kl_budget *b, struct kl_holder *h) {
 
 /* Returns how many bytes of the budget must stay free if a user holds `bytes`. */
 static size_t headroom_for(const struct kl_budget *b, size_t bytes) {
-    return bytes <= b->most / MINIMUM_PARTS ? bytes : KL_MAX(bytes, b->most / RESERVE_PARTS);
+    return bytes <= b->limit / MINIMUM_PARTS ? bytes : KL_MAX(bytes, b->limit / RESERVE_PARTS);
 }
 
 /* Takes `bytes` more from the budget for a charge. Returns false if that exceeds the user's share. */
 static bool take(struct kl_charge *c, size_t bytes) {
     struct kl_budget *b = c->budget;
     pthread_mutex_lock(&b->lock);
-    struct kl_holder *h = c->holder ? c->holder : holder_of(b, c->user);
+    struct kl_holder *h = c->holder ? c->holder : get_holder(b, c->user);
     size_t after = h->bytes + bytes;
-    bool fits = c->forced || (after <= b->user_most && b->bytes + bytes + headroom_for(b, after) <= b->most);
+    bool fits = c->forced || (after <= b->user_limit && b->bytes + bytes + headroom_for(b, after) <= b->limit);
     if (fits) {
         h->charges += !c->holder;
         h->bytes += bytes;
@@ -113,18 +113,18 @@ static bool take(struct kl_charge *c, size_t bytes) {
     } else {
         b->refused++;
         c->refused = c->taken + bytes;
-        c->by_others = after <= b->user_most && after + headroom_for(b, after) <= b->most;
+        c->by_others = after <= b->user_limit && after + headroom_for(b, after) <= b->limit;
         if (c->by_others) {
             b->wanted = after;
             b->wanted_until_ms = kl_clock_mono_ms() + RECENT_MS;
         }
-        leave(b, h);
+        free_if_unused(b, h);
     }
     pthread_mutex_unlock(&b->lock);
     return fits;
 }
 
-static void give_back(struct kl_charge *c, size_t bytes) {
+static void release(struct kl_charge *c, size_t bytes) {
     struct kl_budget *b = c->budget;
     pthread_mutex_lock(&b->lock);
     c->holder->bytes -= bytes;
@@ -133,7 +133,7 @@ static void give_back(struct kl_charge *c, size_t bytes) {
     c->taken -= bytes;
     if (c->taken == 0) {
         c->holder->charges--;
-        leave(b, c->holder);
+        free_if_unused(b, c->holder);
         c->holder = NULL;
     }
     pthread_mutex_unlock(&b->lock);
@@ -141,7 +141,7 @@ static void give_back(struct kl_charge *c, size_t bytes) {
 
 void kl_charge_end(struct kl_charge *c) {
     if (c->taken) {
-        give_back(c, c->taken);
+        release(c, c->taken);
     }
     *c = (struct kl_charge){0};
 }
@@ -164,7 +164,7 @@ void kl_charge_sub(struct kl_charge *c, size_t bytes) {
     c->bytes -= (int64_t)bytes;
     size_t want = steps_for(c->bytes);
     if (c->taken > want + STEP_BYTES) {
-        give_back(c, c->taken - want);
+        release(c, c->taken - want);
     }
 }
 
@@ -191,11 +191,11 @@ static void count_idle(struct kl_charge *c, int64_t period) {
 /* Returns true if memory is so low that a user with `idle` idle bytes would have to release them. */
 static bool is_short(const struct kl_budget *b, size_t idle, int64_t now_ms) {
     size_t bytes = b->bytes - b->evicted_bytes;
-    if (bytes + b->most / RESERVE_PARTS > b->most) {
+    if (bytes + b->limit / RESERVE_PARTS > b->limit) {
         return true;
     }
     return now_ms < b->wanted_until_ms && idle >= 2 * b->wanted &&
-           bytes + b->wanted + headroom_for(b, b->wanted) > b->most;
+           bytes + b->wanted + headroom_for(b, b->wanted) > b->limit;
 }
 
 /* Returns true if no user has more than `idle` idle bytes, and enough memory is idle overall for evictions to help. */
@@ -210,7 +210,7 @@ static bool is_largest(struct kl_budget *b, size_t idle, int64_t now_ms) {
             b->all_idle += bytes;
         }
     }
-    return idle >= b->largest_idle && b->all_idle >= b->most / RESERVE_PARTS;
+    return idle >= b->largest_idle && b->all_idle >= b->limit / RESERVE_PARTS;
 }
 
 bool kl_charge_is_evicted(struct kl_charge *c) {
@@ -231,30 +231,30 @@ bool kl_charge_is_evicted(struct kl_charge *c) {
 /* ---- errors and metrics ---- */
 
 enum kl_rc kl_charge_error(const struct kl_charge *c, struct kl_err *err) {
-    size_t most = c->budget->user_most;
-    if (c->refused > most) {
+    size_t user_limit = c->budget->user_limit;
+    if (c->refused > user_limit) {
         return kl_fail(err, KL_E_TOO_LARGE,
             "request exceeds the per-user memory limit of %zu bytes (limits.user_memory_bytes); fetch fewer rows at a "
             "time",
-            most);
+            user_limit);
     }
     if (c->by_others) {
         kl_fail(err, KL_E_OVERLOADED,
             "the server's memory limit of %zu bytes for all requests is reached (limits.memory_bytes)",
-            c->budget->most);
+            c->budget->limit);
         kl_err_hint(err, "Try again later, or fetch fewer rows at a time.");
         return KL_E_OVERLOADED;
     }
     return kl_fail(err, KL_E_OVERLOADED,
         "your concurrent requests exceed the per-user memory limit of %zu bytes (limits.user_memory_bytes); "
         "read their responses, or try again later",
-        most);
+        user_limit);
 }
 
 void kl_budget_stats(struct kl_budget *b, struct kl_budget_stats *ret) {
     struct kl_map_entry *e;
     pthread_mutex_lock(&b->lock);
-    *ret = (struct kl_budget_stats){.bytes = b->bytes, .most_bytes = b->most, .refused = b->refused};
+    *ret = (struct kl_budget_stats){.bytes = b->bytes, .max_bytes = b->limit, .refused = b->refused};
     for (size_t at = 0; (e = kl_map_next(&b->holders, &at));) {
         ret->user_bytes = KL_MAX(ret->user_bytes, ((struct kl_holder *)e->value)->bytes);
     }

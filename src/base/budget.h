@@ -54,9 +54,9 @@ bool kl_charge_is_evicted(struct kl_charge *c);
 enum kl_rc kl_charge_error(const struct kl_charge *c, struct kl_err *err);
 
 struct kl_budget_stats {
-    uint64_t bytes, most_bytes; /* bytes currently in use, and the total limit */
-    uint64_t user_bytes;        /* bytes held by the user who holds the most */
-    uint64_t refused;           /* number of rejected allocations since startup */
+    uint64_t bytes, max_bytes; /* bytes currently in use, and the total limit */
+    uint64_t user_bytes;       /* bytes held by the user who holds the most */
+    uint64_t refused;          /* number of rejected allocations since startup */
 };
 /* Reads the current metrics of the budget. */
 void kl_budget_stats(struct kl_budget *b, struct kl_budget_stats *ret);

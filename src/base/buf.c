@@ -14,7 +14,7 @@
 
 void kl_buf_init(struct kl_buf *b, size_t limit) { *b = (struct kl_buf){.limit = limit}; }
 
-static void pay_back(struct kl_buf *b, size_t bytes) {
+static void uncharge(struct kl_buf *b, size_t bytes) {
     if (b->charge) {
         kl_charge_sub(b->charge, bytes);
     }
@@ -22,14 +22,14 @@ static void pay_back(struct kl_buf *b, size_t bytes) {
 
 void kl_buf_deinit(struct kl_buf *b) {
     free(b->data);
-    pay_back(b, b->cap);
+    uncharge(b, b->cap);
     *b = (struct kl_buf){.limit = b->limit, .charge = b->charge};
 }
 
 void kl_buf_fit(struct kl_buf *b) {
     char *data = b->len < b->cap ? realloc(b->data, b->len + 1) : NULL;
     if (data) {
-        pay_back(b, b->cap - b->len);
+        uncharge(b, b->cap - b->len);
         b->data = data;
         b->cap = b->len;
     }
@@ -42,7 +42,7 @@ void kl_buf_clear(struct kl_buf *b) {
 
 static bool fail(struct kl_buf *b) {
     b->failed = true;
-    pay_back(b, b->cap - b->len);
+    uncharge(b, b->cap - b->len);
     b->cap = b->len;
     return false;
 }
@@ -68,7 +68,7 @@ bool kl_buf_reserve(struct kl_buf *b, size_t extra) {
     }
     char *data = cap < SIZE_MAX ? realloc(b->data, cap + 1) : NULL;
     if (!data) {
-        pay_back(b, cap - b->cap);
+        uncharge(b, cap - b->cap);
         return fail(b);
     }
     b->data = data;
@@ -93,11 +93,11 @@ void kl_buf_vprintf(struct kl_buf *b, const char *fmt, va_list ap) {
     }
     va_list again;
     va_copy(again, ap);
-    size_t room = b->cap - b->len;
-    int n = vsnprintf(b->data ? b->data + b->len : NULL, b->data ? room + 1 : 0, fmt, ap);
+    size_t space = b->cap - b->len;
+    int n = vsnprintf(b->data ? b->data + b->len : NULL, b->data ? space + 1 : 0, fmt, ap);
     if (n < 0) {
         fail(b);
-    } else if ((size_t)n <= room) {
+    } else if ((size_t)n <= space) {
         b->len += (size_t)n;
     } else if (kl_buf_reserve(b, (size_t)n)) {
         vsnprintf(b->data + b->len, (size_t)n + 1, fmt, again);

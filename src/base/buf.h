@@ -24,8 +24,8 @@ void kl_buf_deinit(struct kl_buf *b);
 void kl_buf_fit(struct kl_buf *b);
 /* Returns a buffer that uses `size` bytes of the caller's memory, and holds at most size - 1 bytes. It never
  * reallocates, fails when it is full, and must not be deinitialized. */
-static inline struct kl_buf kl_buf_on(char *room, size_t size) {
-    return (struct kl_buf){.data = room, .cap = size - 1, .limit = size - 1};
+static inline struct kl_buf kl_buf_on(char *storage, size_t size) {
+    return (struct kl_buf){.data = storage, .cap = size - 1, .limit = size - 1};
 }
 void kl_buf_clear(struct kl_buf *b); /* Empties the buffer and clears `failed`, but keeps the allocation. */
 /* Ensures that `extra` more bytes fit. Returns false and sets `failed` if that is not possible. */

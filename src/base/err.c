@@ -47,10 +47,10 @@ static const struct {
 
 const char *kl_err_sqlstate(const struct kl_err *err, enum kl_rc rc) {
     /* Match against the format string, unless it only forwards a message from elsewhere. */
-    bool own = err->cause && strncmp(err->cause, "%s", 2) != 0 && strncmp(err->cause, "%.*s", 4) != 0;
-    const char *said = own ? err->cause : err->msg;
+    bool has_own_format = err->cause && strncmp(err->cause, "%s", 2) != 0 && strncmp(err->cause, "%.*s", 4) != 0;
+    const char *wording = has_own_format ? err->cause : err->msg;
     for (size_t i = 0; i < KL_LEN(causes) && kl_rc_http_status(rc) == 400; i++) {
-        const char *at = strstr(said, causes[i].text);
+        const char *at = strstr(wording, causes[i].text);
         if (at && strstr(at, causes[i].more)) {
             return causes[i].state;
         }

@@ -10,18 +10,18 @@
 #include <stdio.h>
 #include <unistd.h>
 
-#define MOST_POINTS 16
+#define MAX_POINTS 16
 
 struct point {
     char name[64];
-    uint64_t passage; /* number of the pass that fails, counted from 1 */
+    uint64_t failing_pass; /* number of the pass that fails, counted from 1 */
     uint64_t passed;
     bool and_later, kills;
 };
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
-static struct point points[MOST_POINTS]; /* protected by lock */
-static size_t point_count;               /* protected by lock */
+static struct point points[MAX_POINTS]; /* protected by lock */
+static size_t point_count;              /* protected by lock */
 _Atomic bool kl_fault__armed;
 
 static void parse_point(struct kl_slice text, struct point *ret) {
@@ -32,9 +32,9 @@ static void parse_point(struct kl_slice text, struct point *ret) {
     struct kl_slice number = kl_slice_from(text, name_len + 1);
     char last = number.len ? number.ptr[number.len - 1] : 0;
     number.len -= last == '+' || last == '!';
-    uint64_t passage;
-    KL_ASSERT(kl_parse_u64(number, &passage) && passage > 0);
-    *ret = (struct point){.passage = passage, .and_later = last == '+', .kills = last == '!'};
+    uint64_t failing_pass;
+    KL_ASSERT(kl_parse_u64(number, &failing_pass) && failing_pass > 0);
+    *ret = (struct point){.failing_pass = failing_pass, .and_later = last == '+', .kills = last == '!'};
     memcpy(ret->name, text.ptr, name_len);
 }
 
@@ -45,7 +45,7 @@ void kl_fault_set(const char *spec) {
     while (rest.len) {
         const char *comma = memchr(rest.ptr, ',', rest.len);
         size_t len = comma ? (size_t)(comma - rest.ptr) : rest.len;
-        KL_ASSERT(point_count < MOST_POINTS);
+        KL_ASSERT(point_count < MAX_POINTS);
         parse_point(kl_slice(rest.ptr, len), &points[point_count++]);
         rest = kl_slice_from(rest, comma ? len + 1 : len);
     }
@@ -56,13 +56,13 @@ void kl_fault_set(const char *spec) {
 /* Counts a pass, and returns true if it must fail. The caller holds the lock. */
 static bool pass(struct point *p) {
     p->passed++;
-    if (p->passed == p->passage) {
-        dprintf(STDERR_FILENO, "fault point %s:%" PRIu64 "\n", p->name, p->passage);
+    if (p->passed == p->failing_pass) {
+        dprintf(STDERR_FILENO, "fault point %s:%" PRIu64 "\n", p->name, p->failing_pass);
         if (p->kills) {
             kill(getpid(), SIGKILL);
         }
     }
-    return p->passed == p->passage || (p->and_later && p->passed > p->passage);
+    return p->passed == p->failing_pass || (p->and_later && p->passed > p->failing_pass);
 }
 
 bool kl_fault__pass(const char *name) {

@@ -18,7 +18,7 @@ unsigned kl_format(void) { return atomic_load_explicit(&in_use, memory_order_rel
 
 void kl_format_use(unsigned format) { atomic_store(&in_use, format); }
 
-enum kl_rc kl_format_need(unsigned format, const char *feature, struct kl_err *err) {
+enum kl_rc kl_format_require(unsigned format, const char *feature, struct kl_err *err) {
     if (kl_format() >= format) {
         return KL_OK;
     }

@@ -3,7 +3,7 @@
  *
  * A binary reads every version up to its newest, and writes the version in use. A single server uses the newest
  * version. A cluster keeps its current version until CLUSTER UPGRADE, so until then each node can be downgraded to the
- * previous binary. docs/howto.md describes how to change an encoding. Any thread. */
+ * previous binary. docs/internals/recipes.md describes how to change an encoding. Any thread. */
 #ifndef KL_BASE_FORMAT_H
 #define KL_BASE_FORMAT_H
 
@@ -21,6 +21,6 @@ unsigned kl_format(void);
 void kl_format_use(unsigned format);
 /* Returns KL_E_UNSUPPORTED if the version in use is older than `format`. `feature` names the feature that needs the
  * version, and becomes the subject of the error message. */
-enum kl_rc kl_format_need(unsigned format, const char *feature, struct kl_err *err);
+enum kl_rc kl_format_require(unsigned format, const char *feature, struct kl_err *err);
 
 #endif

@@ -16,18 +16,18 @@
 struct output {
     struct kl_buf *buf;
     unsigned char spare;
-    size_t given;
+    size_t provided;
 };
 
-static void give_output(struct output *o, z_stream *z) {
-    size_t room = o->buf->cap - o->buf->len;
-    o->given = room ? KL_MIN(room, LARGEST_STEP) : 1;
-    z->next_out = room ? (Bytef *)o->buf->data + o->buf->len : &o->spare;
-    z->avail_out = (uInt)o->given;
+static void provide_output(struct output *o, z_stream *z) {
+    size_t space = o->buf->cap - o->buf->len;
+    o->provided = space ? KL_MIN(space, LARGEST_STEP) : 1;
+    z->next_out = space ? (Bytef *)o->buf->data + o->buf->len : &o->spare;
+    z->avail_out = (uInt)o->provided;
 }
 
-static bool take_output(struct output *o, z_stream *z) {
-    size_t written = o->given - z->avail_out;
+static bool collect_output(struct output *o, z_stream *z) {
+    size_t written = o->provided - z->avail_out;
     if (o->buf->len < o->buf->cap) {
         o->buf->len += written;
     } else if (written) {
@@ -36,7 +36,7 @@ static bool take_output(struct output *o, z_stream *z) {
     return !o->buf->failed;
 }
 
-static void give_input(struct kl_slice *in, z_stream *z) {
+static void provide_input(struct kl_slice *in, z_stream *z) {
     if (z->avail_in == 0 && in->len) {
         size_t n = KL_MIN(in->len, LARGEST_STEP);
         z->next_in = (Bytef *)(uintptr_t)in->ptr;
@@ -52,11 +52,11 @@ enum kl_rc kl_gzip(struct kl_slice in, struct kl_buf *out) {
         return KL_E_TOO_LARGE;
     }
     struct libdeflate_compressor *c = libdeflate_alloc_compressor(1);
-    size_t room = libdeflate_gzip_compress_bound(c, in.len), start = out->len;
+    size_t space = libdeflate_gzip_compress_bound(c, in.len), start = out->len;
     /* use a temporary buffer, because the bound is several times the actual size */
-    char *packed = c ? malloc(room) : NULL;
+    char *packed = c ? malloc(space) : NULL;
     if (packed) {
-        kl_buf_append(out, packed, libdeflate_gzip_compress(c, in.ptr, in.len, packed, room));
+        kl_buf_append(out, packed, libdeflate_gzip_compress(c, in.ptr, in.len, packed, space));
     }
     libdeflate_free_compressor(c);
     free(packed);
@@ -71,10 +71,10 @@ enum kl_rc kl_gzip(struct kl_slice in, struct kl_buf *out) {
 static enum kl_rc inflate_all(z_stream *z, struct kl_slice in, struct kl_buf *out) {
     struct output o = {.buf = out};
     for (;;) {
-        give_input(&in, z);
-        give_output(&o, z);
+        provide_input(&in, z);
+        provide_output(&o, z);
         int rc = inflate(z, Z_NO_FLUSH);
-        if (!take_output(&o, z)) {
+        if (!collect_output(&o, z)) {
             return KL_E_TOO_LARGE;
         }
         if (rc == Z_STREAM_END) {

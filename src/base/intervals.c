@@ -45,7 +45,7 @@ static uint32_t find_block(const struct kl_intervals *t, uint64_t lo, const void
 }
 
 /* Returns the number of intervals in the block that sort before (lo, owner). */
-static uint32_t find_place(const struct block *b, uint64_t lo, const void *owner) {
+static uint32_t find_position(const struct block *b, uint64_t lo, const void *owner) {
     uint32_t from = 0, to = b->n;
     while (from < to) {
         uint32_t mid = from + (to - from) / 2;
@@ -116,7 +116,7 @@ void kl_intervals_add(struct kl_intervals *t, uint64_t lo, uint64_t hi, void *ow
         head->block = resize_block(head->block, KL_MIN(2 * head->block->cap, BLOCK_MAX));
     }
     struct block *b = head->block;
-    uint32_t at = find_place(b, lo, owner);
+    uint32_t at = find_position(b, lo, owner);
     memmove(&b->at[at + 1], &b->at[at], (b->n - at) * sizeof(b->at[0]));
     b->at[at] = (struct interval){lo, hi, owner};
     head->widest = b->n > 0 ? KL_MAX(head->widest, hi - lo) : hi - lo;
@@ -127,7 +127,7 @@ void kl_intervals_add(struct kl_intervals *t, uint64_t lo, uint64_t hi, void *ow
 void kl_intervals_remove(struct kl_intervals *t, uint64_t lo, void *owner) {
     uint32_t i = find_block(t, lo, owner);
     struct block *b = t->blocks[i].block;
-    uint32_t at = find_place(b, lo, owner);
+    uint32_t at = find_position(b, lo, owner);
     KL_ASSERT(at < b->n && b->at[at].owner == owner);
     b->n--;
     memmove(&b->at[at], &b->at[at + 1], (b->n - at) * sizeof(b->at[0]));
@@ -150,7 +150,7 @@ void kl_intervals_find(const struct kl_intervals *t, uint64_t at, void (*visit)(
             continue;
         }
         const struct block *b = t->blocks[i].block;
-        for (uint32_t k = find_place(b, at - KL_MIN(at, t->blocks[i].widest), NULL); k < b->n && b->at[k].lo <= at;
+        for (uint32_t k = find_position(b, at - KL_MIN(at, t->blocks[i].widest), NULL); k < b->n && b->at[k].lo <= at;
              k++) {
             if (b->at[k].hi >= at) {
                 visit(ctx, b->at[k].owner);

@@ -165,11 +165,11 @@ enum kl_rc kl_json_unquote(struct kl_slice quoted, struct kl_arena *arena, struc
         *ret = kl_slice(in.ptr ? in.ptr : "", in.len);
         return KL_OK;
     }
-    char *room = kl_arena_alloc(arena, in.len + 1);
-    if (!room) {
+    char *storage = kl_arena_alloc(arena, in.len + 1);
+    if (!storage) {
         return kl_fail(err, KL_E_TOO_LARGE, "JSON string does not fit in the memory budget");
     }
-    struct kl_buf out = kl_buf_on(room, in.len + 1);
+    struct kl_buf out = kl_buf_on(storage, in.len + 1);
     if (!decode_string(in, &out)) {
         return kl_fail(err, KL_E_EXEC,
             "unsupported Unicode escape sequence: \\u0000 and unpaired surrogates cannot be converted to text");
@@ -183,11 +183,11 @@ bool kl_json_string_is(struct kl_slice quoted, struct kl_slice text) {
     if (in.len == 0 || !memchr(in.ptr, '\\', in.len)) {
         return kl_slice_eq(in, text);
     }
-    char room[4097]; /* longer strings with escapes are treated as not matching */
-    if (in.len >= sizeof(room) || in.len < text.len) {
+    char storage[4097]; /* longer strings with escapes are treated as not matching */
+    if (in.len >= sizeof(storage) || in.len < text.len) {
         return false;
     }
-    struct kl_buf out = kl_buf_on(room, sizeof(room));
+    struct kl_buf out = kl_buf_on(storage, sizeof(storage));
     return decode_string(in, &out) && kl_slice_eq(kl_buf_view(&out), text);
 }
 
@@ -306,8 +306,8 @@ bool kl_json_is_document(struct kl_slice json) {
         return false;
     }
     while (kl_json_next(&w, &quoted, &value)) {
-        char room[256];
-        struct kl_buf name = kl_buf_on(room, sizeof(room));
+        char storage[256];
+        struct kl_buf name = kl_buf_on(storage, sizeof(storage));
         if (!decode_string(inside_quotes(quoted), &name) || name.failed ||
             kl_json_member(json, kl_buf_view(&name)).ptr != value.ptr) {
             return false;

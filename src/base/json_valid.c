@@ -17,7 +17,7 @@ static void skip_spaces(struct scan *s) {
     }
 }
 
-static bool take(struct scan *s, char want) {
+static bool consume(struct scan *s, char want) {
     if (s->p < s->end && *s->p == (unsigned char)want) {
         s->p++;
         return true;
@@ -28,7 +28,7 @@ static bool take(struct scan *s, char want) {
 static bool is_digit(unsigned char c) { return c >= '0' && c <= '9'; }
 
 static bool escape(struct scan *s) {
-    if (take(s, 'u')) {
+    if (consume(s, 'u')) {
         for (int i = 0; i < 4; i++, s->p++) {
             if (s->p == s->end || kl_hex_value((char)*s->p) < 0) {
                 return false;
@@ -36,11 +36,11 @@ static bool escape(struct scan *s) {
         }
         return true;
     }
-    return s->p < s->end && *s->p != 0 && strchr("\"\\/bfnrt", *s->p) != NULL && take(s, (char)*s->p);
+    return s->p < s->end && *s->p != 0 && strchr("\"\\/bfnrt", *s->p) != NULL && consume(s, (char)*s->p);
 }
 
 static bool string(struct scan *s) {
-    if (!take(s, '"')) {
+    if (!consume(s, '"')) {
         return false;
     }
     while (s->p < s->end && *s->p >= 0x20) {
@@ -65,16 +65,16 @@ static bool digits(struct scan *s) {
 
 /* Consumes a JSON number. Returns false if it is malformed. */
 static bool number(struct scan *s) {
-    take(s, '-');
-    if (!take(s, '0') && !digits(s)) {
+    consume(s, '-');
+    if (!consume(s, '0') && !digits(s)) {
         return false;
     }
-    if (take(s, '.') && !digits(s)) {
+    if (consume(s, '.') && !digits(s)) {
         return false;
     }
-    if (take(s, 'e') || take(s, 'E')) {
-        if (!take(s, '-')) {
-            take(s, '+');
+    if (consume(s, 'e') || consume(s, 'E')) {
+        if (!consume(s, '-')) {
+            consume(s, '+');
         }
         return digits(s);
     }
@@ -83,7 +83,7 @@ static bool number(struct scan *s) {
 
 static bool literal(struct scan *s, struct kl_slice want) {
     for (size_t i = 0; i < want.len; i++) {
-        if (!take(s, want.ptr[i])) {
+        if (!consume(s, want.ptr[i])) {
             return false;
         }
     }
@@ -109,7 +109,7 @@ static bool key(struct scan *s) {
         return false;
     }
     skip_spaces(s);
-    return take(s, ':');
+    return consume(s, ':');
 }
 
 /* Consumes a scalar, an empty container, or the start of a container up to its first value. In the last case, sets
@@ -129,7 +129,7 @@ static bool value(struct scan *s, bool *ret_open) {
         }
         s->p++;
         skip_spaces(s);
-        if (take(s, object ? '}' : ']')) {
+        if (consume(s, object ? '}' : ']')) {
             s->depth--;
             return true;
         }
@@ -156,11 +156,11 @@ static bool after_value(struct scan *s, bool *ret_more) {
     while (s->depth > 0) {
         skip_spaces(s);
         bool object = in_object(s);
-        if (take(s, ',')) {
+        if (consume(s, ',')) {
             *ret_more = true;
             return !object || key(s);
         }
-        if (!take(s, object ? '}' : ']')) {
+        if (!consume(s, object ? '}' : ']')) {
             return false;
         }
         s->depth--;
@@ -207,7 +207,7 @@ static void shorten_string(struct scan *s, struct kl_buf *out) {
             kl_buf_append(out, start, (size_t)(s->p - start));
         }
     }
-    if (take(s, '"')) {
+    if (consume(s, '"')) {
         kl_buf_putc(out, '"');
     }
 }
@@ -230,9 +230,9 @@ void kl_json_shorten_prefix(struct kl_slice text, struct kl_buf *out) {
     while (s.p < s.end && !out->failed) {
         if (*s.p == '"') {
             shorten_string(&s, out);
-        } else if (take(&s, ',')) {
+        } else if (consume(&s, ',')) {
             kl_buf_puts(out, drop_container(out) ? "{\"\":0," : "[0,");
-        } else if (take(&s, '}') || take(&s, ']')) {
+        } else if (consume(&s, '}') || consume(&s, ']')) {
             drop_container(out);
             kl_buf_puts(out, "\"\"");
         } else if (is_digit(*s.p)) { /* only the first digit matters: none may follow a leading zero */

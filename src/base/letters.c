@@ -6,11 +6,11 @@
 
 static locale_t utf8_locale;
 
-static void make_locale(void) { utf8_locale = newlocale(LC_CTYPE_MASK, "C.UTF-8", (locale_t)0); }
+static void create_locale(void) { utf8_locale = newlocale(LC_CTYPE_MASK, "C.UTF-8", (locale_t)0); }
 
 locale_t kl_utf8_locale(void) {
     static pthread_once_t once = PTHREAD_ONCE_INIT;
-    pthread_once(&once, make_locale);
+    pthread_once(&once, create_locale);
     return utf8_locale;
 }
 

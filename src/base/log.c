@@ -76,7 +76,7 @@ static void write_all(int fd, const char *p, size_t n) {
 
 /* Appends a line to the in-memory buffer of recent lines. If it is full, drops the older half, up to a line
  * boundary. */
-static void keep(struct kl_slice line) {
+static void remember_line(struct kl_slice line) {
     if (recent_len + line.len > sizeof recent) {
         const char *half = recent + recent_len / 2;
         const char *end = memchr(half, '\n', (size_t)(recent + recent_len - half));
@@ -175,7 +175,7 @@ static void write_event(
         if (file_fd >= 0) {
             write_all(file_fd, line.data, line.len);
         } else {
-            keep(kl_buf_view(&line));
+            remember_line(kl_buf_view(&line));
         }
         pthread_mutex_unlock(&lock);
     }

@@ -51,7 +51,7 @@ struct kl_slice kl_slice_trim(struct kl_slice s) {
  * main. */
 static unsigned char hash_secret[192];
 
-__attribute__((constructor)) static void draw_hash_secret(void) { kl_random_bytes(hash_secret, sizeof(hash_secret)); }
+__attribute__((constructor)) static void init_hash_secret(void) { kl_random_bytes(hash_secret, sizeof(hash_secret)); }
 
 uint64_t kl_slice_hash(struct kl_slice s) {
     return XXH3_64bits_withSecret(s.len ? s.ptr : "", s.len, hash_secret, sizeof(hash_secret));

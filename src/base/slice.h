@@ -31,8 +31,8 @@ static inline bool kl_slice_eq(struct kl_slice a, struct kl_slice b) {
 /* Returns true if a slice has the same contents as a C string. */
 static inline bool kl_slice_eq_str(struct kl_slice a, const char *s) { return kl_slice_eq(a, kl_slice_str(s)); }
 /* Returns the first `max_len` bytes of s, or all of s if it is shorter. */
-static inline struct kl_slice kl_slice_head(struct kl_slice s, size_t most) {
-    return kl_slice(s.ptr, s.len < most ? s.len : most);
+static inline struct kl_slice kl_slice_head(struct kl_slice s, size_t max_len) {
+    return kl_slice(s.ptr, s.len < max_len ? s.len : max_len);
 }
 
 /* Returns the rest of s from offset `start`, which must not exceed its length. */

@@ -11,7 +11,7 @@
 #define COUNTER_BITS 12
 #define COUNTER_MASK ((1ULL << COUNTER_BITS) - 1)
 #define STATE_BITS 53 /* 41 bits of milliseconds and 12 bits of counter */
-#define PER_MS 64     /* assumed maximum of IDs issued per millisecond while a proposed block is unclaimed */
+#define IDS_PER_MS 64 /* assumed maximum of IDs issued per millisecond while a proposed block is unclaimed */
 
 void kl_snowflake_init(struct kl_snowflake *g, unsigned node) {
     KL_ASSERT(node <= KL_SNOWFLAKE_MAX_NODE);
@@ -41,23 +41,23 @@ static uint64_t take_states(struct kl_snowflake *g, uint64_t now, uint32_t n) {
 }
 
 int64_t kl_snowflake_next(struct kl_snowflake *g) { return id_of(take_states(g, clock_state(), 1), g->node); }
-int64_t kl_snowflake_more(struct kl_snowflake *g) { return id_of(take_states(g, 0, 1), g->node); }
+int64_t kl_snowflake_next_no_clock(struct kl_snowflake *g) { return id_of(take_states(g, 0, 1), g->node); }
 
 struct kl_snowflake_block kl_snowflake_block(struct kl_snowflake *g, uint32_t n) {
     KL_ASSERT(n > 0);
     return (struct kl_snowflake_block){.first = take_states(g, clock_state(), n), .node = g->node, .n = n};
 }
 
-struct kl_snowflake_block kl_snowflake_ahead(const struct kl_snowflake *g, uint32_t n, int64_t ms) {
+struct kl_snowflake_block kl_snowflake_propose(const struct kl_snowflake *g, uint32_t n, int64_t ms) {
     KL_ASSERT(n > 0);
     uint64_t last = atomic_load_explicit(&g->state, memory_order_relaxed);
     /* A generator that is ahead of the clock issues consecutive IDs regardless of the time, so also leave a gap after
      * the last ID. */
-    uint64_t first = KL_MAX(clock_state() + ((uint64_t)ms << COUNTER_BITS), last + (uint64_t)ms * PER_MS);
+    uint64_t first = KL_MAX(clock_state() + ((uint64_t)ms << COUNTER_BITS), last + (uint64_t)ms * IDS_PER_MS);
     return (struct kl_snowflake_block){.first = first, .node = g->node, .n = n};
 }
 
-bool kl_snowflake_skip(struct kl_snowflake *g, const struct kl_snowflake_block *b) {
+bool kl_snowflake_claim(struct kl_snowflake *g, const struct kl_snowflake_block *b) {
     uint64_t old = atomic_load_explicit(&g->state, memory_order_relaxed);
     KL_ASSERT((b->first + b->n) >> STATE_BITS == 0);
     do {
@@ -95,16 +95,16 @@ static void put_be48(uint8_t *out, uint64_t v) {
 }
 
 /* Returns the ordered part of a UUID or ULID: milliseconds since 1970 << 12 | counter. It increases with every call. */
-static uint64_t next_moment(struct kl_snowflake *g) {
+static uint64_t next_timestamp(struct kl_snowflake *g) {
     int64_t id = kl_snowflake_next(g);
     return (uint64_t)kl_snowflake_ms(id) << COUNTER_BITS | ((uint64_t)id & COUNTER_MASK);
 }
 
 void kl_uuid_v7(struct kl_snowflake *g, uint8_t out[16]) {
-    uint64_t moment = next_moment(g), random = kl_random_u64();
-    put_be48(out, moment >> COUNTER_BITS);
-    out[6] = (uint8_t)(0x70 | (moment >> 8 & 15));
-    out[7] = (uint8_t)moment;
+    uint64_t timestamp = next_timestamp(g), random = kl_random_u64();
+    put_be48(out, timestamp >> COUNTER_BITS);
+    out[6] = (uint8_t)(0x70 | (timestamp >> 8 & 15));
+    out[7] = (uint8_t)timestamp;
     memcpy(out + 8, &random, 8);
     out[8] = (uint8_t)((out[8] & 0x3F) | 0x80);
 }
@@ -150,7 +150,7 @@ bool kl_uuid_parse(struct kl_slice s, uint8_t out[16]) {
 
 void kl_ulid(struct kl_snowflake *g, char out[27]) {
     static const char alphabet[] = "0123456789ABCDEFGHJKMNPQRSTVWXYZ";
-    unsigned __int128 value = (unsigned __int128)next_moment(g) << 68;
+    unsigned __int128 value = (unsigned __int128)next_timestamp(g) << 68;
     value |= (unsigned __int128)(kl_random_u64() & 15) << 64;
     value |= kl_random_u64();
     for (int i = 25; i >= 0; i--) {

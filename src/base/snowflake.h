@@ -24,7 +24,7 @@ void kl_snowflake_init(struct kl_snowflake *g, unsigned node);
 int64_t kl_snowflake_next(struct kl_snowflake *g);
 /* Returns a new ID without reading the clock, so its timestamp may lag slightly. Use it for the second and later IDs of
  * a statement. */
-int64_t kl_snowflake_more(struct kl_snowflake *g);
+int64_t kl_snowflake_next_no_clock(struct kl_snowflake *g);
 /* Advances the generator so that all future IDs are greater than `id`. Negative IDs are ignored. */
 void kl_snowflake_observe(struct kl_snowflake *g, int64_t id);
 /* A range of consecutive IDs for the exclusive use of one caller. */
@@ -38,10 +38,10 @@ struct kl_snowflake_block kl_snowflake_block(struct kl_snowflake *g, uint32_t n)
 /* Proposes a block of n IDs beyond those that the generator is expected to issue in the next `ms` milliseconds. This is
  * for work that needs its IDs before it commits. The IDs belong to the caller only after kl_snowflake_claim
  * succeeds. */
-struct kl_snowflake_block kl_snowflake_ahead(const struct kl_snowflake *g, uint32_t n, int64_t ms);
+struct kl_snowflake_block kl_snowflake_propose(const struct kl_snowflake *g, uint32_t n, int64_t ms);
 /* Claims a proposed block by advancing the generator past it. Returns false if the generator has already reached the
  * block. */
-bool kl_snowflake_skip(struct kl_snowflake *g, const struct kl_snowflake_block *b);
+bool kl_snowflake_claim(struct kl_snowflake *g, const struct kl_snowflake_block *b);
 /* Returns the ID at the zero-based index i of a block. */
 int64_t kl_snowflake_at(const struct kl_snowflake_block *b, uint32_t i);
 /* Returns the timestamp of an ID in milliseconds since 1970. */

@@ -8,7 +8,7 @@ enum kl_rc kl_steps_renew(struct kl_steps *b, struct kl_err *err) {
                          "value or a simpler pattern.");
         return rc;
     }
-    KL_TRY(kl_until_check(&b->until, err));
+    KL_TRY(kl_deadline_check(&b->until, err));
     b->left = KL_BRIEF_STEPS;
     return KL_OK;
 }

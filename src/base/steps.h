@@ -7,18 +7,18 @@
 #ifndef KL_BASE_STEPS_H
 #define KL_BASE_STEPS_H
 
-#include "base/until.h"
+#include "base/deadline.h"
 
 struct kl_steps {
     int64_t left;
     bool brief;
-    struct kl_until until;
+    struct kl_deadline until;
 };
 #define KL_BRIEF_STEPS 1000000
 /* Returns a brief budget of about one millisecond, which is not renewed. */
 static inline struct kl_steps kl_steps_brief(void) { return (struct kl_steps){.left = KL_BRIEF_STEPS, .brief = true}; }
 /* Returns a budget that is renewed until the deadline passes or the computation is canceled. */
-static inline struct kl_steps kl_steps_until(struct kl_until until) {
+static inline struct kl_steps kl_steps_with_deadline(struct kl_deadline until) {
     return (struct kl_steps){.left = KL_BRIEF_STEPS, .until = until};
 }
 /* Handles an exhausted budget for kl_steps_charge: renews it, or returns the error that stops the computation. */

@@ -239,13 +239,13 @@ static bool is_decimal(struct kl_slice s) {
 static locale_t c_locale;
 static pthread_once_t c_locale_once = PTHREAD_ONCE_INIT;
 
-static void make_c_locale(void) {
+static void create_c_locale(void) {
     c_locale = newlocale(LC_ALL_MASK, "C", (locale_t)0);
     KL_ASSERT(c_locale != (locale_t)0);
 }
 
 locale_t kl_base__c_locale(void) {
-    pthread_once(&c_locale_once, make_c_locale);
+    pthread_once(&c_locale_once, create_c_locale);
     return c_locale;
 }
 

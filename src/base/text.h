@@ -15,7 +15,7 @@ size_t kl_utf8_len(struct kl_slice s);
  * length 1 and the code U+FFFD. ret_code may be NULL. */
 size_t kl_utf8_char(struct kl_slice s, uint32_t *ret_code);
 /* Returns the longest prefix of s that has at most `max_bytes` bytes and does not split a character. */
-struct kl_slice kl_utf8_cut(struct kl_slice s, size_t most);
+struct kl_slice kl_utf8_cut(struct kl_slice s, size_t max_bytes);
 /* Appends a code point as UTF-8. An invalid code point is replaced with U+FFFD. */
 void kl_utf8_put(struct kl_buf *b, uint32_t code);
 /* Returns the lowercase form of a code point, or the code point itself if it has none. Only ASCII is converted if

@@ -83,8 +83,8 @@ size_t kl_utf8_len(struct kl_slice s) {
     return n;
 }
 
-struct kl_slice kl_utf8_cut(struct kl_slice s, size_t most) {
-    size_t n = KL_MIN(s.len, most);
+struct kl_slice kl_utf8_cut(struct kl_slice s, size_t max_bytes) {
+    size_t n = KL_MIN(s.len, max_bytes);
     while (n > 0 && n < s.len && ((unsigned char)s.ptr[n] & 0xC0) == 0x80) {
         n--;
     }

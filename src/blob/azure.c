@@ -52,7 +52,7 @@ static void put_to_sign(const struct kl_blob *b, const struct kl_blob__request *
 }
 
 enum kl_rc kl_blob__azure_sign(
-    struct kl_blob *b, struct kl_blob__request *r, const struct kl_until *until, struct kl_err *err) {
+    struct kl_blob *b, struct kl_blob__request *r, const struct kl_deadline *until, struct kl_err *err) {
     char date[64], sum[32];
     unsigned n = sizeof sum;
     time_t now = (time_t)(kl_clock_wall_us() / 1000000);
@@ -82,8 +82,8 @@ enum kl_rc kl_blob__azure_sign(
 /* ---- writing ---- */
 
 static enum kl_rc send_body(
-    struct kl_blob *b, struct kl_blob__request *r, const struct kl_until *until, struct kl_err *err) {
-    struct kl_blob__answer a;
+    struct kl_blob *b, struct kl_blob__request *r, const struct kl_deadline *until, struct kl_err *err) {
+    struct kl_blob__response a;
     char sum[80];
     enum kl_rc rc = kl_blob__digest(&r->body, KL_BLOB__MD5, sum, err);
     if (rc != KL_OK) {
@@ -91,9 +91,9 @@ static enum kl_rc send_body(
         return rc;
     }
     kl_blob__header(r, "Content-MD5", "%s", sum);
-    kl_blob__answer_init(&a);
+    kl_blob__response_init(&a);
     rc = kl_blob__send(b, r, &a, until, err);
-    kl_blob__answer_deinit(&a);
+    kl_blob__response_deinit(&a);
     return rc;
 }
 
@@ -109,7 +109,7 @@ static void block_id(uint64_t upload, unsigned number, char out[64]) {
 
 /* Uploads the source as uncommitted blocks, and appends the XML block list that commits them to `list`. */
 static enum kl_rc put_blocks(struct kl_blob *b, const char *path, struct kl_blob__source s, struct kl_buf *list,
-    const struct kl_until *until, struct kl_err *err) {
+    const struct kl_deadline *until, struct kl_err *err) {
     uint64_t part = kl_blob__part_bytes(b, s.size, BLOCKS_MAX), upload = kl_random_u64();
     unsigned number = 0;
     kl_buf_puts(list, "<?xml version=\"1.0\" encoding=\"utf-8\"?><BlockList>");
@@ -129,8 +129,8 @@ static enum kl_rc put_blocks(struct kl_blob *b, const char *path, struct kl_blob
 }
 
 /* Uploads an object in one request or, if it exceeds part_bytes, as blocks followed by a block list. */
-static enum kl_rc azure_put(
-    struct kl_blob *b, const char *path, struct kl_blob__source s, const struct kl_until *until, struct kl_err *err) {
+static enum kl_rc azure_put(struct kl_blob *b, const char *path, struct kl_blob__source s,
+    const struct kl_deadline *until, struct kl_err *err) {
     struct kl_blob__request r;
     struct kl_buf list = {0};
     bool whole = s.size <= b->c.part_bytes;
@@ -154,6 +154,6 @@ static enum kl_rc azure_put(
 const struct kl_blob__ops kl_blob__azure = {.put = azure_put,
     .get = kl_blob__fetch,
     .size = kl_blob__head,
-    .list = kl_blob__pages,
-    .remove = kl_blob__erase,
+    .list = kl_blob__list_remote,
+    .remove = kl_blob__delete_remote,
     .sign = kl_blob__azure_sign};

@@ -20,7 +20,7 @@
 
 /* Validates one path component. Returns the problem as a phrase for an error message, or NULL if the component is
  * valid. */
-static const char *bad_part(const char *p, size_t n) {
+static const char *component_problem(const char *p, size_t n) {
     if (n == 0) {
         return "is empty";
     }
@@ -33,8 +33,8 @@ static const char *bad_part(const char *p, size_t n) {
     if (strncmp(p, KL_BLOB__TEMP, strlen(KL_BLOB__TEMP)) == 0) {
         return "begins with \"" KL_BLOB__TEMP "\"";
     }
-    if (strncmp(p, KL_BLOB__MARK, strlen(KL_BLOB__MARK)) == 0) {
-        return "begins with \"" KL_BLOB__MARK "\"";
+    if (strncmp(p, KL_BLOB__MARKER, strlen(KL_BLOB__MARKER)) == 0) {
+        return "begins with \"" KL_BLOB__MARKER "\"";
     }
     for (size_t i = 0; i < n; i++) {
         if ((unsigned char)p[i] < 0x20 || p[i] == 0x7f || p[i] == '\\') {
@@ -62,9 +62,9 @@ static enum kl_rc check_path(const char *path, bool prefix, struct kl_err *err) 
     const char *end = path + len - prefix;
     for (const char *p = path; p <= end;) {
         size_t n = strcspn(p, "/");
-        const char *why = bad_part(p, KL_MIN(n, (size_t)(end - p)));
-        if (why) {
-            return kl_fail(err, KL_E_INVALID_INPUT, "a component of the path %s", why);
+        const char *problem = component_problem(p, KL_MIN(n, (size_t)(end - p)));
+        if (problem) {
+            return kl_fail(err, KL_E_INVALID_INPUT, "a component of the path %s", problem);
         }
         p += n + 1;
     }
@@ -73,23 +73,23 @@ static enum kl_rc check_path(const char *path, bool prefix, struct kl_err *err) 
 
 /* ---- opening ---- */
 
-static const char *keep(struct kl_blob *b, const char *text, const char *otherwise) {
-    text = text ? text : otherwise;
+static const char *copy_string(struct kl_blob *b, const char *text, const char *fallback) {
+    text = text ? text : fallback;
     return text ? kl_arena_dup(&b->arena, kl_slice_str(text)).ptr : NULL;
 }
 
 /* Copies the configuration into the store's arena and fills in the defaults. */
 static void copy_config(struct kl_blob *b, const struct kl_blob_config *c) {
     b->c = *c;
-    b->c.name = keep(b, c->name, "");
-    b->c.base = keep(b, c->base, "");
-    b->c.mark = keep(b, c->mark, NULL);
-    b->c.endpoint = keep(b, c->endpoint, NULL);
-    b->c.region = keep(b, c->region, "us-east-1");
-    b->c.key_id = keep(b, c->key_id, "");
-    b->c.key = keep(b, c->key, "");
-    b->c.token = keep(b, c->token, NULL);
-    b->c.token_url = keep(b, c->token_url, "https://oauth2.googleapis.com/token");
+    b->c.name = copy_string(b, c->name, "");
+    b->c.base = copy_string(b, c->base, "");
+    b->c.marker = copy_string(b, c->marker, NULL);
+    b->c.endpoint = copy_string(b, c->endpoint, NULL);
+    b->c.region = copy_string(b, c->region, "us-east-1");
+    b->c.key_id = copy_string(b, c->key_id, "");
+    b->c.key = copy_string(b, c->key, "");
+    b->c.token = copy_string(b, c->token, NULL);
+    b->c.token_url = copy_string(b, c->token_url, "https://oauth2.googleapis.com/token");
     b->c.connect_timeout_ms = c->connect_timeout_ms ? c->connect_timeout_ms : CONNECT_TIMEOUT_MS;
     b->c.stall_timeout_ms = c->stall_timeout_ms ? c->stall_timeout_ms : STALL_TIMEOUT_MS;
     b->c.part_bytes = c->part_bytes ? c->part_bytes : PART_BYTES;
@@ -98,7 +98,7 @@ static void copy_config(struct kl_blob *b, const struct kl_blob_config *c) {
 
 /* Checks that the base directory of a filesystem store is absolute and contains no "..", and creates it if
  * necessary. */
-static enum kl_rc open_folder(struct kl_blob *b, struct kl_err *err) {
+static enum kl_rc open_directory(struct kl_blob *b, struct kl_err *err) {
     const char *base = b->c.base;
     if (base[0] != '/') {
         return kl_fail(err, KL_E_INVALID_INPUT, "%s",
@@ -112,7 +112,7 @@ static enum kl_rc open_folder(struct kl_blob *b, struct kl_err *err) {
         }
         p += n;
     }
-    return kl_dir_make(base, 0700, err);
+    return kl_dir_create(base, 0700, err);
 }
 
 enum kl_rc kl_blob_open(const struct kl_blob_config *c, struct kl_blob **ret, struct kl_err *err) {
@@ -124,7 +124,7 @@ enum kl_rc kl_blob_open(const struct kl_blob_config *c, struct kl_blob **ret, st
     b->web = kl_web_new();
     copy_config(b, c);
     b->ops = kinds[c->type];
-    enum kl_rc rc = c->type == KL_BLOB_FILESYSTEM ? open_folder(b, err) : kl_blob__open_remote(b, err);
+    enum kl_rc rc = c->type == KL_BLOB_FILESYSTEM ? open_directory(b, err) : kl_blob__open_remote(b, err);
     if (rc != KL_OK) {
         kl_blob_close(b);
         return rc;
@@ -155,24 +155,24 @@ void kl_blob_close(struct kl_blob *b) {
 
 /* ---- writing ---- */
 
-static enum kl_rc put(
-    struct kl_blob *b, const char *path, struct kl_blob__source s, const struct kl_until *until, struct kl_err *err) {
+static enum kl_rc put(struct kl_blob *b, const char *path, struct kl_blob__source s, const struct kl_deadline *until,
+    struct kl_err *err) {
     enum kl_rc rc = check_path(path, false, err);
     if (rc == KL_OK) {
         rc = b->ops->put(b, path, s, until, err);
     }
-    return kl_blob__say(b, "write", path, rc, err);
+    return kl_blob__prefix_error(b, "write", path, rc, err);
 }
 
 enum kl_rc kl_blob_put(
-    struct kl_blob *b, const char *path, struct kl_slice content, const struct kl_until *until, struct kl_err *err) {
+    struct kl_blob *b, const char *path, struct kl_slice content, const struct kl_deadline *until, struct kl_err *err) {
     struct kl_blob__source s = {.memory = content, .fd = -1, .size = content.len};
     return put(b, path, s, until, err);
 }
 
 /* Uploads a local regular file. If `move` is set, the backend may rename the file instead of copying it. */
 static enum kl_rc put_file(struct kl_blob *b, const char *path, const char *file, bool move,
-    const struct kl_until *until, struct kl_err *err) {
+    const struct kl_deadline *until, struct kl_err *err) {
     struct stat st;
     int fd = open(file, O_RDONLY | O_CLOEXEC);
     if (fd < 0 || fstat(fd, &st) != 0 || !S_ISREG(st.st_mode)) {
@@ -189,19 +189,19 @@ static enum kl_rc put_file(struct kl_blob *b, const char *path, const char *file
 }
 
 enum kl_rc kl_blob_put_file(
-    struct kl_blob *b, const char *path, const char *file, const struct kl_until *until, struct kl_err *err) {
+    struct kl_blob *b, const char *path, const char *file, const struct kl_deadline *until, struct kl_err *err) {
     return put_file(b, path, file, false, until, err);
 }
 
 enum kl_rc kl_blob_move_file(
-    struct kl_blob *b, const char *path, const char *file, const struct kl_until *until, struct kl_err *err) {
+    struct kl_blob *b, const char *path, const char *file, const struct kl_deadline *until, struct kl_err *err) {
     return put_file(b, path, file, true, until, err);
 }
 
 /* ---- reading ---- */
 
 static enum kl_rc get(struct kl_blob *b, const char *path, const struct kl_blob_range *range, struct kl_blob__sink *to,
-    const struct kl_until *until, struct kl_err *err) {
+    const struct kl_deadline *until, struct kl_err *err) {
     enum kl_rc rc = check_path(path, false, err);
     if (rc == KL_OK && range && range->length > UINT64_MAX - range->offset) {
         rc = kl_fail(err, KL_E_INVALID_INPUT, "the byte range is too large");
@@ -212,17 +212,17 @@ static enum kl_rc get(struct kl_blob *b, const char *path, const struct kl_blob_
     if (rc != KL_OK) {
         kl_blob__rewind(to);
     }
-    return kl_blob__say(b, "read", path, rc, err);
+    return kl_blob__prefix_error(b, "read", path, rc, err);
 }
 
 enum kl_rc kl_blob_get(struct kl_blob *b, const char *path, const struct kl_blob_range *range, struct kl_buf *out,
-    const struct kl_until *until, struct kl_err *err) {
+    const struct kl_deadline *until, struct kl_err *err) {
     struct kl_blob__sink to = {.buf = out, .fd = -1, .start = out->len};
     return get(b, path, range, &to, until, err);
 }
 
 enum kl_rc kl_blob_get_file(struct kl_blob *b, const char *path, const struct kl_blob_range *range, const char *file,
-    const struct kl_until *until, struct kl_err *err) {
+    const struct kl_deadline *until, struct kl_err *err) {
     struct kl_blob__sink to = {.fd = open(file, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600)};
     if (to.fd < 0) {
         return kl_fail(err, errno == EEXIST ? KL_E_EXISTS : KL_E_IO, "cannot create \"%s\": %s", file, strerror(errno));
@@ -246,40 +246,40 @@ enum kl_rc kl_blob_open_file(struct kl_blob *b, const char *path, int *ret_fd, s
         return KL_E_DECLINED;
     }
     enum kl_rc rc = check_path(path, false, err);
-    return kl_blob__say(b, "read", path, rc == KL_OK ? b->ops->open(b, path, ret_fd, err) : rc, err);
+    return kl_blob__prefix_error(b, "read", path, rc == KL_OK ? b->ops->open(b, path, ret_fd, err) : rc, err);
 }
 
 enum kl_rc kl_blob_size(
-    struct kl_blob *b, const char *path, uint64_t *ret_bytes, const struct kl_until *until, struct kl_err *err) {
+    struct kl_blob *b, const char *path, uint64_t *ret_bytes, const struct kl_deadline *until, struct kl_err *err) {
     enum kl_rc rc = check_path(path, false, err);
     if (rc == KL_OK) {
         rc = b->ops->size(b, path, ret_bytes, until, err);
     }
-    return kl_blob__say(b, "find", path, rc, err);
+    return kl_blob__prefix_error(b, "find", path, rc, err);
 }
 
 enum kl_rc kl_blob_list(struct kl_blob *b, const char *prefix, const struct kl_blob_visitor *v,
-    const struct kl_until *until, struct kl_err *err) {
+    const struct kl_deadline *until, struct kl_err *err) {
     enum kl_rc rc = check_path(prefix, true, err);
     if (rc == KL_OK) {
         rc = b->ops->list(b, prefix, v, until, err);
     }
-    return rc == KL_E_END ? KL_OK : kl_blob__say(b, "list", prefix, rc, err);
+    return rc == KL_E_END ? KL_OK : kl_blob__prefix_error(b, "list", prefix, rc, err);
 }
 
 /* ---- deleting ---- */
 
-enum kl_rc kl_blob_delete(struct kl_blob *b, const char *path, const struct kl_until *until, struct kl_err *err) {
+enum kl_rc kl_blob_delete(struct kl_blob *b, const char *path, const struct kl_deadline *until, struct kl_err *err) {
     enum kl_rc rc = check_path(path, false, err);
     if (rc == KL_OK) {
         rc = b->ops->remove(b, path, until, err);
     }
-    return kl_blob__say(b, "delete", path, rc, err);
+    return kl_blob__prefix_error(b, "delete", path, rc, err);
 }
 
 struct removal {
     struct kl_blob *b;
-    const struct kl_until *until;
+    const struct kl_deadline *until;
     uint64_t n;
 };
 
@@ -292,7 +292,7 @@ static enum kl_rc remove_item(void *ctx, const struct kl_blob_item *item, struct
 }
 
 enum kl_rc kl_blob_delete_prefix(
-    struct kl_blob *b, const char *prefix, uint64_t *ret_deleted, const struct kl_until *until, struct kl_err *err) {
+    struct kl_blob *b, const char *prefix, uint64_t *ret_deleted, const struct kl_deadline *until, struct kl_err *err) {
     struct removal r = {.b = b, .until = until};
     const struct kl_blob_visitor v = {remove_item, &r};
     enum kl_rc rc =
@@ -306,5 +306,5 @@ enum kl_rc kl_blob_delete_prefix(
     if (ret_deleted) {
         *ret_deleted = r.n;
     }
-    return kl_blob__say(b, "delete the objects under", prefix, rc, err);
+    return kl_blob__prefix_error(b, "delete the objects under", prefix, rc, err);
 }

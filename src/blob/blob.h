@@ -34,7 +34,7 @@ struct kl_blob_config {
     enum kl_blob_type type;
     const char *name; /* the storage's id, used in error messages */
     const char *base; /* filesystem: absolute directory, created if missing; other types: "bucket" or "bucket/prefix" */
-    const char *mark; /* filesystem: name of the required marker file (see kl_blob_mark), or NULL for none */
+    const char *marker; /* filesystem: name of the required marker file (see kl_blob_create_marker), or NULL for none */
     const char *endpoint; /* "https://host[:port][/path]", or NULL for the provider's default endpoint */
     const char *region;   /* s3: the region; NULL means us-east-1 */
     bool allow_http;      /* allow "http://" for hosts other than the local one */
@@ -65,19 +65,19 @@ void kl_blob_close(struct kl_blob *b); /* Closes the store. No other call may be
 /* Creates a marker file in the base directory, which distinguishes it from the mount point of an unmounted disk. If the
  * configuration names a marker and the file is missing, all calls fail with KL_E_IO, except reads of existing objects.
  * The name has at most 64 characters that are valid in a file name. Does nothing for remote stores. */
-enum kl_rc kl_blob_mark(struct kl_blob *b, const char *mark, struct kl_err *err);
+enum kl_rc kl_blob_create_marker(struct kl_blob *b, const char *mark, struct kl_err *err);
 
 /* Writes an object atomically, replacing any object at that path. On KL_OK, the object is durable. After an error, the
  * path never holds a partial object. */
 enum kl_rc kl_blob_put(
-    struct kl_blob *b, const char *path, struct kl_slice content, const struct kl_until *until, struct kl_err *err);
+    struct kl_blob *b, const char *path, struct kl_slice content, const struct kl_deadline *until, struct kl_err *err);
 /* Works like kl_blob_put with the contents of a local file, which must not change during the call. */
 enum kl_rc kl_blob_put_file(
-    struct kl_blob *b, const char *path, const char *file, const struct kl_until *until, struct kl_err *err);
+    struct kl_blob *b, const char *path, const char *file, const struct kl_deadline *until, struct kl_err *err);
 /* Works like kl_blob_put_file for a file that the caller will delete afterward. A filesystem store on the same file
  * system renames the file instead of copying it. */
 enum kl_rc kl_blob_move_file(
-    struct kl_blob *b, const char *path, const char *file, const struct kl_until *until, struct kl_err *err);
+    struct kl_blob *b, const char *path, const char *file, const struct kl_deadline *until, struct kl_err *err);
 
 /* A byte range of an object. It must start within the object, and is truncated at the object's end. A NULL range means
  * the whole object. */
@@ -87,17 +87,17 @@ struct kl_blob_range {
 /* Reads an object or a range of it and appends the bytes to `out`. Returns KL_E_TOO_LARGE if they exceed the limit of
  * `out`. After an error, `out` has its original contents. */
 enum kl_rc kl_blob_get(struct kl_blob *b, const char *path, const struct kl_blob_range *range, struct kl_buf *out,
-    const struct kl_until *until, struct kl_err *err);
+    const struct kl_deadline *until, struct kl_err *err);
 /* Downloads an object or a range of it to a new file with mode 0600, without syncing it. Returns KL_E_EXISTS if the
  * file exists. After any other error, the file is deleted. */
 enum kl_rc kl_blob_get_file(struct kl_blob *b, const char *path, const struct kl_blob_range *range, const char *file,
-    const struct kl_until *until, struct kl_err *err);
+    const struct kl_deadline *until, struct kl_err *err);
 /* Opens an object of a filesystem store for reading; the caller closes *ret_fd. Returns KL_E_DECLINED for a remote
  * store. */
 enum kl_rc kl_blob_open_file(struct kl_blob *b, const char *path, int *ret_fd, struct kl_err *err);
 /* Gets the size of an object in bytes. */
 enum kl_rc kl_blob_size(
-    struct kl_blob *b, const char *path, uint64_t *ret_bytes, const struct kl_until *until, struct kl_err *err);
+    struct kl_blob *b, const char *path, uint64_t *ret_bytes, const struct kl_deadline *until, struct kl_err *err);
 
 struct kl_blob_item {
     /* path relative to the store's base, as passed to kl_blob_put; valid until the callback returns */
@@ -112,14 +112,14 @@ struct kl_blob_visitor {
 /* Calls the visitor for every object under the prefix, in unspecified order. Remote listings are fetched page by page.
  * The callback may use the store, and may delete the object that it is given. */
 enum kl_rc kl_blob_list(struct kl_blob *b, const char *prefix, const struct kl_blob_visitor *v,
-    const struct kl_until *until, struct kl_err *err);
+    const struct kl_deadline *until, struct kl_err *err);
 
 /* Deletes an object. Returns KL_OK even if the object does not exist. */
-enum kl_rc kl_blob_delete(struct kl_blob *b, const char *path, const struct kl_until *until, struct kl_err *err);
+enum kl_rc kl_blob_delete(struct kl_blob *b, const char *path, const struct kl_deadline *until, struct kl_err *err);
 /* Deletes all objects under a non-empty prefix and sets *ret_deleted, unless it is NULL, to their number. After an
  * error, some objects may remain, and the call can be repeated. */
 enum kl_rc kl_blob_delete_prefix(
-    struct kl_blob *b, const char *prefix, uint64_t *ret_deleted, const struct kl_until *until, struct kl_err *err);
+    struct kl_blob *b, const char *prefix, uint64_t *ret_deleted, const struct kl_deadline *until, struct kl_err *err);
 
 /* ---- probing a store ---- */
 struct kl_blob_probe {
@@ -131,16 +131,16 @@ struct kl_blob_probe {
 };
 /* Tests a store by writing, reading, listing and deleting a small object, and reports the outcome of each step in
  * *ret. */
-void kl_blob_try(struct kl_blob *b, const struct kl_until *until, struct kl_blob_probe *ret);
+void kl_blob_run_probe(struct kl_blob *b, const struct kl_deadline *until, struct kl_blob_probe *ret);
 
-/* ---- storage definitions (docs/sql.md); credentials and config are JSON objects or NULL ---- */
-struct kl_blob_texts {
+/* ---- storage definitions (CREATE STORAGE); credentials and config are JSON objects or NULL ---- */
+struct kl_blob_definition {
     const char *id, *type, *base, *credentials, *config;
 };
 /* Parses a storage definition into a configuration, whose strings point into `arena` or the definition. The limits are
  * left at 0. Returns KL_E_INVALID_INPUT if the definition is invalid. */
 enum kl_rc kl_blob_read_config(
-    const struct kl_blob_texts *t, struct kl_arena *arena, struct kl_blob_config *ret, struct kl_err *err);
+    const struct kl_blob_definition *t, struct kl_arena *arena, struct kl_blob_config *ret, struct kl_err *err);
 
 /* Encrypts credentials for storage, using AES-256-GCM with a key derived from `secret`. The result has the form
  * {"sealed":"…"}, is valid only for this storage id, and is allocated in `arena`. */

@@ -7,27 +7,27 @@ struct member {
     const char *name;
     const char **text; /* destination of the value; exactly one of `text` and `flag` is set */
     bool *flag;
-    bool needed;
+    bool required;
 };
 
 /* Reads one string or boolean member of a JSON object into its destination. `label` names the object in errors. */
 static enum kl_rc copy_member(
-    const struct member *m, const char *what, struct kl_slice object, struct kl_arena *arena, struct kl_err *err) {
+    const struct member *m, const char *label, struct kl_slice object, struct kl_arena *arena, struct kl_err *err) {
     struct kl_slice value = kl_json_member(object, kl_slice_str(m->name));
     enum kl_json_kind kind = kl_json_kind(value);
     if (!value.ptr) {
-        return m->needed ? kl_fail(err, KL_E_INVALID_INPUT, "%s must have \"%s\"", what, m->name) : KL_OK;
+        return m->required ? kl_fail(err, KL_E_INVALID_INPUT, "%s must have \"%s\"", label, m->name) : KL_OK;
     }
     if (m->flag) {
         *m->flag = kind == KL_JSON_TRUE;
         if (kind != KL_JSON_TRUE && kind != KL_JSON_FALSE) {
-            return kl_fail(err, KL_E_INVALID_INPUT, "\"%s\" in %s must be true or false", m->name, what);
+            return kl_fail(err, KL_E_INVALID_INPUT, "\"%s\" in %s must be true or false", m->name, label);
         }
         return KL_OK;
     }
     struct kl_slice text = kl_json_text(object, m->name, arena);
     if (text.len == 0) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "\"%s\" in %s must be a non-empty string", m->name, what);
+        return kl_fail(err, KL_E_INVALID_INPUT, "\"%s\" in %s must be a non-empty string", m->name, label);
     }
     *m->text = text.ptr;
     return KL_OK;
@@ -35,7 +35,7 @@ static enum kl_rc copy_member(
 
 /* Fails if the JSON object has a key that is not among `members`. The error lists the allowed keys. */
 static enum kl_rc check_names(
-    const struct member *members, size_t n, const char *what, struct kl_slice object, struct kl_err *err) {
+    const struct member *members, size_t n, const char *label, struct kl_slice object, struct kl_err *err) {
     struct kl_json_walk w;
     struct kl_slice name, value;
     for (bool more = kl_json_walk(&w, object, true); more && kl_json_next(&w, &name, &value);) {
@@ -48,7 +48,7 @@ static enum kl_rc check_names(
             for (i = 0; i < n; i++) {
                 kl_buf_printf(&known, "%s%s", i ? ", " : "", members[i].name);
             }
-            kl_fail(err, KL_E_INVALID_INPUT, "%s has an unknown key %.*s: the allowed keys are %.*s", what,
+            kl_fail(err, KL_E_INVALID_INPUT, "%s has an unknown key %.*s: the allowed keys are %.*s", label,
                 (int)KL_MIN(name.len, (size_t)62), name.ptr, KL_FMT(kl_buf_view(&known)));
             kl_buf_deinit(&known);
             return KL_E_INVALID_INPUT;
@@ -59,17 +59,17 @@ static enum kl_rc check_names(
 
 /* Reads the listed members from a JSON object; NULL text counts as an empty object. Other keys are an error unless
  * `allow_unknown` is set. */
-static enum kl_rc read_object(const char *text, const char *what, const struct member *members, size_t n, bool others,
-    struct kl_arena *arena, struct kl_err *err) {
+static enum kl_rc read_object(const char *text, const char *label, const struct member *members, size_t n,
+    bool allow_unknown, struct kl_arena *arena, struct kl_err *err) {
     struct kl_slice object = kl_slice_str(text ? text : "{}");
     if (!kl_json_is_document(object)) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "%s must be a JSON object", what);
+        return kl_fail(err, KL_E_INVALID_INPUT, "%s must be a JSON object", label);
     }
-    if (!others) {
-        KL_TRY(check_names(members, n, what, object, err));
+    if (!allow_unknown) {
+        KL_TRY(check_names(members, n, label, object, err));
     }
     for (size_t i = 0; i < n; i++) {
-        KL_TRY(copy_member(&members[i], what, object, arena, err));
+        KL_TRY(copy_member(&members[i], label, object, arena, err));
     }
     return KL_OK;
 }
@@ -111,7 +111,7 @@ static const char *without_scheme(const char *base) {
 }
 
 enum kl_rc kl_blob_read_config(
-    const struct kl_blob_texts *t, struct kl_arena *arena, struct kl_blob_config *ret, struct kl_err *err) {
+    const struct kl_blob_definition *t, struct kl_arena *arena, struct kl_blob_config *ret, struct kl_err *err) {
     static const char *const types[] = {"filesystem", "s3", "gcs", "azure"};
     struct kl_blob_config c = {.name = t->id, .base = t->base ? t->base : ""};
     size_t i = 0;

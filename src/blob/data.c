@@ -86,7 +86,7 @@ void kl_blob__rewind(struct kl_blob__sink *s) {
     s->bytes = 0; /* a file is overwritten by offset, and truncated when the download ends */
 }
 
-enum kl_rc kl_blob__take(struct kl_blob__sink *s, struct kl_slice bytes, struct kl_err *err) {
+enum kl_rc kl_blob__sink_write(struct kl_blob__sink *s, struct kl_slice bytes, struct kl_err *err) {
     if (s->buf) {
         kl_buf_slice(s->buf, bytes);
         s->bytes += bytes.len;
@@ -140,7 +140,7 @@ bool kl_blob__xml_element(struct kl_slice doc, size_t *at, const char *name, str
 
 /* Decodes the XML entity ("&…;") at the start of s and appends its character to `out`. Returns the entity's length, or
  * 0 if s does not start with a valid entity. */
-static size_t entity(struct kl_slice s, struct kl_buf *out) {
+static size_t decode_entity(struct kl_slice s, struct kl_buf *out) {
     static const struct {
         const char *name;
         char is;
@@ -179,7 +179,7 @@ const char *kl_blob__xml_next(struct kl_slice doc, size_t *at, const char *name,
         return NULL;
     }
     while (s.len > 0) {
-        size_t n = *s.ptr == '&' ? entity(s, &text) : 0;
+        size_t n = *s.ptr == '&' ? decode_entity(s, &text) : 0;
         if (n == 0) {
             kl_buf_putc(&text, *s.ptr);
             n = 1;

@@ -26,9 +26,9 @@
 #define PART_BYTES 256
 #define TEMP_BYTES 17
 #define DEPTH_MAX 100
-#define RACES_MAX 20 /* maximum attempts of a write whose directory is removed concurrently */
+#define ATTEMPTS_MAX 20 /* maximum attempts of a write whose directory is removed concurrently */
 
-static enum kl_rc failed(struct kl_err *err, const char *doing) {
+static enum kl_rc fail_errno(struct kl_err *err, const char *doing) {
     int code = errno;
     bool blocked = code == ENOTDIR || code == ELOOP;
     enum kl_rc rc = KL_E_IO;
@@ -52,32 +52,34 @@ static int sync_fd(int fd) {
 
 /* ---- directories ---- */
 
-static int open_folder(int at, const char *name) {
+static int open_dir(int at, const char *name) {
     return openat(at, name, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC);
 }
 
-static int make_folder(int at, const char *name) {
+static int create_dir(int at, const char *name) {
     if (mkdirat(at, name, 0700) == 0) {
         return sync_fd(at);
     }
     return errno == EEXIST ? 0 : -1;
 }
 
-static void mark_name(const char *mark, char ret[PART_BYTES]) { snprintf(ret, PART_BYTES, KL_BLOB__MARK "%s", mark); }
+static void marker_name(const char *mark, char ret[PART_BYTES]) {
+    snprintf(ret, PART_BYTES, KL_BLOB__MARKER "%s", mark);
+}
 
-static enum kl_rc open_any_base(const struct kl_blob *b, int *ret, struct kl_err *err) {
+static enum kl_rc open_base_unchecked(const struct kl_blob *b, int *ret, struct kl_err *err) {
     *ret = open(b->c.base, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    return *ret >= 0 ? KL_OK : failed(err, "cannot open the base directory");
+    return *ret >= 0 ? KL_OK : fail_errno(err, "cannot open the base directory");
 }
 
 /* Opens the base directory. Returns KL_E_IO if the store is configured with a marker file and that file is missing. */
 static enum kl_rc open_base(const struct kl_blob *b, int *ret, struct kl_err *err) {
     char name[PART_BYTES];
-    enum kl_rc rc = open_any_base(b, ret, err);
-    if (!b->c.mark || rc == KL_E_IO) {
+    enum kl_rc rc = open_base_unchecked(b, ret, err);
+    if (!b->c.marker || rc == KL_E_IO) {
         return rc;
     }
-    mark_name(b->c.mark, name);
+    marker_name(b->c.marker, name);
     if (rc == KL_OK && faccessat(*ret, name, F_OK, AT_SYMLINK_NOFOLLOW) == 0) {
         return KL_OK;
     }
@@ -90,21 +92,21 @@ static enum kl_rc open_base(const struct kl_blob *b, int *ret, struct kl_err *er
     return KL_E_IO;
 }
 
-enum kl_rc kl_blob_mark(struct kl_blob *b, const char *mark, struct kl_err *err) {
+enum kl_rc kl_blob_create_marker(struct kl_blob *b, const char *mark, struct kl_err *err) {
     static const char text[] = "Objects are written to this folder only while this file is in it.\n";
     char name[PART_BYTES];
     int base;
     if (b->c.type != KL_BLOB_FILESYSTEM) {
         return KL_OK;
     }
-    KL_TRY(open_any_base(b, &base, err));
-    mark_name(mark, name);
+    KL_TRY(open_base_unchecked(b, &base, err));
+    marker_name(mark, name);
     int fd = openat(base, name, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
     /* any existing entry counts, even a link or a pipe; nothing is written to it */
-    bool there = fd < 0 && errno == EEXIST;
-    bool done = there || (fd >= 0 && write(fd, text, strlen(text)) == (ssize_t)strlen(text) && sync_fd(fd) == 0 &&
-                             sync_fd(base) == 0);
-    enum kl_rc rc = done ? KL_OK : failed(err, "cannot write the storage's marker file");
+    bool exists = fd < 0 && errno == EEXIST;
+    bool done = exists || (fd >= 0 && write(fd, text, strlen(text)) == (ssize_t)strlen(text) && sync_fd(fd) == 0 &&
+                              sync_fd(base) == 0);
+    enum kl_rc rc = done ? KL_OK : fail_errno(err, "cannot write the storage's marker file");
     if (fd >= 0) {
         close(fd);
     }
@@ -116,23 +118,23 @@ enum purpose { TO_READ, TO_REMOVE, TO_WRITE };
 
 /* Opens the parent directory of `path` and sets *ret_name to the last component. TO_WRITE creates missing directories.
  * Only TO_READ works without the marker file. */
-static enum kl_rc open_parent(
-    const struct kl_blob *b, const char *path, enum purpose why, int *ret, const char **ret_name, struct kl_err *err) {
+static enum kl_rc open_parent(const struct kl_blob *b, const char *path, enum purpose purpose, int *ret,
+    const char **ret_name, struct kl_err *err) {
     int fd;
-    if (why == TO_READ) {
-        KL_TRY(open_any_base(b, &fd, err));
+    if (purpose == TO_READ) {
+        KL_TRY(open_base_unchecked(b, &fd, err));
     } else {
         KL_TRY(open_base(b, &fd, err));
     }
     for (const char *slash; (slash = strchr(path, '/')); path = slash + 1) {
         char part[PART_BYTES];
         snprintf(part, sizeof part, "%.*s", (int)(slash - path), path);
-        int next = why == TO_WRITE && make_folder(fd, part) != 0 ? -1 : open_folder(fd, part);
+        int next = purpose == TO_WRITE && create_dir(fd, part) != 0 ? -1 : open_dir(fd, part);
         int code = errno;
         close(fd);
         errno = code;
         if (next < 0) {
-            return failed(err, "cannot open a parent directory");
+            return fail_errno(err, "cannot open a parent directory");
         }
         fd = next;
     }
@@ -150,7 +152,7 @@ static enum kl_rc read_names(int fd, struct kl_buf *names, struct kl_err *err) {
         if (copy >= 0) {
             close(copy);
         }
-        return failed(err, "cannot read a directory");
+        return fail_errno(err, "cannot read a directory");
     }
     const struct dirent *e;
     while (errno = 0, (e = readdir(d))) {
@@ -158,33 +160,33 @@ static enum kl_rc read_names(int fd, struct kl_buf *names, struct kl_err *err) {
             kl_buf_append(names, e->d_name, strlen(e->d_name) + 1);
         }
     }
-    enum kl_rc rc = errno ? failed(err, "cannot read a directory") : KL_OK;
+    enum kl_rc rc = errno ? fail_errno(err, "cannot read a directory") : KL_OK;
     closedir(d);
     return names->failed ? kl_fail(err, KL_E_TOO_LARGE, "a directory has too many files") : rc;
 }
 
 /* ---- temporary files: in KL_BLOB__TEMP under the base, locked while they are written ---- */
 
-static enum kl_rc open_temps(const struct kl_blob *b, int *ret, struct kl_err *err) {
+static enum kl_rc open_temp_dir(const struct kl_blob *b, int *ret, struct kl_err *err) {
     int base;
     KL_TRY(open_base(b, &base, err));
-    int fd = make_folder(base, KL_BLOB__TEMP) == 0 ? open_folder(base, KL_BLOB__TEMP) : -1;
-    enum kl_rc rc = fd >= 0 ? KL_OK : failed(err, "cannot open the directory for temporary files");
+    int fd = create_dir(base, KL_BLOB__TEMP) == 0 ? open_dir(base, KL_BLOB__TEMP) : -1;
+    enum kl_rc rc = fd >= 0 ? KL_OK : fail_errno(err, "cannot open the directory for temporary files");
     close(base);
     *ret = fd;
     return rc;
 }
 
 /* Deletes the temporary files that are not locked, which are left over from a crash. */
-static enum kl_rc fs_sweep(struct kl_blob *b, const struct kl_until *until, struct kl_err *err) {
+static enum kl_rc fs_sweep(struct kl_blob *b, const struct kl_deadline *until, struct kl_err *err) {
     struct kl_buf names = {0};
-    int folder;
-    KL_TRY(open_temps(b, &folder, err));
-    enum kl_rc rc = read_names(folder, &names, err);
+    int temp_dir;
+    KL_TRY(open_temp_dir(b, &temp_dir, err));
+    enum kl_rc rc = read_names(temp_dir, &names, err);
     for (size_t at = 0; rc == KL_OK && at < names.len; at += strlen(names.data + at) + 1) {
-        int fd = openat(folder, names.data + at, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
+        int fd = openat(temp_dir, names.data + at, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
         if (fd >= 0 && flock(fd, LOCK_EX | LOCK_NB) == 0) {
-            unlinkat(folder, names.data + at, 0);
+            unlinkat(temp_dir, names.data + at, 0);
         }
         if (fd >= 0) {
             close(fd);
@@ -192,17 +194,17 @@ static enum kl_rc fs_sweep(struct kl_blob *b, const struct kl_until *until, stru
         rc = kl_blob__check_until(until, err);
     }
     kl_buf_deinit(&names);
-    close(folder);
+    close(temp_dir);
     return rc;
 }
 
 /* ---- writing ---- */
 
-static enum kl_rc write_step(int fd, struct kl_slice bytes, struct kl_err *err) {
+static enum kl_rc write_all(int fd, struct kl_slice bytes, struct kl_err *err) {
     while (bytes.len > 0) {
         ssize_t n = kl_fault("blob.fs.write") ? (errno = ENOSPC, -1) : write(fd, bytes.ptr, bytes.len);
         if (n < 0 && errno != EINTR) {
-            return failed(err, "cannot write the file");
+            return fail_errno(err, "cannot write the file");
         }
         bytes = kl_slice_from(bytes, (size_t)KL_MAX(n, (ssize_t)0));
     }
@@ -210,7 +212,8 @@ static enum kl_rc write_step(int fd, struct kl_slice bytes, struct kl_err *err) 
 }
 
 /* Copies a source into the file `fd` and syncs it, checking `until` between chunks. */
-static enum kl_rc copy_in(int fd, const struct kl_blob__source *s, const struct kl_until *until, struct kl_err *err) {
+static enum kl_rc copy_in(
+    int fd, const struct kl_blob__source *s, const struct kl_deadline *until, struct kl_err *err) {
     kl_autofree char *step = s->fd >= 0 ? kl_xmalloc(STEP_BYTES) : NULL;
     for (uint64_t at = 0; at < s->size;) {
         KL_TRY(kl_blob__check_until(until, err));
@@ -219,47 +222,47 @@ static enum kl_rc copy_in(int fd, const struct kl_blob__source *s, const struct 
         if (s->fd >= 0) {
             ssize_t got = kl_blob__pread(s, step, n, at);
             if (got <= 0) {
-                return got < 0 ? failed(err, "cannot read the source file")
+                return got < 0 ? fail_errno(err, "cannot read the source file")
                                : kl_fail(err, KL_E_IO, "the source file was truncated");
             }
             n = (size_t)got;
         }
-        KL_TRY(write_step(fd, kl_slice(from, n), err));
+        KL_TRY(write_all(fd, kl_slice(from, n), err));
         at += n;
     }
-    return sync_fd(fd) == 0 ? KL_OK : failed(err, "cannot sync the file");
+    return sync_fd(fd) == 0 ? KL_OK : fail_errno(err, "cannot sync the file");
 }
 
-static enum kl_rc take_name(int from_folder, const char *from, int parent, const char *name, struct kl_err *err) {
-    if (renameat(from_folder, from, parent, name) != 0) {
-        bool elsewhere = errno == EXDEV;
-        enum kl_rc rc = failed(err, "cannot rename the temporary file");
-        if (elsewhere) {
+static enum kl_rc rename_into_place(int from_dir, const char *from, int parent, const char *name, struct kl_err *err) {
+    if (renameat(from_dir, from, parent, name) != 0) {
+        bool cross_device = errno == EXDEV;
+        enum kl_rc rc = fail_errno(err, "cannot rename the temporary file");
+        if (cross_device) {
             kl_err_hint(err, "All directories of a storage must be on the same file system.");
         }
         return rc;
     }
-    return sync_fd(parent) == 0 ? KL_OK : failed(err, "cannot sync the directory");
+    return sync_fd(parent) == 0 ? KL_OK : fail_errno(err, "cannot sync the directory");
 }
 
 /* Writes a source to a locked temporary file, and then renames that file to `name` in the directory `parent`. */
 static enum kl_rc write_in(const struct kl_blob *b, int parent, const char *name, const struct kl_blob__source *s,
-    const struct kl_until *until, struct kl_err *err) {
+    const struct kl_deadline *until, struct kl_err *err) {
     char temp[TEMP_BYTES];
-    int folder;
-    KL_TRY(open_temps(b, &folder, err));
+    int temp_dir;
+    KL_TRY(open_temp_dir(b, &temp_dir, err));
     snprintf(temp, sizeof temp, "%016llx", (unsigned long long)kl_random_u64());
-    int fd = openat(folder, temp, O_WRONLY | O_CREAT | O_EXCL | O_NOFOLLOW | O_CLOEXEC, 0600);
-    enum kl_rc rc =
-        fd >= 0 && flock(fd, LOCK_EX) == 0 ? copy_in(fd, s, until, err) : failed(err, "cannot create a temporary file");
-    rc = rc == KL_OK ? take_name(folder, temp, parent, name, err) : rc;
+    int fd = openat(temp_dir, temp, O_WRONLY | O_CREAT | O_EXCL | O_NOFOLLOW | O_CLOEXEC, 0600);
+    enum kl_rc rc = fd >= 0 && flock(fd, LOCK_EX) == 0 ? copy_in(fd, s, until, err)
+                                                       : fail_errno(err, "cannot create a temporary file");
+    rc = rc == KL_OK ? rename_into_place(temp_dir, temp, parent, name, err) : rc;
     if (rc != KL_OK) {
-        unlinkat(folder, temp, 0); /* has no effect if the rename succeeded */
+        unlinkat(temp_dir, temp, 0); /* has no effect if the rename succeeded */
     }
     if (fd >= 0) {
         close(fd);
     }
-    close(folder);
+    close(temp_dir);
     return rc;
 }
 
@@ -270,18 +273,18 @@ static bool move_in(
     if (!s->move || fchmod(s->fd, 0600) != 0 || sync_fd(s->fd) != 0 || renameat(AT_FDCWD, s->move, parent, name) != 0) {
         return false;
     }
-    *ret = sync_fd(parent) == 0 ? KL_OK : failed(err, "cannot sync the directory");
+    *ret = sync_fd(parent) == 0 ? KL_OK : fail_errno(err, "cannot sync the directory");
     return true;
 }
 
 /* Stores an object by moving or copying the source. Retries if a concurrent deletion removes the parent directory. */
-static enum kl_rc fs_put(
-    struct kl_blob *b, const char *path, struct kl_blob__source s, const struct kl_until *until, struct kl_err *err) {
+static enum kl_rc fs_put(struct kl_blob *b, const char *path, struct kl_blob__source s, const struct kl_deadline *until,
+    struct kl_err *err) {
     enum kl_rc rc = KL_E_NOT_FOUND;
     if (!atomic_exchange(&b->swept, true)) {
         (void)fs_sweep(b, until, NULL); /* ignore errors; the write below reports the same problem */
     }
-    for (int i = 0; rc == KL_E_NOT_FOUND && i < RACES_MAX; i++) {
+    for (int i = 0; rc == KL_E_NOT_FOUND && i < ATTEMPTS_MAX; i++) {
         int parent;
         const char *name;
         rc = open_parent(b, path, TO_WRITE, &parent, &name, err);
@@ -305,7 +308,7 @@ static enum kl_rc find_object(
     struct stat st;
     KL_TRY(open_parent(b, path, TO_READ, &parent, &name, err));
     int fd = openat(parent, name, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
-    enum kl_rc rc = fd >= 0 && fstat(fd, &st) == 0 ? KL_OK : failed(err, "cannot open the file");
+    enum kl_rc rc = fd >= 0 && fstat(fd, &st) == 0 ? KL_OK : fail_errno(err, "cannot open the file");
     if (rc == KL_OK && !S_ISREG(st.st_mode)) {
         rc = kl_fail(err, KL_E_NOT_FOUND, "not a regular file");
     }
@@ -325,18 +328,18 @@ static enum kl_rc find_object(
  * instead. */
 static enum kl_rc open_object(
     const struct kl_blob *b, const char *path, int *ret, uint64_t *ret_bytes, struct kl_err *err) {
-    struct kl_err why;
+    struct kl_err base_err;
     int base;
     enum kl_rc rc = find_object(b, path, ret, ret_bytes, err);
     if (rc != KL_E_NOT_FOUND) {
         return rc;
     }
-    kl_err_clear(&why);
-    if (open_base(b, &base, &why) != KL_OK) { /* the object may be on a disk that is not mounted */
+    kl_err_clear(&base_err);
+    if (open_base(b, &base, &base_err) != KL_OK) { /* the object may be on a disk that is not mounted */
         if (err) {
-            *err = why;
+            *err = base_err;
         }
-        return why.rc;
+        return base_err.rc;
     }
     close(base);
     return rc;
@@ -348,16 +351,16 @@ static enum kl_rc fs_open(struct kl_blob *b, const char *path, int *ret_fd, stru
 }
 
 static enum kl_rc copy_out(
-    const struct kl_blob__source *s, struct kl_blob__sink *to, const struct kl_until *until, struct kl_err *err) {
+    const struct kl_blob__source *s, struct kl_blob__sink *to, const struct kl_deadline *until, struct kl_err *err) {
     kl_autofree char *step = kl_xmalloc(STEP_BYTES);
     for (uint64_t at = 0; at < s->size;) {
         KL_TRY(kl_blob__check_until(until, err));
         ssize_t n = kl_blob__pread(s, step, STEP_BYTES, at);
         if (n <= 0) {
-            return n < 0 ? failed(err, "cannot read the file")
+            return n < 0 ? fail_errno(err, "cannot read the file")
                          : kl_fail(err, KL_E_IO, "the file was truncated while it was being read");
         }
-        KL_TRY(kl_blob__take(to, kl_slice(step, (size_t)n), err));
+        KL_TRY(kl_blob__sink_write(to, kl_slice(step, (size_t)n), err));
         at += (uint64_t)n;
     }
     return KL_OK;
@@ -365,7 +368,7 @@ static enum kl_rc copy_out(
 
 /* Copies an object or a range of it into the sink. */
 static enum kl_rc fs_get(struct kl_blob *b, const char *path, const struct kl_blob_range *range,
-    struct kl_blob__sink *to, const struct kl_until *until, struct kl_err *err) {
+    struct kl_blob__sink *to, const struct kl_deadline *until, struct kl_err *err) {
     struct kl_blob__source s = {0};
     KL_TRY(open_object(b, path, &s.fd, &s.size, err));
     enum kl_rc rc = KL_OK;
@@ -383,7 +386,7 @@ static enum kl_rc fs_get(struct kl_blob *b, const char *path, const struct kl_bl
 }
 
 static enum kl_rc fs_size(
-    struct kl_blob *b, const char *path, uint64_t *ret, const struct kl_until *until, struct kl_err *err) {
+    struct kl_blob *b, const char *path, uint64_t *ret, const struct kl_deadline *until, struct kl_err *err) {
     int fd;
     KL_TRY(open_object(b, path, &fd, ret, err));
     close(fd);
@@ -411,15 +414,15 @@ static void prune(const struct kl_blob *b, const char *path) {
 }
 
 /* Deletes an object durably and removes its empty parent directories. A missing object is not an error. */
-static enum kl_rc fs_remove(struct kl_blob *b, const char *path, const struct kl_until *until, struct kl_err *err) {
+static enum kl_rc fs_remove(struct kl_blob *b, const char *path, const struct kl_deadline *until, struct kl_err *err) {
     int parent;
     const char *name;
     enum kl_rc rc = open_parent(b, path, TO_REMOVE, &parent, &name, err);
     if (rc == KL_OK) {
         if (unlinkat(parent, name, 0) != 0) {
-            rc = errno == EISDIR ? KL_E_NOT_FOUND : failed(err, "cannot delete the file");
+            rc = errno == EISDIR ? KL_E_NOT_FOUND : fail_errno(err, "cannot delete the file");
         } else if (sync_fd(parent) != 0) {
-            rc = failed(err, "cannot sync the directory");
+            rc = fail_errno(err, "cannot sync the directory");
         }
         close(parent);
     }
@@ -434,30 +437,30 @@ static enum kl_rc fs_remove(struct kl_blob *b, const char *path, const struct kl
 struct walk {
     struct kl_blob *b;
     const struct kl_blob_visitor *visitor;
-    const struct kl_until *until;
+    const struct kl_deadline *until;
     struct kl_buf path; /* path of the current entry, not NUL-terminated */
     int depth;
 };
 
-static enum kl_rc walk_folder(struct walk *w, int fd, struct kl_err *err);
+static enum kl_rc walk_dir(struct walk *w, int fd, struct kl_err *err);
 
 /* Visits one directory entry: recurses into a directory, passes a regular file to the visitor, and skips internal files
  * and everything else. */
 static enum kl_rc walk_entry(struct walk *w, int at, const char *name, struct kl_err *err) {
     struct stat st;
     if (fstatat(at, name, &st, AT_SYMLINK_NOFOLLOW) != 0) {
-        return errno == ENOENT ? KL_OK : failed(err, "cannot stat a file");
+        return errno == ENOENT ? KL_OK : fail_errno(err, "cannot stat a file");
     }
-    if (strcmp(name, KL_BLOB__TEMP) == 0 || strncmp(name, KL_BLOB__MARK, strlen(KL_BLOB__MARK)) == 0) {
+    if (strcmp(name, KL_BLOB__TEMP) == 0 || strncmp(name, KL_BLOB__MARKER, strlen(KL_BLOB__MARKER)) == 0) {
         return KL_OK;
     }
     if (S_ISDIR(st.st_mode)) {
-        int fd = open_folder(at, name);
+        int fd = open_dir(at, name);
         if (fd < 0) {
-            return errno == ENOENT ? KL_OK : failed(err, "cannot open a directory");
+            return errno == ENOENT ? KL_OK : fail_errno(err, "cannot open a directory");
         }
         kl_buf_putc(&w->path, '/');
-        enum kl_rc rc = walk_folder(w, fd, err);
+        enum kl_rc rc = walk_dir(w, fd, err);
         close(fd);
         return rc;
     }
@@ -470,7 +473,7 @@ static enum kl_rc walk_entry(struct walk *w, int at, const char *name, struct kl
 }
 
 /* Visits all entries of the directory `fd` recursively, to a depth of at most DEPTH_MAX. */
-static enum kl_rc walk_folder(struct walk *w, int fd, struct kl_err *err) {
+static enum kl_rc walk_dir(struct walk *w, int fd, struct kl_err *err) {
     struct kl_buf names = {0};
     size_t len = w->path.len;
     enum kl_rc rc = ++w->depth <= DEPTH_MAX ? read_names(fd, &names, err)
@@ -496,14 +499,14 @@ static enum kl_rc walk_prefix(struct walk *w, const char *prefix, struct kl_err 
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
     kl_buf_puts(&w->path, prefix);
-    rc = walk_folder(w, fd, err);
+    rc = walk_dir(w, fd, err);
     close(fd);
     kl_buf_deinit(&w->path);
     return rc;
 }
 
 static enum kl_rc fs_list(struct kl_blob *b, const char *prefix, const struct kl_blob_visitor *v,
-    const struct kl_until *until, struct kl_err *err) {
+    const struct kl_deadline *until, struct kl_err *err) {
     struct walk w = {.b = b, .visitor = v, .until = until};
     return walk_prefix(&w, prefix, err);
 }

@@ -9,7 +9,7 @@
 
 struct exchange {
     struct kl_blob__request *r;
-    struct kl_blob__answer *a;
+    struct kl_blob__response *a;
 };
 
 static enum kl_rc on_read(void *ctx, void *to, size_t n, uint64_t at, size_t *ret_n, struct kl_err *err) {
@@ -30,7 +30,7 @@ static enum kl_rc on_body(void *ctx, int status, struct kl_slice bytes, struct k
         return KL_OK;
     }
     if (x->r->sink) {
-        return kl_blob__take(x->r->sink, bytes, err);
+        return kl_blob__sink_write(x->r->sink, bytes, err);
     }
     kl_buf_slice(text, bytes);
     return text->failed ? kl_fail(err, KL_E_IO, "the response is larger than %zu bytes", TEXT_BYTES) : KL_OK;
@@ -42,7 +42,7 @@ static void copy_value(char *to, size_t size, struct kl_slice v) {
 
 /* Parses a Content-Range value such as "bytes 5-9/20". The end is clamped to the object's size, because some servers
  * return the requested end even if the object is shorter. */
-static void read_content_range(struct kl_blob__answer *a, struct kl_slice v) {
+static void read_content_range(struct kl_blob__response *a, struct kl_slice v) {
     unsigned long long from, to, size = 0;
     char text[80];
     copy_value(text, sizeof text, v);
@@ -54,7 +54,7 @@ static void read_content_range(struct kl_blob__answer *a, struct kl_slice v) {
 }
 
 static void on_header(void *ctx, struct kl_slice name, struct kl_slice v) {
-    struct kl_blob__answer *a = ((struct exchange *)ctx)->a;
+    struct kl_blob__response *a = ((struct exchange *)ctx)->a;
     uint64_t number;
     if (kl_slice_ieq_str(name, "etag")) {
         copy_value(a->etag, sizeof a->etag, v);
@@ -87,8 +87,8 @@ static char *url_of(const struct kl_blob *b, const struct kl_blob__request *r) {
     return url.failed ? NULL : url.data;
 }
 
-enum kl_rc kl_blob__exchange(struct kl_blob *b, struct kl_blob__request *r, struct kl_blob__answer *a,
-    const struct kl_until *until, struct kl_err *err) {
+enum kl_rc kl_blob__exchange(struct kl_blob *b, struct kl_blob__request *r, struct kl_blob__response *a,
+    const struct kl_deadline *until, struct kl_err *err) {
     kl_autofree char *url = url_of(b, r);
     if (!url) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
@@ -98,7 +98,7 @@ enum kl_rc kl_blob__exchange(struct kl_blob *b, struct kl_blob__request *r, stru
         .headers = r->headers,
         .n_headers = r->n_headers,
         .body_bytes = r->body.size,
-        .no_proxy = b->here,
+        .no_proxy = b->is_local,
         .connect_timeout_ms = b->c.connect_timeout_ms,
         .stall_timeout_ms = b->c.stall_timeout_ms,
         .until = until,

@@ -44,12 +44,12 @@ struct kl_blob__sink {
 void kl_blob__rewind(struct kl_blob__sink *s); /* Discards the bytes received so far, for example before a retry. */
 /* Appends bytes to the sink. Returns KL_E_TOO_LARGE if the buffer's limit is exceeded, and KL_E_IO if the file write
  * fails. */
-enum kl_rc kl_blob__take(struct kl_blob__sink *s, struct kl_slice bytes, struct kl_err *err);
+enum kl_rc kl_blob__sink_write(struct kl_blob__sink *s, struct kl_slice bytes, struct kl_err *err);
 
 /* ---- requests ---- */
 #define KL_BLOB__TEMP ".kl-temp" /* directory for files that are still being written; not allowed in object paths */
 /* name prefix of marker files in the base directory; not allowed in object paths */
-#define KL_BLOB__MARK ".kl-storage-"
+#define KL_BLOB__MARKER ".kl-storage-"
 #define KL_BLOB__PAIRS_MAX 16
 struct kl_blob__request {
     const char *method;
@@ -65,7 +65,7 @@ struct kl_blob__request {
     struct kl_blob__sink *sink;
     struct kl_arena arena; /* owns the request's copies of the path, the query values and the header values */
 };
-struct kl_blob__answer {
+struct kl_blob__response {
     int status;
     uint64_t bytes; /* Content-Length, or UINT64_MAX if the header is absent */
     /* inclusive bounds from Content-Range; range_from > range_to if the header is absent */
@@ -81,21 +81,21 @@ void kl_blob__begin(struct kl_blob *b, struct kl_blob__request *r, const char *m
 void kl_blob__query(struct kl_blob__request *r, const char *name, const char *value);
 /* Adds a header with a formatted value. The name must outlive the request. */
 void kl_blob__header(struct kl_blob__request *r, const char *name, const char *fmt, ...) KL_PRINTF(3, 4);
-/* Initializes an empty response, which the caller frees with kl_blob__answer_deinit. */
-void kl_blob__answer_init(struct kl_blob__answer *a);
+/* Initializes an empty response, which the caller frees with kl_blob__response_deinit. */
+void kl_blob__response_init(struct kl_blob__response *a);
 /* Signs and sends a request, retrying transient failures. Returns KL_OK for a 2xx response. Always frees the request's
  * memory. The caller frees the response, even after an error. */
-enum kl_rc kl_blob__send(struct kl_blob *b, struct kl_blob__request *r, struct kl_blob__answer *a,
-    const struct kl_until *until, struct kl_err *err);
+enum kl_rc kl_blob__send(struct kl_blob *b, struct kl_blob__request *r, struct kl_blob__response *a,
+    const struct kl_deadline *until, struct kl_err *err);
 /* Frees the body of a response. */
-void kl_blob__answer_deinit(struct kl_blob__answer *a);
+void kl_blob__response_deinit(struct kl_blob__response *a);
 /* Performs one attempt of a request. Returns KL_OK for a response with any status. Returns KL_E_AGAIN, with the reason
  * in err, if no response arrived and the request can be retried. */
-enum kl_rc kl_blob__exchange(struct kl_blob *b, struct kl_blob__request *r, struct kl_blob__answer *a,
-    const struct kl_until *until, struct kl_err *err);
+enum kl_rc kl_blob__exchange(struct kl_blob *b, struct kl_blob__request *r, struct kl_blob__response *a,
+    const struct kl_deadline *until, struct kl_err *err);
 /* Returns KL_E_CANCELLED or KL_E_TIMEOUT, with a message, if the operation must stop, and KL_OK otherwise. */
-static inline enum kl_rc kl_blob__check_until(const struct kl_until *until, struct kl_err *err) {
-    enum kl_rc rc = kl_until_over(until);
+static inline enum kl_rc kl_blob__check_until(const struct kl_deadline *until, struct kl_err *err) {
+    enum kl_rc rc = kl_deadline_status(until);
     if (rc == KL_OK) {
         return KL_OK;
     }
@@ -104,21 +104,22 @@ static inline enum kl_rc kl_blob__check_until(const struct kl_until *until, stru
 
 /* ---- backends ---- */
 struct kl_blob__ops {
-    enum kl_rc (*put)(struct kl_blob *b, const char *path, struct kl_blob__source s, const struct kl_until *until,
+    enum kl_rc (*put)(struct kl_blob *b, const char *path, struct kl_blob__source s, const struct kl_deadline *until,
         struct kl_err *err);
     enum kl_rc (*get)(struct kl_blob *b, const char *path, const struct kl_blob_range *range, struct kl_blob__sink *to,
-        const struct kl_until *until, struct kl_err *err);
+        const struct kl_deadline *until, struct kl_err *err);
     enum kl_rc (*size)(
-        struct kl_blob *b, const char *path, uint64_t *ret, const struct kl_until *until, struct kl_err *err);
+        struct kl_blob *b, const char *path, uint64_t *ret, const struct kl_deadline *until, struct kl_err *err);
     enum kl_rc (*list)(struct kl_blob *b, const char *prefix, const struct kl_blob_visitor *v,
-        const struct kl_until *until, struct kl_err *err);
-    enum kl_rc (*remove)(struct kl_blob *b, const char *path, const struct kl_until *until, struct kl_err *err);
+        const struct kl_deadline *until, struct kl_err *err);
+    enum kl_rc (*remove)(struct kl_blob *b, const char *path, const struct kl_deadline *until, struct kl_err *err);
     /* Opens an object as a local file. NULL for remote backends. */
     enum kl_rc (*open)(struct kl_blob *b, const char *path, int *ret_fd, struct kl_err *err);
     /* Deletes the leftovers of interrupted writes. NULL if the backend has nothing to clean up. */
-    enum kl_rc (*sweep)(struct kl_blob *b, const struct kl_until *until, struct kl_err *err);
+    enum kl_rc (*sweep)(struct kl_blob *b, const struct kl_deadline *until, struct kl_err *err);
     /* Adds authentication to a request, as headers or as raw_query. Called before each attempt. */
-    enum kl_rc (*sign)(struct kl_blob *b, struct kl_blob__request *r, const struct kl_until *until, struct kl_err *err);
+    enum kl_rc (*sign)(
+        struct kl_blob *b, struct kl_blob__request *r, const struct kl_deadline *until, struct kl_err *err);
     /* Discards the cached access token after the store has rejected it. NULL if the backend caches no token. */
     void (*forget_token)(struct kl_blob *b);
 };
@@ -126,11 +127,12 @@ struct kl_blob {
     const struct kl_blob__ops *ops;
     struct kl_blob_config c; /* immutable copy of the configuration; its strings are in `arena` */
     struct kl_arena arena;
-    const char *bucket, *folder; /* key_prefix is the path within the bucket: either "" or a string that ends in '/' */
-    atomic_bool swept;           /* filesystem: the cleanup of temporary files from a crash has been started */
-    bool here;                   /* the endpoint is on this machine, so no proxy is used */
-    const char *origin, *host;   /* in the forms "https://host:port" and "host:port" */
-    const char *root;            /* percent-encoded URL path of the bucket; ends in '/' */
+    const char *bucket,
+        *key_prefix;           /* key_prefix is the path within the bucket: either "" or a string that ends in '/' */
+    atomic_bool swept;         /* filesystem: the cleanup of temporary files from a crash has been started */
+    bool is_local;             /* the endpoint is on this machine, so no proxy is used */
+    const char *origin, *host; /* in the forms "https://host:port" and "host:port" */
+    const char *root;          /* percent-encoded URL path of the bucket; ends in '/' */
     struct kl_web *web;
     pthread_mutex_t lock;
     char *access_token; /* gcs: cached access token; protected by lock */
@@ -139,36 +141,37 @@ struct kl_blob {
 extern const struct kl_blob__ops kl_blob__fs, kl_blob__s3, kl_blob__gcs, kl_blob__azure;
 
 /* If rc is an error, prefixes the message with the store, the operation and the object. Returns rc. */
-enum kl_rc kl_blob__say(
+enum kl_rc kl_blob__prefix_error(
     const struct kl_blob *b, const char *doing, const char *object, enum kl_rc rc, struct kl_err *err);
 /* Validates the bucket, credentials and endpoint of a remote store, and computes its address. It does not access the
  * network. */
 enum kl_rc kl_blob__open_remote(struct kl_blob *b, struct kl_err *err);
 /* Adds a bearer token for Google Cloud Storage to the request, fetching a new token if the cached one has expired. */
 enum kl_rc kl_blob__gcs_sign(
-    struct kl_blob *b, struct kl_blob__request *r, const struct kl_until *until, struct kl_err *err);
+    struct kl_blob *b, struct kl_blob__request *r, const struct kl_deadline *until, struct kl_err *err);
 /* Marks the cached access token as expired, so that the next request fetches a new one. */
 void kl_blob__gcs_forget_token(struct kl_blob *b);
 /* Signs a request with AWS Signature Version 4, using the current time. */
 enum kl_rc kl_blob__s3_sign(
-    struct kl_blob *b, struct kl_blob__request *r, const struct kl_until *until, struct kl_err *err);
+    struct kl_blob *b, struct kl_blob__request *r, const struct kl_deadline *until, struct kl_err *err);
 /* Works like kl_blob__s3_sign with an explicit time in Unix seconds, so that tests can use published examples. */
 enum kl_rc kl_blob__s3_sign_at(struct kl_blob *b, struct kl_blob__request *r, int64_t now_s, struct kl_err *err);
 /* Authenticates an Azure request with the shared access signature if there is one, and with the account key
  * otherwise. */
 enum kl_rc kl_blob__azure_sign(
-    struct kl_blob *b, struct kl_blob__request *r, const struct kl_until *until, struct kl_err *err);
+    struct kl_blob *b, struct kl_blob__request *r, const struct kl_deadline *until, struct kl_err *err);
 /* Downloads a remote object or a range of it into the sink, and verifies that the response has the requested range. */
 enum kl_rc kl_blob__fetch(struct kl_blob *b, const char *path, const struct kl_blob_range *range,
-    struct kl_blob__sink *to, const struct kl_until *until, struct kl_err *err);
+    struct kl_blob__sink *to, const struct kl_deadline *until, struct kl_err *err);
 /* Gets the size of a remote object with a HEAD request. */
 enum kl_rc kl_blob__head(
-    struct kl_blob *b, const char *path, uint64_t *ret, const struct kl_until *until, struct kl_err *err);
+    struct kl_blob *b, const char *path, uint64_t *ret, const struct kl_deadline *until, struct kl_err *err);
 /* Deletes a remote object. A missing object counts as success, but a missing bucket is an error. */
-enum kl_rc kl_blob__erase(struct kl_blob *b, const char *path, const struct kl_until *until, struct kl_err *err);
+enum kl_rc kl_blob__delete_remote(
+    struct kl_blob *b, const char *path, const struct kl_deadline *until, struct kl_err *err);
 /* Lists the remote objects under a prefix page by page, and calls the visitor for each. */
-enum kl_rc kl_blob__pages(struct kl_blob *b, const char *prefix, const struct kl_blob_visitor *v,
-    const struct kl_until *until, struct kl_err *err);
+enum kl_rc kl_blob__list_remote(struct kl_blob *b, const char *prefix, const struct kl_blob_visitor *v,
+    const struct kl_deadline *until, struct kl_err *err);
 /* Returns the part size for uploading `size` bytes to a store that accepts at most `max` parts. */
 uint64_t kl_blob__part_bytes(const struct kl_blob *b, uint64_t size, uint64_t max);
 

@@ -5,7 +5,7 @@
 /* Verifies that the response contains exactly the requested range. Some servers ignore the range header, and a
  * truncated response must not be mistaken for the end of the object. */
 static enum kl_rc check_range(
-    const struct kl_blob__answer *a, const struct kl_blob_range *range, uint64_t bytes, struct kl_err *err) {
+    const struct kl_blob__response *a, const struct kl_blob_range *range, uint64_t bytes, struct kl_err *err) {
     if (a->status != 206) {
         if (range->offset == 0 && (range->length == 0 || bytes <= range->length)) {
             return KL_OK;
@@ -15,15 +15,15 @@ static enum kl_rc check_range(
     if (bytes == 0) {
         return kl_fail(err, KL_E_INVALID_INPUT, "the range starts past the end of the object");
     }
-    bool whole = a->range_from == range->offset && a->range_to >= a->range_from &&
-                 bytes == a->range_to - a->range_from + 1 && (range->length == 0 || bytes <= range->length);
-    return whole ? KL_OK : kl_fail(err, KL_E_IO, "the store returned a different range than requested");
+    bool matches = a->range_from == range->offset && a->range_to >= a->range_from &&
+                   bytes == a->range_to - a->range_from + 1 && (range->length == 0 || bytes <= range->length);
+    return matches ? KL_OK : kl_fail(err, KL_E_IO, "the store returned a different range than requested");
 }
 
 enum kl_rc kl_blob__fetch(struct kl_blob *b, const char *path, const struct kl_blob_range *range,
-    struct kl_blob__sink *to, const struct kl_until *until, struct kl_err *err) {
+    struct kl_blob__sink *to, const struct kl_deadline *until, struct kl_err *err) {
     struct kl_blob__request r;
-    struct kl_blob__answer a;
+    struct kl_blob__response a;
     const char *name = b->c.type == KL_BLOB_AZURE ? "x-ms-range" : "Range";
     kl_blob__begin(b, &r, "GET", path);
     r.sink = to;
@@ -35,21 +35,21 @@ enum kl_rc kl_blob__fetch(struct kl_blob *b, const char *path, const struct kl_b
     } else {
         range = NULL;
     }
-    kl_blob__answer_init(&a);
+    kl_blob__response_init(&a);
     enum kl_rc rc = kl_blob__send(b, &r, &a, until, err);
     if (rc == KL_OK && range) {
         rc = check_range(&a, range, to->bytes, err);
     }
-    kl_blob__answer_deinit(&a);
+    kl_blob__response_deinit(&a);
     return rc;
 }
 
 enum kl_rc kl_blob__head(
-    struct kl_blob *b, const char *path, uint64_t *ret, const struct kl_until *until, struct kl_err *err) {
+    struct kl_blob *b, const char *path, uint64_t *ret, const struct kl_deadline *until, struct kl_err *err) {
     struct kl_blob__request r;
-    struct kl_blob__answer a;
+    struct kl_blob__response a;
     kl_blob__begin(b, &r, "HEAD", path);
-    kl_blob__answer_init(&a);
+    kl_blob__response_init(&a);
     enum kl_rc rc = kl_blob__send(b, &r, &a, until, err);
     if (rc == KL_OK && a.bytes == UINT64_MAX) {
         rc = kl_fail(err, KL_E_IO, "the store did not return the object's size");
@@ -57,20 +57,21 @@ enum kl_rc kl_blob__head(
     if (rc == KL_OK) {
         *ret = a.bytes;
     }
-    kl_blob__answer_deinit(&a);
+    kl_blob__response_deinit(&a);
     return rc;
 }
 
 /* A missing object counts as deleted, but a missing bucket is an error. */
-enum kl_rc kl_blob__erase(struct kl_blob *b, const char *path, const struct kl_until *until, struct kl_err *err) {
+enum kl_rc kl_blob__delete_remote(
+    struct kl_blob *b, const char *path, const struct kl_deadline *until, struct kl_err *err) {
     struct kl_blob__request r;
-    struct kl_blob__answer a;
+    struct kl_blob__response a;
     kl_blob__begin(b, &r, "DELETE", path);
-    kl_blob__answer_init(&a);
+    kl_blob__response_init(&a);
     enum kl_rc rc = kl_blob__send(b, &r, &a, until, err);
     bool bucket = a.text.len > 0 && (memmem(a.text.data, a.text.len, "NoSuchBucket", 12) ||
                                         memmem(a.text.data, a.text.len, "ContainerNotFound", 17));
-    kl_blob__answer_deinit(&a);
+    kl_blob__response_deinit(&a);
     return rc == KL_E_NOT_FOUND && !bucket ? KL_OK : rc;
 }
 
@@ -90,15 +91,15 @@ struct listing {
     const struct dialect *d;
     const char *prefix; /* the listed prefix, including the store's key prefix */
     const struct kl_blob_visitor *visitor;
-    const struct kl_until *until;
+    const struct kl_deadline *until;
     struct kl_buf next; /* NUL-terminated token of the next page; empty before the first page and after the last */
 };
 
 /* Parses the XML of one listed object and passes the object to the visitor. */
-static enum kl_rc show_item(struct listing *l, struct kl_slice text, struct kl_err *err) {
+static enum kl_rc visit_item(struct listing *l, struct kl_slice text, struct kl_err *err) {
     struct kl_blob_item item = {0};
     struct kl_arena arena;
-    size_t at_name = 0, at_bytes = 0, folder = strlen(l->b->folder);
+    size_t at_name = 0, at_bytes = 0, prefix_len = strlen(l->b->key_prefix);
     kl_arena_init(&arena, 0);
     const char *name = kl_blob__xml_next(text, &at_name, l->d->name, &arena);
     const char *bytes = kl_blob__xml_next(text, &at_bytes, l->d->bytes, &arena);
@@ -106,7 +107,7 @@ static enum kl_rc show_item(struct listing *l, struct kl_slice text, struct kl_e
     if (!name || strncmp(name, l->prefix, strlen(l->prefix)) != 0 || !kl_parse_u64(kl_slice_str(bytes), &item.bytes)) {
         rc = kl_fail(err, KL_E_IO, "cannot parse the store's listing");
     } else {
-        item.path = name + folder;
+        item.path = name + prefix_len;
         rc = l->visitor->each(l->visitor->ctx, &item, err);
     }
     kl_arena_deinit(&arena);
@@ -114,7 +115,7 @@ static enum kl_rc show_item(struct listing *l, struct kl_slice text, struct kl_e
 }
 
 /* Saves the continuation token of a listing page, and visits all objects on the page. */
-static enum kl_rc show_page(struct listing *l, struct kl_slice page, struct kl_err *err) {
+static enum kl_rc visit_page(struct listing *l, struct kl_slice page, struct kl_err *err) {
     struct kl_slice item;
     struct kl_arena arena;
     size_t at = 0;
@@ -126,7 +127,7 @@ static enum kl_rc show_page(struct listing *l, struct kl_slice page, struct kl_e
     }
     kl_arena_deinit(&arena);
     for (at = 0; kl_blob__xml_element(page, &at, l->d->item, &item);) {
-        KL_TRY(show_item(l, item, err));
+        KL_TRY(visit_item(l, item, err));
     }
     return KL_OK;
 }
@@ -134,7 +135,7 @@ static enum kl_rc show_page(struct listing *l, struct kl_slice page, struct kl_e
 /* Requests the next page of a listing and visits its objects. */
 static enum kl_rc next_page(struct listing *l, struct kl_err *err) {
     struct kl_blob__request r;
-    struct kl_blob__answer a;
+    struct kl_blob__response a;
     kl_blob__begin(l->b, &r, "GET", NULL);
     for (size_t i = 0; i < KL_LEN(l->d->query) && l->d->query[i].name; i++) {
         kl_blob__query(&r, l->d->query[i].name, l->d->query[i].value);
@@ -143,21 +144,21 @@ static enum kl_rc next_page(struct listing *l, struct kl_err *err) {
     if (l->next.len > 0) {
         kl_blob__query(&r, l->d->token, l->next.data);
     }
-    kl_blob__answer_init(&a);
+    kl_blob__response_init(&a);
     enum kl_rc rc = kl_blob__send(l->b, &r, &a, l->until, err);
     if (rc == KL_OK) {
-        rc = show_page(l, kl_buf_view(&a.text), err);
+        rc = visit_page(l, kl_buf_view(&a.text), err);
     }
-    kl_blob__answer_deinit(&a);
+    kl_blob__response_deinit(&a);
     return rc;
 }
 
-enum kl_rc kl_blob__pages(struct kl_blob *b, const char *prefix, const struct kl_blob_visitor *v,
-    const struct kl_until *until, struct kl_err *err) {
-    kl_autofree char *whole = kl_xprintf("%s%s", b->folder, prefix);
+enum kl_rc kl_blob__list_remote(struct kl_blob *b, const char *prefix, const struct kl_blob_visitor *v,
+    const struct kl_deadline *until, struct kl_err *err) {
+    kl_autofree char *full_prefix = kl_xprintf("%s%s", b->key_prefix, prefix);
     struct listing l = {.b = b,
         .d = b->c.type == KL_BLOB_AZURE ? &azure_dialect : &s3_dialect,
-        .prefix = whole,
+        .prefix = full_prefix,
         .visitor = v,
         .until = until};
     enum kl_rc rc;

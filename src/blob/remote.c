@@ -6,14 +6,14 @@
 
 /* Checks that a string that goes into a header or URL has at most `max` bytes, all printable ASCII other than space.
  * Accepts NULL. */
-static enum kl_rc check_text(const char *what, const char *text, size_t max, struct kl_err *err) {
+static enum kl_rc check_text(const char *label, const char *text, size_t max, struct kl_err *err) {
     for (const char *p = text; text && *p; p++) {
         if (*p <= 0x20 || *p >= 0x7f) {
-            return kl_fail(err, KL_E_INVALID_INPUT, "%s must not contain spaces or special characters", what);
+            return kl_fail(err, KL_E_INVALID_INPUT, "%s must not contain spaces or special characters", label);
         }
     }
     if (text && strlen(text) > max) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "%s is longer than %zu bytes", what, max);
+        return kl_fail(err, KL_E_INVALID_INPUT, "%s is longer than %zu bytes", label, max);
     }
     return KL_OK;
 }
@@ -31,19 +31,19 @@ static bool is_loopback(struct kl_slice host) {
 /* Validates a URL of the form "scheme://host[:port][/path]" and sets *ret_host to its host and port. Plain HTTP
  * requires `allow_http` or a loopback host. */
 static enum kl_rc check_address(
-    const char *what, const char *url, bool allow_http, struct kl_slice *ret_host, struct kl_err *err) {
+    const char *label, const char *url, bool allow_http, struct kl_slice *ret_host, struct kl_err *err) {
     bool tls = strncmp(url, "https://", 8) == 0;
     if (!tls && strncmp(url, "http://", 7) != 0) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "%s must begin with https://", what);
+        return kl_fail(err, KL_E_INVALID_INPUT, "%s must begin with https://", label);
     }
-    KL_TRY(check_text(what, url, 500, err));
+    KL_TRY(check_text(label, url, 500, err));
     const char *host = url + (tls ? 8 : 7);
     *ret_host = kl_slice(host, strcspn(host, "/"));
     if (ret_host->len == 0 || ret_host->len > 250 || strpbrk(url, "?#@%\\\"'")) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "%s must be https://host[:port][/path]", what);
+        return kl_fail(err, KL_E_INVALID_INPUT, "%s must be https://host[:port][/path]", label);
     }
     if (!tls && !allow_http && !is_loopback(*ret_host)) {
-        kl_fail(err, KL_E_INVALID_INPUT, "%s uses http://, which sends the stored data unencrypted", what);
+        kl_fail(err, KL_E_INVALID_INPUT, "%s uses http://, which sends the stored data unencrypted", label);
         kl_err_hint(err, "Use https://, or set \"allow_http\": true in the storage's CONFIG.");
         return KL_E_INVALID_INPUT;
     }
@@ -69,14 +69,14 @@ static enum kl_rc split_base(struct kl_blob *b, struct kl_err *err) {
             "invalid bucket name \"%.80s\": expected 3 to 222 letters, digits, \"-\", \".\" or \"_\"", base);
     }
     b->bucket = kl_arena_dup(&b->arena, kl_slice(base, n)).ptr;
-    const char *folder = base + n + (base[n] == '/');
-    bool open = folder[0] && base[len - 1] != '/';
-    b->folder = kl_arena_printf(&b->arena, "%s%s", folder, open ? "/" : "");
-    if (strstr(b->folder, "//") || strstr(b->folder, "./") || strlen(b->folder) > 100) {
+    const char *path = base + n + (base[n] == '/');
+    bool needs_slash = path[0] && base[len - 1] != '/';
+    b->key_prefix = kl_arena_printf(&b->arena, "%s%s", path, needs_slash ? "/" : "");
+    if (strstr(b->key_prefix, "//") || strstr(b->key_prefix, "./") || strlen(b->key_prefix) > 100) {
         return kl_fail(err, KL_E_INVALID_INPUT,
             "the path in the bucket must have at most 100 bytes, and no empty, \".\" or \"..\" components");
     }
-    return check_text("the path in the bucket", b->folder, 100, err);
+    return check_text("the path in the bucket", b->key_prefix, 100, err);
 }
 
 static const char *default_endpoint(struct kl_blob *b) {
@@ -97,7 +97,7 @@ static bool is_virtual(const struct kl_blob *b) {
 }
 
 /* Validates the endpoint and sets the store's host, origin and root path. */
-static enum kl_rc find_place(struct kl_blob *b, struct kl_err *err) {
+static enum kl_rc resolve_address(struct kl_blob *b, struct kl_err *err) {
     const char *endpoint = b->c.endpoint ? b->c.endpoint : default_endpoint(b);
     struct kl_slice host;
     KL_TRY(check_address("\"endpoint\"", endpoint, b->c.allow_http, &host, err));
@@ -107,7 +107,7 @@ static enum kl_rc find_place(struct kl_blob *b, struct kl_err *err) {
         path_len--;
     }
     bool in_host = is_virtual(b);
-    b->here = is_loopback(host);
+    b->is_local = is_loopback(host);
     b->host = kl_arena_printf(&b->arena, "%s%s%.*s", in_host ? b->bucket : "", in_host ? "." : "", KL_FMT(host));
     b->origin = kl_arena_printf(&b->arena, "%.*s%s", (int)(host.ptr - endpoint), endpoint, b->host);
     b->root =
@@ -132,5 +132,5 @@ static enum kl_rc check_credentials(const struct kl_blob *b, struct kl_err *err)
 enum kl_rc kl_blob__open_remote(struct kl_blob *b, struct kl_err *err) {
     KL_TRY(split_base(b, err));
     KL_TRY(check_credentials(b, err));
-    return find_place(b, err);
+    return resolve_address(b, err);
 }

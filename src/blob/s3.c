@@ -9,7 +9,7 @@
 #define ABORT_MS 10000
 
 /* Adds a Content-MD5 header for GCS to verify. S3 needs none, because its signature covers the body. */
-static enum kl_rc add_sum(const struct kl_blob *b, struct kl_blob__request *r, struct kl_err *err) {
+static enum kl_rc add_md5(const struct kl_blob *b, struct kl_blob__request *r, struct kl_err *err) {
     char sum[80];
     if (b->c.type == KL_BLOB_GCS) {
         KL_TRY(kl_blob__digest(&r->body, KL_BLOB__MD5, sum, err));
@@ -18,9 +18,9 @@ static enum kl_rc add_sum(const struct kl_blob *b, struct kl_blob__request *r, s
     return KL_OK;
 }
 
-static enum kl_rc send_body(struct kl_blob *b, struct kl_blob__request *r, struct kl_blob__answer *a,
-    const struct kl_until *until, struct kl_err *err) {
-    enum kl_rc rc = add_sum(b, r, err);
+static enum kl_rc send_body(struct kl_blob *b, struct kl_blob__request *r, struct kl_blob__response *a,
+    const struct kl_deadline *until, struct kl_err *err) {
+    enum kl_rc rc = add_md5(b, r, err);
     if (rc != KL_OK) {
         kl_arena_deinit(&r->arena);
         return rc;
@@ -28,15 +28,15 @@ static enum kl_rc send_body(struct kl_blob *b, struct kl_blob__request *r, struc
     return kl_blob__send(b, r, a, until, err);
 }
 
-static enum kl_rc put_whole(
-    struct kl_blob *b, const char *path, struct kl_blob__source s, const struct kl_until *until, struct kl_err *err) {
+static enum kl_rc put_whole(struct kl_blob *b, const char *path, struct kl_blob__source s,
+    const struct kl_deadline *until, struct kl_err *err) {
     struct kl_blob__request r;
-    struct kl_blob__answer a;
+    struct kl_blob__response a;
     kl_blob__begin(b, &r, "PUT", path);
     r.body = s;
-    kl_blob__answer_init(&a);
+    kl_blob__response_init(&a);
     enum kl_rc rc = send_body(b, &r, &a, until, err);
-    kl_blob__answer_deinit(&a);
+    kl_blob__response_deinit(&a);
     return rc;
 }
 
@@ -46,44 +46,44 @@ struct upload {
     struct kl_blob *b;
     const char *path, *id;
     struct kl_blob__source source;
-    const struct kl_until *until;
+    const struct kl_deadline *until;
     struct kl_buf parts; /* XML body of the request that completes the upload */
     struct kl_arena arena;
 };
 
 static enum kl_rc begin_upload(struct upload *u, struct kl_err *err) {
     struct kl_blob__request r;
-    struct kl_blob__answer a;
+    struct kl_blob__response a;
     size_t at = 0;
     kl_blob__begin(u->b, &r, "POST", u->path);
     kl_blob__query(&r, "uploads", "");
-    kl_blob__answer_init(&a);
+    kl_blob__response_init(&a);
     enum kl_rc rc = kl_blob__send(u->b, &r, &a, u->until, err);
     if (rc == KL_OK) {
         u->id = kl_blob__xml_next(kl_buf_view(&a.text), &at, "UploadId", &u->arena);
         rc = u->id && u->id[0] ? KL_OK : kl_fail(err, KL_E_IO, "the store did not return an upload id");
     }
-    kl_blob__answer_deinit(&a);
+    kl_blob__response_deinit(&a);
     return rc;
 }
 
 /* Uploads one part and adds its number and ETag to u->parts. */
 static enum kl_rc put_part(struct upload *u, unsigned number, uint64_t offset, uint64_t size, struct kl_err *err) {
     struct kl_blob__request r;
-    struct kl_blob__answer a;
+    struct kl_blob__response a;
     char text[16];
     snprintf(text, sizeof text, "%u", number);
     kl_blob__begin(u->b, &r, "PUT", u->path);
     kl_blob__query(&r, "partNumber", text);
     kl_blob__query(&r, "uploadId", u->id);
     r.body = kl_blob__part(u->source, offset, size);
-    kl_blob__answer_init(&a);
+    kl_blob__response_init(&a);
     enum kl_rc rc = send_body(u->b, &r, &a, u->until, err);
     if (rc == KL_OK && (!a.etag[0] || strpbrk(a.etag, "<&"))) {
         rc = kl_fail(err, KL_E_IO, "the store did not return a valid ETag for a part");
     }
     kl_buf_printf(&u->parts, "<Part><PartNumber>%u</PartNumber><ETag>%s</ETag></Part>", number, a.etag);
-    kl_blob__answer_deinit(&a);
+    kl_blob__response_deinit(&a);
     return rc;
 }
 
@@ -92,23 +92,23 @@ static enum kl_rc put_part(struct upload *u, unsigned number, uint64_t offset, u
  * error. */
 static enum kl_rc complete(struct upload *u, struct kl_err *err) {
     struct kl_blob__request r;
-    struct kl_blob__answer a;
+    struct kl_blob__response a;
     uint64_t size = 0;
     kl_blob__begin(u->b, &r, "POST", u->path);
     kl_blob__query(&r, "uploadId", u->id);
     r.body = (struct kl_blob__source){.memory = kl_buf_view(&u->parts), .fd = -1, .size = u->parts.len};
-    kl_blob__answer_init(&a);
+    kl_blob__response_init(&a);
     enum kl_rc rc = kl_blob__send(u->b, &r, &a, u->until, err);
     if (rc == KL_OK && a.text.len > 0 && memmem(a.text.data, a.text.len, "<Error>", 7)) {
         size_t at = 0;
-        const char *why = kl_blob__xml_next(kl_buf_view(&a.text), &at, "Code", &u->arena);
-        rc = kl_fail(err, KL_E_IO, "the store could not complete the multipart upload: %.60s", why ? why : "");
+        const char *code = kl_blob__xml_next(kl_buf_view(&a.text), &at, "Code", &u->arena);
+        rc = kl_fail(err, KL_E_IO, "the store could not complete the multipart upload: %.60s", code ? code : "");
     } else if (rc == KL_E_NOT_FOUND) {
         struct kl_err other;
         bool done = kl_blob__head(u->b, u->path, &size, u->until, &other) == KL_OK;
         rc = done && size == u->source.size ? KL_OK : rc;
     }
-    kl_blob__answer_deinit(&a);
+    kl_blob__response_deinit(&a);
     return rc;
 }
 
@@ -116,16 +116,16 @@ static enum kl_rc complete(struct upload *u, struct kl_err *err) {
  * only logged. */
 static void abort_upload(struct upload *u) {
     struct kl_blob__request r;
-    struct kl_blob__answer a;
+    struct kl_blob__response a;
     struct kl_err err;
-    struct kl_until until = {.deadline_ns = kl_clock_mono_ns() + ABORT_MS * 1000000LL};
+    struct kl_deadline until = {.deadline_ns = kl_clock_mono_ns() + ABORT_MS * 1000000LL};
     kl_blob__begin(u->b, &r, "DELETE", u->path);
     kl_blob__query(&r, "uploadId", u->id);
-    kl_blob__answer_init(&a);
+    kl_blob__response_init(&a);
     if (kl_blob__send(u->b, &r, &a, &until, &err) != KL_OK) {
         kl_log_debug("blob", "cannot abort a multipart upload: %s", err.msg);
     }
-    kl_blob__answer_deinit(&a);
+    kl_blob__response_deinit(&a);
 }
 
 static enum kl_rc put_parts(struct upload *u, struct kl_err *err) {
@@ -140,8 +140,8 @@ static enum kl_rc put_parts(struct upload *u, struct kl_err *err) {
 }
 
 /* Uploads an object with one PUT or, if it exceeds part_bytes, as a multipart upload. */
-static enum kl_rc s3_put(
-    struct kl_blob *b, const char *path, struct kl_blob__source s, const struct kl_until *until, struct kl_err *err) {
+static enum kl_rc s3_put(struct kl_blob *b, const char *path, struct kl_blob__source s, const struct kl_deadline *until,
+    struct kl_err *err) {
     if (s.size <= b->c.part_bytes) {
         return put_whole(b, path, s, until, err);
     }
@@ -162,13 +162,13 @@ static enum kl_rc s3_put(
 const struct kl_blob__ops kl_blob__s3 = {.put = s3_put,
     .get = kl_blob__fetch,
     .size = kl_blob__head,
-    .list = kl_blob__pages,
-    .remove = kl_blob__erase,
+    .list = kl_blob__list_remote,
+    .remove = kl_blob__delete_remote,
     .sign = kl_blob__s3_sign};
 const struct kl_blob__ops kl_blob__gcs = {.put = s3_put,
     .get = kl_blob__fetch,
     .size = kl_blob__head,
-    .list = kl_blob__pages,
-    .remove = kl_blob__erase,
+    .list = kl_blob__list_remote,
+    .remove = kl_blob__delete_remote,
     .sign = kl_blob__gcs_sign,
     .forget_token = kl_blob__gcs_forget_token};

@@ -22,7 +22,7 @@
 #define HEAD_BYTES (1 + NONCE_BYTES + TAG_BYTES)
 #define CREDENTIALS_MAX (1 << 20)
 
-static EVP_CIPHER_CTX *start(struct kl_slice secret, const char *id, const uint8_t *nonce, bool encrypt) {
+static EVP_CIPHER_CTX *start_cipher(struct kl_slice secret, const char *id, const uint8_t *nonce, bool encrypt) {
     uint8_t key[KEY_BYTES];
     unsigned n = sizeof key;
     int ignored;
@@ -48,27 +48,27 @@ enum kl_rc kl_blob_seal(struct kl_slice secret, const char *id, const char *cred
     uint8_t *text = kl_xmalloc(HEAD_BYTES + len), *tag = text + 1 + NONCE_BYTES;
     text[0] = VERSION;
     kl_random_bytes(text + 1, NONCE_BYTES);
-    EVP_CIPHER_CTX *c = start(secret, id, text + 1, true);
+    EVP_CIPHER_CTX *c = start_cipher(secret, id, text + 1, true);
     bool ok = c && EVP_CipherUpdate(c, text + HEAD_BYTES, &n, (const uint8_t *)credentials, (int)len) == 1 &&
               EVP_CipherFinal_ex(c, text + HEAD_BYTES + n, &end) == 1 &&
               EVP_CIPHER_CTX_ctrl(c, EVP_CTRL_GCM_GET_TAG, TAG_BYTES, tag) == 1;
     kl_buf_puts(&out, "{\"sealed\":\"");
     kl_base64_encode(&out, kl_slice(text, HEAD_BYTES + len), false);
     kl_buf_puts(&out, "\"}");
-    const char *kept = ok && !out.failed ? kl_arena_dup(arena, kl_buf_view(&out)).ptr : NULL;
+    const char *sealed = ok && !out.failed ? kl_arena_dup(arena, kl_buf_view(&out)).ptr : NULL;
     EVP_CIPHER_CTX_free(c);
     free(text);
     kl_buf_deinit(&out);
-    if (!kept) {
+    if (!sealed) {
         return kl_fail(err, ok ? KL_E_NOMEM : KL_E_INTERNAL, "cannot encrypt the credentials");
     }
-    *ret = kept;
+    *ret = sealed;
     return KL_OK;
 }
 
 /* Decrypts credentials into the arena. Returns NULL if the data is invalid, the secret or id is wrong, or the arena is
  * full. */
-static const char *open_text(struct kl_slice secret, const char *id, struct kl_slice sealed, struct kl_arena *arena) {
+static const char *decrypt(struct kl_slice secret, const char *id, struct kl_slice sealed, struct kl_arena *arena) {
     const uint8_t *p = (const uint8_t *)sealed.ptr;
     uint8_t tag[TAG_BYTES];
     int n = 0, end = 0;
@@ -77,7 +77,7 @@ static const char *open_text(struct kl_slice secret, const char *id, struct kl_s
     }
     size_t len = sealed.len - HEAD_BYTES;
     uint8_t *out = kl_arena_calloc(arena, len + 1, 1);
-    EVP_CIPHER_CTX *c = out ? start(secret, id, p + 1, false) : NULL;
+    EVP_CIPHER_CTX *c = out ? start_cipher(secret, id, p + 1, false) : NULL;
     memcpy(tag, p + 1 + NONCE_BYTES, TAG_BYTES);
     bool ok = c && EVP_CipherUpdate(c, out, &n, p + HEAD_BYTES, (int)len) == 1 &&
               EVP_CIPHER_CTX_ctrl(c, EVP_CTRL_GCM_SET_TAG, TAG_BYTES, tag) == 1 &&
@@ -91,7 +91,7 @@ enum kl_rc kl_blob_unseal(struct kl_slice secret, const char *id, const char *se
     struct kl_buf raw = {0};
     struct kl_slice text = kl_json_text(kl_slice_str(sealed), "sealed", arena);
     const char *clear =
-        text.ptr && kl_base64_decode(&raw, text, false) ? open_text(secret, id, kl_buf_view(&raw), arena) : NULL;
+        text.ptr && kl_base64_decode(&raw, text, false) ? decrypt(secret, id, kl_buf_view(&raw), arena) : NULL;
     kl_buf_deinit(&raw);
     if (!clear) {
         return kl_fail(err, KL_E_INVALID_CREDENTIALS,

@@ -13,7 +13,7 @@
 #define BACKOFF_MS 100
 #define BACKOFF_MAX_MS 10000
 #define RETRY_AFTER_MAX_MS 30000
-#define LOOK_MS 50
+#define POLL_MS 50
 #define REQUEST_BYTES ((size_t)1 << 20)
 
 /* ---- building requests ---- */
@@ -24,7 +24,7 @@ void kl_blob__begin(struct kl_blob *b, struct kl_blob__request *r, const char *m
     struct kl_buf path = {0};
     kl_buf_puts(&path, b->root);
     if (object) {
-        kl_percent_encode(&path, kl_slice_str(b->folder), "/");
+        kl_percent_encode(&path, kl_slice_str(b->key_prefix), "/");
         kl_percent_encode(&path, kl_slice_str(object), "/");
     } else if (path.len > 1) {
         path.len--; /* drop the trailing slash, which leaves "/bucket" */
@@ -57,22 +57,22 @@ void kl_blob__header(struct kl_blob__request *r, const char *name, const char *f
     kl_buf_deinit(&value);
 }
 
-static void clear_answer(struct kl_blob__answer *a) {
+static void clear_response(struct kl_blob__response *a) {
     struct kl_buf text = a->text;
     kl_buf_clear(&text);
-    *a = (struct kl_blob__answer){.bytes = UINT64_MAX, .range_from = 1, .text = text};
+    *a = (struct kl_blob__response){.bytes = UINT64_MAX, .range_from = 1, .text = text};
 }
 
-void kl_blob__answer_init(struct kl_blob__answer *a) {
-    *a = (struct kl_blob__answer){0};
-    clear_answer(a);
+void kl_blob__response_init(struct kl_blob__response *a) {
+    *a = (struct kl_blob__response){0};
+    clear_response(a);
 }
 
-void kl_blob__answer_deinit(struct kl_blob__answer *a) { kl_buf_deinit(&a->text); }
+void kl_blob__response_deinit(struct kl_blob__response *a) { kl_buf_deinit(&a->text); }
 
 /* ---- errors ---- */
 
-enum kl_rc kl_blob__say(
+enum kl_rc kl_blob__prefix_error(
     const struct kl_blob *b, const char *doing, const char *object, enum kl_rc rc, struct kl_err *err) {
     static const char *const types[] = {"filesystem", "s3", "gcs", "azure"};
     if (rc != KL_OK && rc != KL_E_END) {
@@ -84,7 +84,8 @@ enum kl_rc kl_blob__say(
 
 /* Extracts the code and message from an error response, which is XML or, from Google's token service, JSON. Missing
  * values become empty strings. */
-static void read_reason(const struct kl_blob__answer *a, struct kl_arena *arena, const char **code, const char **text) {
+static void read_reason(
+    const struct kl_blob__response *a, struct kl_arena *arena, const char **code, const char **text) {
     size_t at = 0;
     *code = kl_blob__xml_next(kl_buf_view(&a->text), &at, "Code", arena);
     at = 0;
@@ -98,7 +99,7 @@ static void read_reason(const struct kl_blob__answer *a, struct kl_arena *arena,
 }
 
 /* Returns true if text from a response may contain a credential. A store, or an impostor, can echo the request. */
-static bool tells_secret(const struct kl_blob *b, const char *text) {
+static bool contains_secret(const struct kl_blob *b, const char *text) {
     const char *const secrets[] = {b->c.key, b->c.token};
     for (size_t i = 0; i < KL_LEN(secrets); i++) {
         if (secrets[i] && secrets[i][0] && strstr(text, secrets[i])) {
@@ -108,7 +109,7 @@ static bool tells_secret(const struct kl_blob *b, const char *text) {
     return strstr(text, "sig=") || strstr(text, "Bearer ");
 }
 
-static void hint(const struct kl_blob__answer *a, const char *code, struct kl_err *err) {
+static void add_hint(const struct kl_blob__response *a, const char *code, struct kl_err *err) {
     if (strstr(code, "Skewed") || strstr(code, "NotYetValid")) {
         kl_err_hint(err, "The system clock is wrong. Set it to the correct time.");
     } else if (a->status == 401 || a->status == 403) {
@@ -122,8 +123,8 @@ static void hint(const struct kl_blob__answer *a, const char *code, struct kl_er
 
 /* Converts a non-2xx response to an error with a hint. The store's message is omitted if it may contain a
  * credential. */
-static enum kl_rc refused(
-    struct kl_blob *b, struct kl_blob__request *r, const struct kl_blob__answer *a, struct kl_err *err) {
+static enum kl_rc fail_with_status(
+    struct kl_blob *b, struct kl_blob__request *r, const struct kl_blob__response *a, struct kl_err *err) {
     const char *code, *text;
     read_reason(a, &r->arena, &code, &text);
     enum kl_rc rc = KL_E_IO;
@@ -135,17 +136,17 @@ static enum kl_rc refused(
         rc = KL_E_INVALID_INPUT;
     }
     size_t line = strcspn(text, "\r\n");
-    if (tells_secret(b, text) || tells_secret(b, code)) {
+    if (contains_secret(b, text) || contains_secret(b, code)) {
         code = "";
         line = 0;
     }
     kl_fail(err, rc, "the store returned status %d%s%.60s%s%.*s", a->status, code[0] ? " " : "", code, line ? ": " : "",
         (int)KL_MIN(line, (size_t)160), text);
-    hint(a, code, err);
+    add_hint(a, code, err);
     return rc;
 }
 
-static bool may_pass(int status) {
+static bool is_transient(int status) {
     return status == 408 || status == 429 || (status >= 500 && status != 501 && status != 505);
 }
 
@@ -153,29 +154,29 @@ static bool may_pass(int status) {
 
 /* Sleeps for the backoff time before a retry. Returns an error if the deadline passes or the caller cancels in the
  * meantime. */
-static enum kl_rc wait_turn(
-    unsigned attempt, const struct kl_blob__answer *a, const struct kl_until *until, struct kl_err *err) {
+static enum kl_rc back_off(
+    unsigned attempt, const struct kl_blob__response *a, const struct kl_deadline *until, struct kl_err *err) {
     int64_t most = KL_MIN((int64_t)BACKOFF_MS << KL_MIN(attempt, 10u), (int64_t)BACKOFF_MAX_MS);
     int64_t wait_ms = (int64_t)kl_random_below((uint64_t)most + 1);
     wait_ms = KL_MAX(wait_ms, KL_MIN(a->retry_after_ms, (int64_t)RETRY_AFTER_MAX_MS));
     int64_t end_ns = kl_clock_mono_ns() + wait_ms * 1000000;
     for (int64_t left; (left = end_ns - kl_clock_mono_ns()) > 0;) {
-        struct kl_err why;
-        enum kl_rc rc = kl_blob__check_until(until, &why);
+        struct kl_err until_err;
+        enum kl_rc rc = kl_blob__check_until(until, &until_err);
         if (rc != KL_OK) { /* keep the last attempt's error in the message */
-            kl_err_prefix(err, "%s after %u attempts; last error", why.msg, attempt + 1);
+            kl_err_prefix(err, "%s after %u attempts; last error", until_err.msg, attempt + 1);
             return err->rc = rc;
         }
-        struct timespec t = {.tv_nsec = KL_MIN(left, (int64_t)LOOK_MS * 1000000)};
+        struct timespec t = {.tv_nsec = KL_MIN(left, (int64_t)POLL_MS * 1000000)};
         nanosleep(&t, NULL);
     }
     return KL_OK;
 }
 
 /* Signs and sends a request once. Returns KL_E_AGAIN if the failure is transient. */
-static enum kl_rc attempt_once(struct kl_blob *b, struct kl_blob__request *r, struct kl_blob__answer *a,
-    const struct kl_until *until, struct kl_err *err) {
-    clear_answer(a);
+static enum kl_rc attempt_once(struct kl_blob *b, struct kl_blob__request *r, struct kl_blob__response *a,
+    const struct kl_deadline *until, struct kl_err *err) {
+    clear_response(a);
     if (r->sink) {
         kl_blob__rewind(r->sink);
     }
@@ -187,12 +188,12 @@ static enum kl_rc attempt_once(struct kl_blob *b, struct kl_blob__request *r, st
     if (a->status / 100 == 2) {
         return KL_OK;
     }
-    enum kl_rc rc = refused(b, r, a, err);
-    return may_pass(a->status) ? KL_E_AGAIN : rc;
+    enum kl_rc rc = fail_with_status(b, r, a, err);
+    return is_transient(a->status) ? KL_E_AGAIN : rc;
 }
 
-enum kl_rc kl_blob__send(struct kl_blob *b, struct kl_blob__request *r, struct kl_blob__answer *a,
-    const struct kl_until *until, struct kl_err *err) {
+enum kl_rc kl_blob__send(struct kl_blob *b, struct kl_blob__request *r, struct kl_blob__response *a,
+    const struct kl_deadline *until, struct kl_err *err) {
     unsigned n_headers = r->n_headers;
     struct kl_err local;
     enum kl_rc rc;
@@ -213,7 +214,7 @@ enum kl_rc kl_blob__send(struct kl_blob *b, struct kl_blob__request *r, struct k
             rc = err->rc = KL_E_IO;
             break;
         }
-        rc = wait_turn(attempt, a, until, err);
+        rc = back_off(attempt, a, until, err);
         if (rc != KL_OK) {
             break;
         }

@@ -20,7 +20,7 @@ static void put_json(struct kl_buf *out, const char *name, const char *value) {
     kl_buf_putc(out, ',');
 }
 
-static void put_statement(const struct kl_blob *b, int64_t now_s, struct kl_buf *out) {
+static void put_assertion(const struct kl_blob *b, int64_t now_s, struct kl_buf *out) {
     struct kl_buf claims = {0};
     kl_buf_putc(&claims, '{');
     put_json(&claims, "iss", b->c.key_id);
@@ -35,7 +35,7 @@ static void put_statement(const struct kl_blob *b, int64_t now_s, struct kl_buf 
 
 /* Appends '.' and the RS256 signature of the current contents of `text`. Returns false if signing fails, for example
  * because `pem` is not an RSA private key. */
-static bool sign_statement(const char *pem, struct kl_buf *text) {
+static bool sign_assertion(const char *pem, struct kl_buf *text) {
     BIO *in = BIO_new_mem_buf(pem, -1);
     EVP_PKEY *key = in ? PEM_read_bio_PrivateKey(in, NULL, NULL, NULL) : NULL;
     EVP_MD_CTX *md = EVP_MD_CTX_new();
@@ -67,33 +67,33 @@ static enum kl_rc read_token(struct kl_slice json, char **ret, int64_t *ret_life
 }
 
 /* Requests an access token from the token service, and gets its lifetime in seconds. The caller frees *ret. */
-static enum kl_rc fetch(
-    struct kl_blob *b, char **ret, int64_t *ret_life_s, const struct kl_until *until, struct kl_err *err) {
+static enum kl_rc fetch_token(
+    struct kl_blob *b, char **ret, int64_t *ret_life_s, const struct kl_deadline *until, struct kl_err *err) {
     struct kl_blob__request r;
-    struct kl_blob__answer a;
-    struct kl_buf statement = {0}, body = {0};
-    put_statement(b, kl_clock_wall_us() / 1000000, &statement);
+    struct kl_blob__response a;
+    struct kl_buf assertion = {0}, body = {0};
+    put_assertion(b, kl_clock_wall_us() / 1000000, &assertion);
     enum kl_rc rc = KL_OK;
-    if (!sign_statement(b->c.key, &statement)) {
+    if (!sign_assertion(b->c.key, &assertion)) {
         rc = kl_fail(err, KL_E_INVALID_INPUT, "the service account's private_key is not an RSA key in PEM format");
     } else {
         kl_buf_puts(&body, "grant_type=" GRANT "&assertion=");
-        kl_buf_slice(&body, kl_buf_view(&statement));
+        kl_buf_slice(&body, kl_buf_view(&assertion));
         kl_blob__begin(b, &r, "POST", NULL);
         r.url = b->c.token_url;
         kl_blob__header(&r, "Content-Type", "application/x-www-form-urlencoded");
         r.body.memory = kl_buf_view(&body);
         r.body.size = body.len;
-        kl_blob__answer_init(&a);
+        kl_blob__response_init(&a);
         rc = kl_blob__send(b, &r, &a, until, err);
         if (rc == KL_OK) {
             rc = read_token(kl_buf_view(&a.text), ret, ret_life_s, err);
         } else {
             kl_err_prefix(err, "cannot get a token for \"%.100s\"", b->c.key_id);
         }
-        kl_blob__answer_deinit(&a);
+        kl_blob__response_deinit(&a);
     }
-    kl_buf_deinit(&statement);
+    kl_buf_deinit(&assertion);
     kl_buf_deinit(&body);
     return rc;
 }
@@ -105,7 +105,7 @@ void kl_blob__gcs_forget_token(struct kl_blob *b) {
 }
 
 /* Returns a copy of the cached token, which the caller frees, or NULL if there is none or it has expired. */
-static char *known_token(struct kl_blob *b) {
+static char *cached_token(struct kl_blob *b) {
     pthread_mutex_lock(&b->lock);
     bool good = b->access_token && kl_clock_mono_ns() < b->access_until_ns;
     char *copy = good ? kl_xstrdup(b->access_token) : NULL;
@@ -114,11 +114,11 @@ static char *known_token(struct kl_blob *b) {
 }
 
 enum kl_rc kl_blob__gcs_sign(
-    struct kl_blob *b, struct kl_blob__request *r, const struct kl_until *until, struct kl_err *err) {
-    char *token = known_token(b);
+    struct kl_blob *b, struct kl_blob__request *r, const struct kl_deadline *until, struct kl_err *err) {
+    char *token = cached_token(b);
     if (!token) {
         int64_t life_s = 0;
-        KL_TRY(fetch(b, &token, &life_s, until, err));
+        KL_TRY(fetch_token(b, &token, &life_s, until, err));
         pthread_mutex_lock(&b->lock);
         free(b->access_token);
         b->access_token = kl_xstrdup(token);

@@ -105,6 +105,6 @@ enum kl_rc kl_blob__s3_sign_at(struct kl_blob *b, struct kl_blob__request *r, in
 }
 
 enum kl_rc kl_blob__s3_sign(
-    struct kl_blob *b, struct kl_blob__request *r, const struct kl_until *until, struct kl_err *err) {
+    struct kl_blob *b, struct kl_blob__request *r, const struct kl_deadline *until, struct kl_err *err) {
     return kl_blob__s3_sign_at(b, r, kl_clock_wall_us() / 1000000, err);
 }

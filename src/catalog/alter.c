@@ -88,11 +88,11 @@ static bool index_uses(const struct kl_index *x, uint32_t column_id) {
 
 /* Returns KL_E_EXEC if the column is the owner column, or if an index, a CHECK constraint or a topic filter depends on
  * it. `action`, such as "be dropped", completes the error message. */
-static enum kl_rc refuse_used(
-    const struct next_version *n, const struct kl_column *c, const char *what, struct kl_err *err) {
+static enum kl_rc reject_if_used(
+    const struct next_version *n, const struct kl_column *c, const char *action, struct kl_err *err) {
     const struct kl_table *t = &n->spec;
     if (c->id == t->options.owner_column) {
-        kl_fail(err, KL_E_EXEC, "column \"%s\" is the OWNER_COLUMN and cannot %s", c->name, what);
+        kl_fail(err, KL_E_EXEC, "column \"%s\" is the OWNER_COLUMN and cannot %s", c->name, action);
         kl_err_hint(err, "Run ALTER TABLE %s.%s SET (OWNER_COLUMN = NULL) first.", t->ns, t->name);
         return KL_E_EXEC;
     }
@@ -100,7 +100,7 @@ static enum kl_rc refuse_used(
         const struct kl_index *x = &t->indexes[i];
         if (index_uses(x, c->id)) {
             kl_fail(err, KL_E_EXEC, "column \"%s\" is used by %s \"%s\" and cannot %s", c->name,
-                x->constraint ? "UNIQUE constraint" : "index", x->name, what);
+                x->constraint ? "UNIQUE constraint" : "index", x->name, action);
             if (x->constraint) {
                 kl_err_hint(err, "Run ALTER TABLE %s.%s DROP CONSTRAINT %s first.", t->ns, t->name, x->name);
             } else {
@@ -110,28 +110,28 @@ static enum kl_rc refuse_used(
         }
     }
     for (size_t i = 0; i < t->n_checks; i++) {
-        if (kl_catalog__check_uses(t->checks[i].expr, kl_slice_str(c->name))) {
+        if (kl_catalog__expr_uses_column(t->checks[i].expr, kl_slice_str(c->name))) {
             kl_fail(err, KL_E_EXEC, "column \"%s\" is used by CHECK constraint \"%s\" and cannot %s", c->name,
-                t->checks[i].name, what);
+                t->checks[i].name, action);
             kl_err_hint(err, "Run ALTER TABLE %s.%s DROP CONSTRAINT %s first.", t->ns, t->name, t->checks[i].name);
             return KL_E_EXEC;
         }
     }
-    return kl_catalog__refuse_in_filter(n->catalog, t, kl_slice_str(c->name), what, err);
+    return kl_catalog__reject_if_in_topic_filter(n->catalog, t, kl_slice_str(c->name), action, err);
 }
 
 /* Removes the indexes and CHECK constraints that use a column that is being dropped. */
-static enum kl_rc drop_users(struct next_version *n, const struct kl_column *c, struct kl_err *err) {
+static enum kl_rc drop_dependents(struct next_version *n, const struct kl_column *c, struct kl_err *err) {
     struct kl_table *t = &n->spec;
     size_t indexes = 0, checks = 0;
-    KL_TRY(kl_catalog__room(t, 0, 0, n->arena, err));
+    KL_TRY(kl_catalog__reserve(t, 0, 0, n->arena, err));
     for (size_t i = 0; i < t->n_indexes; i++) {
         if (!index_uses(&t->indexes[i], c->id)) {
             t->indexes[indexes++] = t->indexes[i];
         }
     }
     for (size_t i = 0; i < t->n_checks; i++) {
-        if (!kl_catalog__check_uses(t->checks[i].expr, kl_slice_str(c->name))) {
+        if (!kl_catalog__expr_uses_column(t->checks[i].expr, kl_slice_str(c->name))) {
             t->checks[checks++] = t->checks[i];
         }
     }
@@ -150,8 +150,8 @@ static enum kl_rc drop_column(struct next_version *n, const struct kl_alter *alt
     if (n->n_cols == 1) {
         return kl_fail(err, KL_E_EXEC, "column \"%s\" is the last column and cannot be dropped", n->cols[i].name);
     }
-    KL_TRY(drop_users(n, &n->cols[i], err));
-    KL_TRY(refuse_used(n, &n->cols[i], "be dropped", err));
+    KL_TRY(drop_dependents(n, &n->cols[i], err));
+    KL_TRY(reject_if_used(n, &n->cols[i], "be dropped", err));
     KL_TRY(kl_catalog__drop_keys_of_column(&n->spec, n->cols[i].id, n->arena, err));
     n->n_cols--;
     memmove(&n->cols[i], &n->cols[i + 1], (n->n_cols - (size_t)i) * sizeof(*n->cols));
@@ -161,11 +161,11 @@ static enum kl_rc drop_column(struct next_version *n, const struct kl_alter *alt
 
 static enum kl_rc rename_in_checks(
     struct next_version *n, struct kl_slice from, struct kl_slice to, struct kl_err *err) {
-    KL_TRY(kl_catalog__room(&n->spec, 0, 0, n->arena, err));
+    KL_TRY(kl_catalog__reserve(&n->spec, 0, 0, n->arena, err));
     for (size_t i = 0; i < n->spec.n_checks; i++) {
         struct kl_check *k = &n->spec.checks[i];
-        if (kl_catalog__check_uses(k->expr, from)) {
-            k->expr = kl_catalog__check_rename(k->expr, from, to, n->arena);
+        if (kl_catalog__expr_uses_column(k->expr, from)) {
+            k->expr = kl_catalog__expr_rename_column(k->expr, from, to, n->arena);
             if (!k->expr) {
                 return kl_catalog__too_large(err);
             }
@@ -186,7 +186,8 @@ static enum kl_rc rename_column(struct next_version *n, const struct kl_alter *a
     if (other >= 0) {
         return kl_fail(err, KL_E_EXISTS, "Column '%.*s' already exists", KL_FMT(alter->new_name));
     }
-    KL_TRY(kl_catalog__refuse_in_filter(n->catalog, &n->spec, kl_slice_str(n->cols[i].name), "be renamed", err));
+    KL_TRY(
+        kl_catalog__reject_if_in_topic_filter(n->catalog, &n->spec, kl_slice_str(n->cols[i].name), "be renamed", err));
     KL_TRY(rename_in_checks(n, kl_slice_str(n->cols[i].name), alter->new_name, err));
     n->cols[i].name = kl_arena_dup(n->arena, alter->new_name).ptr;
     n->changed = true;
@@ -255,7 +256,7 @@ static enum kl_rc cast_column(struct next_version *n, struct kl_column *c, struc
         kl_err_hint(err, "Add another column, and fill it with an UPDATE.");
         return KL_E_EXEC;
     }
-    KL_TRY(refuse_used(n, c, "change its type", err));
+    KL_TRY(reject_if_used(n, c, "change its type", err));
     struct kl_val missing = c->missing;
     struct kl_default def = c->def;
     enum kl_rc rc = kl_val_cast(&missing, type, KL_CAST_EXPLICIT, n->arena, &c->missing, err);
@@ -289,25 +290,25 @@ static enum kl_rc change_type(struct next_version *n, const struct kl_alter *alt
 
 /* Updates the columns of an altered enum type. Rejects renaming a label if a key, index or condition uses the column,
  * because key and index entries contain the label's text, and conditions may contain it. */
-static enum kl_rc renew_enum(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
-    const struct kl_enum *was = alter->old_enum, *is = alter->declared.enum_type;
+static enum kl_rc update_enum_columns(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
+    const struct kl_enum *before = alter->old_enum, *after = alter->declared.enum_type;
     for (struct kl_column *c = n->cols; c < n->cols + n->n_cols; c++) {
-        if (!kl_catalog__has_enum(c, was)) {
+        if (!kl_catalog__has_enum(c, before)) {
             continue;
         }
-        if (kl_catalog__renamed_label(was, is) >= 0) {
+        if (kl_catalog__renamed_label(before, after) >= 0) {
             if (c->pk_pos) {
                 return kl_fail(
                     err, KL_E_EXEC, "column \"%s\" is a PRIMARY KEY and cannot have a label renamed", c->name);
             }
-            KL_TRY(refuse_used(n, c, "have a label renamed", err));
-            KL_TRY(kl_catalog__refuse_in_foreign_key(&n->spec, c, "have a label renamed", err));
+            KL_TRY(reject_if_used(n, c, "have a label renamed", err));
+            KL_TRY(kl_catalog__reject_if_in_foreign_key(&n->spec, c, "have a label renamed", err));
         }
-        kl_catalog__follow_label(was, is, &c->missing);
+        kl_catalog__apply_label_rename(before, after, &c->missing);
         if (c->def.kind == KL_DEFAULT_LITERAL) {
-            kl_catalog__follow_label(was, is, &c->def.value);
+            kl_catalog__apply_label_rename(before, after, &c->def.value);
         }
-        c->declared.enum_type = is;
+        c->declared.enum_type = after;
     }
     n->changed = true;
     return KL_OK;
@@ -371,7 +372,7 @@ static enum kl_rc rename_table(struct next_version *n, const struct kl_alter *al
 
 static enum kl_rc add_check(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     struct kl_check_def def = {.name = alter->new_name, .expr = alter->check};
-    KL_TRY(kl_catalog__room(&n->spec, 0, 1, n->arena, err));
+    KL_TRY(kl_catalog__reserve(&n->spec, 0, 1, n->arena, err));
     n->changed = true;
     return kl_catalog__add_check(n->catalog, &n->spec, &def, n->arena, err);
 }
@@ -379,7 +380,7 @@ static enum kl_rc add_check(struct next_version *n, const struct kl_alter *alter
 /* Drops a foreign key or marks it as validated. The key must exist. */
 static enum kl_rc change_foreign_key(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     struct kl_table *t = &n->spec;
-    KL_TRY(kl_catalog__own_foreign_keys(t, n->arena, err));
+    KL_TRY(kl_catalog__unshare_foreign_keys(t, n->arena, err));
     size_t i = (size_t)(kl_table_foreign_key(t, alter->column) - t->foreign_keys);
     n->changed = alter->op != KL_ALTER_VALIDATE || t->foreign_keys[i].rules.not_valid;
     t->foreign_keys[i].rules.not_valid = false;
@@ -391,7 +392,7 @@ static enum kl_rc change_foreign_key(struct next_version *n, const struct kl_alt
 }
 
 static enum kl_rc drop_check(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
-    KL_TRY(kl_catalog__room(&n->spec, 0, 0, n->arena, err));
+    KL_TRY(kl_catalog__reserve(&n->spec, 0, 0, n->arena, err));
     struct kl_table *t = &n->spec;
     for (size_t i = 0; i < t->n_checks; i++) {
         if (kl_slice_ieq_str(alter->column, t->checks[i].name)) {
@@ -418,7 +419,7 @@ static enum kl_rc add_key(struct next_version *n, const struct kl_alter *alter, 
         n->cols[i].pk_pos = (uint8_t)(k + 1);
     }
     n->changed = true;
-    return kl_catalog__name_key(&n->spec, alter->new_name, n->arena, err);
+    return kl_catalog__set_pk_name(&n->spec, alter->new_name, n->arena, err);
 }
 
 static enum kl_rc drop_key(struct next_version *n, struct kl_err *err) {
@@ -426,7 +427,7 @@ static enum kl_rc drop_key(struct next_version *n, struct kl_err *err) {
         n->cols[i].pk_pos = 0;
     }
     n->changed = true;
-    return kl_catalog__name_key(&n->spec, KL_SLICE_NONE, n->arena, err);
+    return kl_catalog__set_pk_name(&n->spec, KL_SLICE_NONE, n->arena, err);
 }
 
 /* Returns a pointer to the name field of the index, CHECK constraint or foreign key with this name, or NULL. */
@@ -446,8 +447,8 @@ static enum kl_rc rename_constraint(struct next_version *n, const struct kl_alte
     struct kl_table *t = &n->spec;
     struct kl_slice name = alter->new_name;
     KL_TRY(kl_name_check("constraint", name, err));
-    KL_TRY(kl_catalog__room(t, 0, 0, n->arena, err));
-    KL_TRY(kl_catalog__own_foreign_keys(t, n->arena, err));
+    KL_TRY(kl_catalog__reserve(t, 0, 0, n->arena, err));
+    KL_TRY(kl_catalog__unshare_foreign_keys(t, n->arena, err));
     const char **at = find_constraint(t, alter->column);
     if (!at && !kl_slice_ieq_str(alter->column, t->pk_name)) {
         return kl_fail(err, KL_E_NOT_FOUND, "constraint \"%.*s\" of relation \"%s\" does not exist",
@@ -460,7 +461,7 @@ static enum kl_rc rename_constraint(struct next_version *n, const struct kl_alte
     }
     n->changed = true;
     if (!at) {
-        return kl_catalog__name_key(t, name, n->arena, err);
+        return kl_catalog__set_pk_name(t, name, n->arena, err);
     }
     *at = kl_catalog__text(n->arena, name);
     return *at ? KL_OK : kl_catalog__too_large(err);
@@ -515,7 +516,7 @@ static enum kl_rc apply(struct next_version *n, const struct kl_alter *alter, st
     }
     switch (alter->op) {
     case KL_ALTER_ENUM:
-        return renew_enum(n, alter, err);
+        return update_enum_columns(n, alter, err);
     case KL_ALTER_ADD:
         return add_column(n, alter, err);
     case KL_ALTER_DROP:
@@ -577,7 +578,7 @@ static enum kl_rc apply(struct next_version *n, const struct kl_alter *alter, st
     KL_UNREACHABLE();
 }
 
-static enum kl_rc start(struct next_version *n, const struct kl_table *t, struct kl_err *err) {
+static enum kl_rc begin_version(struct next_version *n, const struct kl_table *t, struct kl_err *err) {
     n->spec = kl_catalog__spec(t);
     n->cols = KL_ARENA_ARRAY(n->arena, struct kl_column, t->n_cols + 1);
     if (!n->cols) {
@@ -589,7 +590,7 @@ static enum kl_rc start(struct next_version *n, const struct kl_table *t, struct
 }
 
 /* Stores the altered table. Appends a schema version, or updates the current one if n->same_version is set. */
-static enum kl_rc finish(struct kl_catalog *c, struct next_version *n, int64_t now_us, struct kl_err *err) {
+static enum kl_rc store_version(struct kl_catalog *c, struct next_version *n, int64_t now_us, struct kl_err *err) {
     struct kl_table *spec = &n->spec;
     if (!n->same_version && spec->n_versions >= KL_TABLE_VERSIONS_MAX) {
         return kl_fail(err, KL_E_EXEC, "table %s.%s has reached the limit of %d schema versions", spec->ns, spec->name,
@@ -624,12 +625,12 @@ enum kl_rc kl_cat_alter_table(struct kl_catalog *c, struct kl_slice ns, struct k
     kl_arena_init(&arena, KL_CATALOG_RECORD_MAX * 4);
     struct next_version n = {.arena = &arena, .catalog = c};
     uint32_t version = t->version;
-    enum kl_rc rc = start(&n, t, err);
+    enum kl_rc rc = begin_version(&n, t, err);
     if (rc == KL_OK) {
         rc = apply(&n, alter, err);
     }
     if (rc == KL_OK && n.changed) {
-        rc = finish(c, &n, now_us, err);
+        rc = store_version(c, &n, now_us, err);
         version += !n.same_version;
     }
     kl_arena_deinit(&arena);

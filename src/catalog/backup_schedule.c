@@ -17,11 +17,11 @@ enum flag { PAUSED = 1, WITH_LOG = 2 }; /* older servers treat a schedule with W
 #define KEY_BYTES 80
 #define RECORD_BYTES ((size_t)1 << 20)
 
-static struct kl_slice key_of(struct kl_slice name, char room[KEY_BYTES]) {
+static struct kl_slice key_of(struct kl_slice name, char buffer[KEY_BYTES]) {
     KL_ASSERT(name.len < KEY_BYTES);
-    room[0] = KL_META_BACKUP_SCHEDULE;
-    memcpy(room + 1, name.ptr, name.len);
-    return kl_slice(room, 1 + name.len);
+    buffer[0] = KL_META_BACKUP_SCHEDULE;
+    memcpy(buffer + 1, name.ptr, name.len);
+    return kl_slice(buffer, 1 + name.len);
 }
 
 void kl_backup_schedule_encode(const struct kl_backup_schedule *s, struct kl_buf *out) {
@@ -39,21 +39,21 @@ void kl_backup_schedule_encode(const struct kl_backup_schedule *s, struct kl_buf
     kl_buf_le64(out, (uint64_t)s->success_us);
     kl_buf_le32(out, s->failures);
     kl_buf_lstr(out, s->error);
-    for (size_t i = 0; i < s->n_made; i++) {
-        kl_buf_le64(out, (uint64_t)s->made[i].at_us);
-        kl_buf_lstr(out, s->made[i].job);
+    for (size_t i = 0; i < s->n_backups; i++) {
+        kl_buf_le64(out, (uint64_t)s->backups[i].at_us);
+        kl_buf_lstr(out, s->backups[i].job);
     }
 }
 
-static enum kl_rc read_made(
+static enum kl_rc read_backups(
     struct kl_reader *r, struct kl_arena *arena, struct kl_backup_schedule *s, struct kl_err *err) {
-    size_t most = (size_t)(r->end - r->ptr) / sizeof(int64_t); /* upper bound: each entry starts with an i64 */
-    s->made = KL_ARENA_ARRAY(arena, struct kl_backup_made, most + 1);
-    if (s->made == NULL) {
+    size_t max_backups = (size_t)(r->end - r->ptr) / sizeof(int64_t); /* upper bound: each entry starts with an i64 */
+    s->backups = KL_ARENA_ARRAY(arena, struct kl_scheduled_backup, max_backups + 1);
+    if (s->backups == NULL) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
     while (r->ptr != r->end && !r->failed) {
-        struct kl_backup_made *m = &s->made[s->n_made++];
+        struct kl_scheduled_backup *m = &s->backups[s->n_backups++];
         m->at_us = (int64_t)kl_read_le64(r);
         m->job = kl_read_lstr(r);
     }
@@ -81,7 +81,7 @@ enum kl_rc kl_backup_schedule_decode(struct kl_slice name, struct kl_slice recor
     s.success_us = (int64_t)kl_read_le64(&r);
     s.failures = kl_read_le32(&r);
     s.error = kl_read_lstr(&r);
-    KL_TRY(read_made(&r, arena, &s, err));
+    KL_TRY(read_backups(&r, arena, &s, err));
     if (s.name.ptr == NULL || r.failed || r.ptr != r.end || record.len > RECORD_BYTES || format != FORMAT ||
         s.every_us < KL_BACKUP_EVERY_MIN_US || s.every_us > KL_BACKUP_EVERY_MAX_US ||
         kl_name_check("backup schedule", name, NULL) != KL_OK) {
@@ -144,12 +144,12 @@ enum kl_rc kl_backup_schedules_each(struct kl_store *store, struct kl_snapshot *
     return kl_iter_end(it, rc, err);
 }
 
-void kl_backup_schedule_folder(const struct kl_backup_schedule *s, int64_t at_us, struct kl_buf *out) {
-    char moment[40];
-    struct kl_buf text = kl_buf_on(moment, sizeof(moment));
+void kl_backup_schedule_dir(const struct kl_backup_schedule *s, int64_t at_us, struct kl_buf *out) {
+    char timestamp[40];
+    struct kl_buf text = kl_buf_on(timestamp, sizeof(timestamp));
     kl_rfc3339(&text, at_us);
     for (size_t i = 0; i < text.len; i++) {
-        moment[i] = moment[i] == ':' ? '-' : moment[i]; /* some file systems do not allow colons in names */
+        timestamp[i] = timestamp[i] == ':' ? '-' : timestamp[i]; /* some file systems do not allow colons in names */
     }
-    kl_buf_printf(out, "%.*s/%.*s-%.19sZ", KL_FMT(s->location), KL_FMT(s->name), moment);
+    kl_buf_printf(out, "%.*s/%.*s-%.19sZ", KL_FMT(s->location), KL_FMT(s->name), timestamp);
 }

@@ -130,7 +130,7 @@ static enum kl_rc load_topic(struct kl_cat *cat, struct kl_slice id_be, struct k
 }
 
 /* The store to load records from. If `snap` is NULL, the latest state is read. */
-struct moment {
+struct record_source {
     struct kl_store *store;
     struct kl_snapshot *snap;
 };
@@ -143,7 +143,7 @@ static const struct loader {
     {KL_META_TOPIC, load_topic}};
 
 static enum kl_rc load_kind(
-    const struct moment *m, const struct loader *loader, struct kl_cat *cat, struct kl_err *err) {
+    const struct record_source *m, const struct loader *loader, struct kl_cat *cat, struct kl_err *err) {
     char prefix = (char)loader->kind;
     struct kl_iter *it = kl_iter_new(
         m->store, &(struct kl_iter_options){.cf = KL_CF_META, .prefix = kl_slice(&prefix, 1), .snap = m->snap});
@@ -154,7 +154,7 @@ static enum kl_rc load_kind(
     return kl_iter_end(it, rc, err);
 }
 
-static enum kl_rc load_all(const struct moment *m, int64_t created_us, struct kl_cat **ret, struct kl_err *err) {
+static enum kl_rc load_all(const struct record_source *m, int64_t created_us, struct kl_cat **ret, struct kl_err *err) {
     struct kl_cat *cat = kl_catalog__cat_new();
     kl_catalog__add_system(cat, created_us);
     kl_catalog__add_local_storage(cat, created_us);
@@ -170,13 +170,13 @@ static enum kl_rc load_all(const struct moment *m, int64_t created_us, struct kl
 }
 
 enum kl_rc kl_catalog_at(struct kl_catalog *c, struct kl_snapshot *snap, struct kl_cat **ret, struct kl_err *err) {
-    const struct moment m = {c->store, snap};
+    const struct record_source m = {c->store, snap};
     return load_all(&m, 0, ret, err);
 }
 
 enum kl_rc kl_catalog_open(struct kl_store *s, struct kl_catalog **ret, struct kl_err *err) {
     struct kl_catalog__identity identity;
-    const struct moment now = {.store = s};
+    const struct record_source now = {.store = s};
     struct kl_cat *cat;
     KL_TRY(load_identity(s, &identity, err));
     KL_TRY(load_all(&now, identity.created_us, &cat, err));
@@ -230,7 +230,7 @@ static struct kl_cat *acquire(struct kl_catalog *c, bool waits) {
 struct kl_cat *kl_catalog_acquire(struct kl_catalog *c) {
     return acquire(c, true);
 }
-struct kl_cat *kl_catalog_try(struct kl_catalog *c) {
+struct kl_cat *kl_catalog_try_acquire(struct kl_catalog *c) {
     return acquire(c, false);
 }
 
@@ -308,7 +308,7 @@ struct kl_cat *kl_catalog__draft(struct kl_catalog *c) {
     KL_ASSERT(c->changing);
     if (!c->draft) {
         c->draft = kl_catalog__cat_clone(c->current);
-        c->draft->version = c->of ? kl_catalog__own_version() : c->draft->version;
+        c->draft->version = c->parent ? kl_catalog__private_version() : c->draft->version;
     }
     return c->draft;
 }
@@ -323,7 +323,7 @@ static uint32_t id_of(struct kl_slice key) {
 
 /* Removes the table or topic with this key from the draft. Names can move between objects, so all changed objects must
  * be removed before any is reloaded. */
-static void forget_record(struct kl_cat *cat, struct kl_slice key) {
+static void unload_record(struct kl_cat *cat, struct kl_slice key) {
     struct kl_table *table = key.ptr[0] == KL_META_TABLE ? kl_cat_table_by_id(cat, id_of(key)) : NULL;
     struct kl_topic *topic = key.ptr[0] == KL_META_TOPIC ? kl_cat_topic_by_id(cat, id_of(key)) : NULL;
     if (table) {
@@ -364,7 +364,7 @@ static struct kl_slice key_of(const struct kl_map_entry *e) { return kl_slice(e-
 enum kl_rc kl_cat_reload(struct kl_catalog *c, const struct kl_map *keys, struct kl_err *err) {
     const struct kl_map_entry *e;
     for (size_t it = 0; (e = kl_map_next(keys, &it));) {
-        forget_record(kl_catalog__draft(c), key_of(e));
+        unload_record(kl_catalog__draft(c), key_of(e));
     }
     for (size_t i = 0; i < KL_LEN(loaders); i++) {
         for (size_t it = 0; (e = kl_map_next(keys, &it));) {

@@ -32,9 +32,9 @@ enum kl_sys_table {
     KL_SYS_COUNT
 };
 /* Pseudo table ID in the keys of the stored responses to requests with an Idempotency-Key (request/idempotency.c). */
-#define KL_ANSWERS_ID 0xE0000000u
+#define KL_IDEMPOTENCY_ID 0xE0000000u
 /* Pseudo table IDs of the other records that belong to a user and are erased with that user. */
-#define KL_PAST_ID 0xE0000001u    /* earlier versions of rows (engine/history/) */
+#define KL_HISTORY_ID 0xE0000001u /* earlier versions of rows (engine/history/) */
 #define KL_CHANGES_ID 0xE0000002u /* commits that replaced earlier row versions */
 #define KL_CALLS_ID 0xE0000003u   /* log of the calls that agents have made */
 #define KL_STREAMS_ID 0xE0000004u /* durable streams (engine/durable/) */
@@ -210,7 +210,7 @@ struct kl_policy {
     const char *using, *check; /* SQL text of the USING and WITH CHECK conditions; empty if absent */
 };
 enum kl_row_security {
-    KL_ROW_SECURITY_UNSAID,   /* not set: policies apply if any exist, and all users can read a PUBLIC table */
+    KL_ROW_SECURITY_UNSET,    /* not set: policies apply if any exist, and all users can read a PUBLIC table */
     KL_ROW_SECURITY_ENABLED,  /* users have only the access that policies grant */
     KL_ROW_SECURITY_DISABLED, /* users have no access to the table */
 };
@@ -317,8 +317,8 @@ static inline bool kl_table_is_for_admins(const struct kl_table *t) {
 }
 /* Returns true if policies control which rows of the table users can access. */
 static inline bool kl_table_has_row_security(const struct kl_table *t) {
-    enum kl_row_security said = t->options.row_security;
-    return (said == KL_ROW_SECURITY_UNSAID ? t->n_policies > 0 : said == KL_ROW_SECURITY_ENABLED) &&
+    enum kl_row_security setting = t->options.row_security;
+    return (setting == KL_ROW_SECURITY_UNSET ? t->n_policies > 0 : setting == KL_ROW_SECURITY_ENABLED) &&
            !kl_table_is_for_admins(t);
 }
 /* Appends "public", or the role names joined by `separator`, such as "anon, authenticated". */
@@ -416,7 +416,7 @@ unsigned kl_catalog_user_shards(struct kl_catalog *c);
 struct kl_cat *kl_catalog_acquire(struct kl_catalog *c);
 /* Acquires the current snapshot like kl_catalog_acquire, but returns NULL instead of waiting for an announced
  * change. */
-struct kl_cat *kl_catalog_try(struct kl_catalog *c);
+struct kl_cat *kl_catalog_try_acquire(struct kl_catalog *c);
 /* Returns a new reference to the latest definition of the table, or NULL if the table has been dropped. */
 struct kl_table *kl_catalog_table(struct kl_catalog *c, uint32_t id);
 void kl_cat_release(struct kl_cat *cat); /* Releases a reference to a snapshot. Accepts NULL. */
@@ -466,7 +466,7 @@ struct kl_table *kl_cat_table_at(const struct kl_cat *cat, size_t i);
 /* Iterator over the tables that differ between two snapshots. `old_table` is NULL for a created table, and `new_table`
  * is NULL for a dropped one. Both are borrowed. */
 struct kl_cat_diff {
-    struct kl_table *was, *is;
+    struct kl_table *old_table, *new_table;
     size_t i, j; /* private iteration state */
 };
 /* Advances `d`, which must start zeroed, to the next table that differs between `from` and `to`. Returns false if there
@@ -481,7 +481,7 @@ enum kl_rc kl_name_check(const char *what, struct kl_slice name, struct kl_err *
 bool kl_name_same(struct kl_slice a, struct kl_slice b);
 /* Replaces each byte that is not allowed in an index or constraint name with an underscore. This is needed for names
  * that are derived from column names. */
-void kl_name_make_plain(char *text);
+void kl_name_sanitize(char *text);
 /* Returns true if the word is a reserved keyword, such as "order", and must be quoted to be used as a name. */
 bool kl_name_is_keyword(struct kl_slice word);
 /* Returns true for system namespaces, which DDL statements cannot modify. */
@@ -606,7 +606,7 @@ void kl_catalog_announce(struct kl_catalog *c);
  * storage, table and topic records whose meta keys are in `keys`. Returns KL_E_CORRUPT for an invalid record. */
 enum kl_rc kl_cat_reload(struct kl_catalog *c, const struct kl_map *keys, struct kl_err *err);
 /* Creates a namespace. This and the following operations return KL_E_EXISTS for a duplicate name and KL_E_NOT_FOUND for
- * a missing object, with the messages in docs/sql.md. They reject changes to system namespaces. */
+ * a missing object, with the messages that clients see. They reject changes to system namespaces. */
 enum kl_rc kl_cat_create_namespace(struct kl_catalog *c, struct kl_slice name, int64_t now_us, struct kl_err *err);
 /* Merges the members of the JSON object `json` into the namespace's options. */
 enum kl_rc kl_cat_set_namespace_options(
@@ -655,7 +655,8 @@ size_t kl_cat_n_storages(const struct kl_cat *cat);
 /* Returns the i-th storage in ID order, borrowed from the snapshot. */
 const struct kl_storage *kl_cat_storage_at(const struct kl_cat *cat, size_t i);
 /* Creates a storage or, with `replace`, alters an existing one (ALTER STORAGE). Validates the path templates
- * (docs/sql.md). Returns KL_E_EXISTS for a duplicate ID, and KL_E_NOT_FOUND if the storage to alter does not exist. */
+ * (see CREATE STORAGE). Returns KL_E_EXISTS for a duplicate ID, and KL_E_NOT_FOUND if the storage to alter does not
+ * exist. */
 enum kl_rc kl_cat_put_storage(
     struct kl_catalog *c, const struct kl_storage *s, bool replace, int64_t now_us, struct kl_err *err);
 /* Returns the number of tables that use the storage. */
@@ -734,7 +735,7 @@ void kl_cat_drop_topic(struct kl_catalog *c, struct kl_topic *t);
 
 /* ---- backup schedules (backup_schedule.c) ----
  * Schedules are records in the meta column family, and are not part of catalog snapshots. */
-struct kl_backup_made {
+struct kl_scheduled_backup {
     int64_t at_us;       /* start time; the backup's directory is named after the schedule and this time */
     struct kl_slice job; /* ID of the job that created the backup, which the backup's manifest also records */
 };
@@ -756,8 +757,8 @@ struct kl_backup_schedule {
     uint32_t failures;  /* number of consecutive failed runs */
     struct kl_slice error;
     /* Retained backups, oldest first. The list is empty if the schedule retains all backups and with_log is not set. */
-    struct kl_backup_made *made;
-    size_t n_made;
+    struct kl_scheduled_backup *backups;
+    size_t n_backups;
 };
 #define KL_BACKUP_EVERY_MIN_US KL_US_PER_SEC
 #define KL_BACKUP_EVERY_MAX_US (366 * KL_US_PER_DAY)
@@ -777,7 +778,7 @@ void kl_backup_schedule_put(struct kl_batch *batch, const struct kl_backup_sched
 /* Adds the deletion of the schedule's record to the batch. */
 void kl_backup_schedule_drop(struct kl_batch *batch, struct kl_slice name);
 /* Appends the directory of the backup that started at `at_us`, such as "location/nightly-2026-01-31T03-00-00Z". */
-void kl_backup_schedule_folder(const struct kl_backup_schedule *s, int64_t at_us, struct kl_buf *out);
+void kl_backup_schedule_dir(const struct kl_backup_schedule *s, int64_t at_us, struct kl_buf *out);
 /* Callback of kl_backup_schedules_each. A result other than KL_OK stops the iteration. */
 typedef enum kl_rc kl_visit_backup_schedule(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err);
 /* Calls `visit` for each schedule in name order, reading from `snap`, or from the latest state if `snap` is NULL.
@@ -790,12 +791,12 @@ enum kl_rc kl_backup_schedules_each(struct kl_store *store, struct kl_snapshot *
  * kl_catalog_fork creates a fork, which is modified like the main catalog, between kl_catalog_begin and
  * kl_catalog_publish. Its changes are invisible to other transactions, and the IDs that it allocates are globally
  * unique. Only one thread at a time may use a fork. Free it with kl_catalog_close. */
-struct kl_catalog *kl_catalog_fork(struct kl_catalog *of);
+struct kl_catalog *kl_catalog_fork(struct kl_catalog *parent);
 /* Returns the snapshot of the main catalog that the fork is based on. The result is borrowed. */
 const struct kl_cat *kl_catalog_base(const struct kl_catalog *fork);
 /* Reapplies the fork's changes to the latest snapshot of the main catalog. Returns KL_E_CONFLICT and leaves the fork
  * unchanged if another transaction has changed one of the same definitions or taken one of the names. */
-enum kl_rc kl_catalog_follow(struct kl_catalog *fork, struct kl_err *err);
+enum kl_rc kl_catalog_rebase(struct kl_catalog *fork, struct kl_err *err);
 /* Applies the fork's changes to the main catalog `c`, as an operation of its current change. The records that the fork
  * added to a batch must be part of the same commit. After KL_E_CONFLICT, the caller must abort the change. */
 enum kl_rc kl_catalog_merge(struct kl_catalog *c, const struct kl_catalog *fork, struct kl_err *err);
@@ -807,7 +808,8 @@ struct kl_catalog_state {
 struct kl_catalog_state kl_catalog_save(struct kl_catalog *fork);
 /* Rolls the fork back to a saved state. Consumes the state's references and zeroes *s. */
 void kl_catalog_restore(struct kl_catalog *fork, struct kl_catalog_state *s);
-void kl_catalog_forget(struct kl_catalog_state *s); /* Releases a saved state and zeroes *s. Accepts a zeroed state. */
+void kl_catalog_state_release(
+    struct kl_catalog_state *s); /* Releases a saved state and zeroes *s. Accepts a zeroed state. */
 
 /* ---- backup and restore of definitions (copy.c) ---- */
 /* Loads the catalog as of a store snapshot. The caller releases the result, and must not use it for queries. Any
@@ -832,7 +834,7 @@ enum kl_rc kl_topic_export(struct kl_slice record, const struct kl_map *names, s
 enum kl_rc kl_table_decode(uint32_t id, struct kl_slice record, struct kl_table **ret, struct kl_err *err);
 /* Allocates `n` consecutive unused IDs, and sets *ret_first to the first. This and the following functions must be part
  * of a change. */
-enum kl_rc kl_cat_take_ids(struct kl_catalog *c, uint32_t n, uint32_t *ret_first, struct kl_err *err);
+enum kl_rc kl_cat_allocate_ids(struct kl_catalog *c, uint32_t n, uint32_t *ret_first, struct kl_err *err);
 /* Adds the ID counter to the batch if its stored value lags behind the IDs that have been allocated or are in use. */
 enum kl_rc kl_cat_store_counter(struct kl_catalog *c, struct kl_err *err);
 /* Restores a namespace from its record. If the namespace exists, replaces its options and enum types. */
@@ -851,7 +853,7 @@ struct kl_table_as {
 enum kl_rc kl_cat_copy_table(struct kl_catalog *c, const struct kl_table *t, const struct kl_table_as *as,
     uint32_t first_id, struct kl_err *err);
 
-/* Appends the columns of version `v` as the JSON array that system.schemas shows (docs/wire.md). */
+/* Appends the columns of version `v` as the JSON array that system.schemas shows. */
 void kl_table_columns_json(const struct kl_table *t, const struct kl_table_version *v, struct kl_buf *out);
 /* Appends `o` as the JSON object that system.schemas shows. `o` is t->options, or a copy with the configured defaults
  * filled in. */

@@ -30,7 +30,7 @@ enum kl_rc kl_cat_create_namespace(struct kl_catalog *c, struct kl_slice name, i
     if (kl_cat_namespace(kl_catalog__base(c), name)) {
         return kl_fail(err, KL_E_EXISTS, "Already exists: Namespace '%.*s' already exists", KL_FMT(name));
     }
-    KL_TRY(kl_catalog__check_spelling(name, err));
+    KL_TRY(kl_catalog__check_name_case(name, err));
     kl_catalog__store_namespace(c, kl_catalog__ns_new(name, KL_SLICE_NONE, now_us, 0));
     return KL_OK;
 }
@@ -70,8 +70,8 @@ static void merge_options(struct kl_slice old, struct kl_slice json, struct kl_b
     struct kl_json_walk w;
     struct kl_slice name, value;
     for (bool more = kl_json_walk(&w, old, true); more && kl_json_next(&w, &name, &value);) {
-        struct kl_slice now = find_member(json, name);
-        put_member(out, name, now.ptr ? now : value);
+        struct kl_slice updated = find_member(json, name);
+        put_member(out, name, updated.ptr ? updated : value);
     }
     for (bool more = kl_json_walk(&w, json, true); more && kl_json_next(&w, &name, &value);) {
         if (!find_member(old, name).ptr) {
@@ -123,7 +123,7 @@ void kl_cat_drop_topic(struct kl_catalog *c, struct kl_topic *t) {
 
 /* ---- tables ---- */
 
-static enum kl_rc refuse_system(const char *verb, struct kl_slice ns, struct kl_slice name, struct kl_err *err) {
+static enum kl_rc reject_system_table(const char *verb, struct kl_slice ns, struct kl_slice name, struct kl_err *err) {
     if (!kl_namespace_is_system(ns)) {
         return KL_OK;
     }
@@ -133,7 +133,7 @@ static enum kl_rc refuse_system(const char *verb, struct kl_slice ns, struct kl_
 
 enum kl_rc kl_catalog__find_table(struct kl_catalog *c, const char *verb, struct kl_slice ns, struct kl_slice name,
     struct kl_table **ret, struct kl_err *err) {
-    KL_TRY(refuse_system(verb, ns, name, err));
+    KL_TRY(reject_system_table(verb, ns, name, err));
     *ret = kl_cat_table(kl_catalog__base(c), ns, name);
     if (!*ret) {
         return kl_fail(
@@ -177,25 +177,25 @@ struct kl_table kl_catalog__spec(const struct kl_table *t) {
 /* Rejects table features that a record in KL_FORMAT_FIRST cannot represent. */
 static enum kl_rc check_first_format(const struct kl_table *t, struct kl_err *err) {
     if (t->n_foreign_keys > 0 || t->n_children > 0) {
-        return kl_format_need(KL_FORMAT_POSTGRES, "a foreign key", err);
+        return kl_format_require(KL_FORMAT_POSTGRES, "a foreign key", err);
     }
     if (t->has_pk_name) {
-        return kl_format_need(KL_FORMAT_POSTGRES, "a named primary key", err);
+        return kl_format_require(KL_FORMAT_POSTGRES, "a named primary key", err);
     }
     for (const struct kl_table_version *v = t->versions; v < t->versions + t->n_versions; v++) {
         for (const struct kl_column *c = v->cols; c < v->cols + v->n_cols; c++) {
             if (c->def.kind == KL_DEFAULT_SEQUENCE) {
-                return kl_format_need(KL_FORMAT_POSTGRES, "a SERIAL or IDENTITY column", err);
+                return kl_format_require(KL_FORMAT_POSTGRES, "a SERIAL or IDENTITY column", err);
             }
             if (c->declared.enum_type != NULL) {
-                return kl_format_need(KL_FORMAT_POSTGRES, "an enum", err);
+                return kl_format_require(KL_FORMAT_POSTGRES, "an enum", err);
             }
             if (c->declared.has_modifier) {
-                return kl_format_need(KL_FORMAT_POSTGRES, "a type with a length or precision", err);
+                return kl_format_require(KL_FORMAT_POSTGRES, "a type with a length or precision", err);
             }
         }
     }
-    return kl_catalog__check_spelling(kl_slice_str(t->name), err);
+    return kl_catalog__check_name_case(kl_slice_str(t->name), err);
 }
 
 enum kl_rc kl_catalog__store_spec(struct kl_catalog *c, const struct kl_table *spec, struct kl_err *err) {
@@ -209,9 +209,9 @@ enum kl_rc kl_catalog__store_spec(struct kl_catalog *c, const struct kl_table *s
         return kl_fail(err, KL_E_INVALID_SQL, "HISTORY is only supported for USER and SHARED tables");
     }
     if (spec->options.history_seconds > 0) {
-        KL_TRY(kl_format_need(KL_FORMAT_AGENTS, "HISTORY", err));
+        KL_TRY(kl_format_require(KL_FORMAT_AGENTS, "HISTORY", err));
     }
-    KL_TRY(kl_catalog__table_make(&spelled, &rec, &t, err));
+    KL_TRY(kl_catalog__table_build(&spelled, &rec, &t, err));
     enum kl_rc rc = kl_catalog__check_foreign_keys(kl_catalog__base(c), t, err);
     if (rc == KL_OK) {
         struct kl_catalog__key key;
@@ -291,7 +291,7 @@ static enum kl_rc check_columns(const struct kl_table_def *def, struct kl_err *e
 }
 
 /* Checks that the options are valid for the table's type, and stores them in *ret with defaults filled in. */
-static enum kl_rc fit_options(
+static enum kl_rc resolve_options(
     struct kl_catalog *c, const struct kl_table_def *def, struct kl_table_options *ret, struct kl_err *err) {
     struct kl_table_options o = def->options;
     if (def->type == KL_TABLE_STREAM && o.ttl_seconds == 0) {
@@ -322,7 +322,7 @@ static enum kl_rc fit_options(
 
 enum kl_rc kl_catalog__check_namespace(
     struct kl_catalog *c, struct kl_slice ns, struct kl_slice name, struct kl_err *err) {
-    KL_TRY(refuse_system("create", ns, name, err));
+    KL_TRY(reject_system_table("create", ns, name, err));
     if (!kl_cat_namespace(kl_catalog__base(c), ns)) {
         return kl_fail(err, KL_E_NOT_FOUND,
             "Namespace '%.*s' does not exist. Create it first with CREATE NAMESPACE %.*s", KL_FMT(ns), KL_FMT(ns));
@@ -334,7 +334,7 @@ enum kl_rc kl_catalog__check_namespace(
  * since the statement was planned. */
 static enum kl_rc check_table(struct kl_catalog *c, const struct kl_table_def *def, struct kl_err *err) {
     KL_ASSERT(def->type >= KL_TABLE_USER && def->type <= KL_TABLE_STREAM);
-    KL_TRY(refuse_system("create", def->ns, def->name, err));
+    KL_TRY(reject_system_table("create", def->ns, def->name, err));
     KL_TRY(kl_name_check("table", def->name, err));
     KL_TRY(kl_catalog__check_namespace(c, def->ns, def->name, err));
     if (kl_catalog__name_taken(kl_catalog__base(c), NULL, def->ns, def->name)) {
@@ -391,7 +391,7 @@ static enum kl_rc first_version(
 
 /* Returns true if the UNIQUE constraint at index `at` is unnamed and has the same columns as the primary key or an
  * earlier UNIQUE constraint. */
-static bool is_repeated(const struct kl_table_def *def, size_t at) {
+static bool is_redundant_unique(const struct kl_table_def *def, size_t at) {
     const struct kl_index_def *u = &def->uniques[at];
     size_t n_pk = 0, same = 0;
     for (size_t i = 0; i < def->n_cols; i++) {
@@ -413,9 +413,9 @@ static bool is_repeated(const struct kl_table_def *def, size_t at) {
 static enum kl_rc add_constraints(struct kl_catalog *c, const struct kl_table_def *def, struct kl_arena *arena,
     struct kl_table *spec, struct kl_err *err) {
     const struct kl_table_version *v = &spec->versions[0];
-    KL_TRY(kl_catalog__room(spec, def->n_uniques, def->n_checks, arena, err));
+    KL_TRY(kl_catalog__reserve(spec, def->n_uniques, def->n_checks, arena, err));
     for (size_t i = 0; i < def->n_uniques; i++) {
-        if (!is_repeated(def, i)) {
+        if (!is_redundant_unique(def, i)) {
             struct kl_index_def u = def->uniques[i];
             u.unique = u.constraint = true;
             KL_TRY(kl_catalog__add_index(c, spec, v->cols, v->n_cols, &u, arena, err));
@@ -462,14 +462,14 @@ enum kl_rc kl_catalog__set_owner(
 }
 
 /* Completes `spec` from the definition, stores the table, and adds its foreign keys. */
-static enum kl_rc fill_table(struct kl_catalog *c, const struct kl_table_def *def, struct kl_arena *arena,
+static enum kl_rc build_table(struct kl_catalog *c, const struct kl_table_def *def, struct kl_arena *arena,
     struct kl_table *spec, struct kl_err *err) {
     KL_TRY(first_version(def, arena, spec, err));
     KL_TRY(kl_catalog__set_owner(spec, spec->versions[0].cols, def->n_cols, def->owner_column, err));
     if (def->comment.len) {
         spec->comment = kl_catalog__text(arena, def->comment);
     }
-    KL_TRY(kl_catalog__name_key(spec, def->pk_name, arena, err));
+    KL_TRY(kl_catalog__set_pk_name(spec, def->pk_name, arena, err));
     KL_TRY(add_constraints(c, def, arena, spec, err));
     KL_TRY(kl_catalog__store_spec(c, spec, err));
     for (size_t i = 0; i < def->n_foreign_keys; i++) {
@@ -486,13 +486,13 @@ enum kl_rc kl_cat_create_table(
     struct kl_catalog *c, const struct kl_table_def *def, int64_t now_us, uint32_t *ret_id, struct kl_err *err) {
     struct kl_table spec = {.type = def->type, .created_us = now_us, .updated_us = now_us};
     KL_TRY(check_table(c, def, err));
-    KL_TRY(fit_options(c, def, &spec.options, err));
+    KL_TRY(resolve_options(c, def, &spec.options, err));
     kl_batch_save_point(c->batch);
     struct kl_arena arena;
     kl_arena_init(&arena, KL_CATALOG_RECORD_MAX * 4);
-    enum kl_rc rc = kl_cat_take_ids(c, 1, &spec.id, err);
+    enum kl_rc rc = kl_cat_allocate_ids(c, 1, &spec.id, err);
     if (rc == KL_OK) {
-        rc = fill_table(c, def, &arena, &spec, err);
+        rc = build_table(c, def, &arena, &spec, err);
     }
     if (rc == KL_OK) {
         *ret_id = spec.id;

@@ -2,15 +2,15 @@
 #include "catalog/compare.h"
 #include "catalog/internal.h"
 
-struct kl_cat *kl_cat_hold(const struct kl_cat *cat) {
+struct kl_cat *kl_cat_ref(const struct kl_cat *cat) {
     struct kl_cat *held = (struct kl_cat *)cat;
     atomic_fetch_add_explicit(&held->refs, 1, memory_order_relaxed);
     return held;
 }
 
-static bool has_namespaces_of(const struct kl_cat *cat, const struct kl_cat *of) {
-    for (size_t i = 0; i < of->n_ns; i++) {
-        const struct kl_namespace *ns = &of->ns[i]->pub, *own = kl_cat_namespace(cat, kl_slice_str(ns->name));
+static bool has_namespaces_of(const struct kl_cat *cat, const struct kl_cat *other) {
+    for (size_t i = 0; i < other->n_ns; i++) {
+        const struct kl_namespace *ns = &other->ns[i]->pub, *own = kl_cat_namespace(cat, kl_slice_str(ns->name));
         if (own != NULL ? own->enums != ns->enums : ns->enums != NULL || !kl_temporary_number(kl_slice_str(ns->name))) {
             return false;
         }

@@ -44,8 +44,8 @@ enum kl_rc kl_catalog__check_constraint_name(const struct kl_table *t, struct kl
 
 /* Returns true if a table's name matches `name` in the first 63 bytes. The parser truncates names to that length, so
  * statements could not distinguish the two. */
-static bool table_cut_alike(const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name) {
-    for (size_t i = 0; name.len >= KL__MADE_NAME_MAX && i < kl_cat_n_tables(cat); i++) {
+static bool has_truncated_name_clash(const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name) {
+    for (size_t i = 0; name.len >= KL__GENERATED_NAME_MAX && i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
         if (kl_slice_ieq_str(ns, t->ns) && kl_name_same(name, kl_slice_str(t->name))) {
             return true;
@@ -58,11 +58,11 @@ static bool table_cut_alike(const struct kl_cat *cat, struct kl_slice ns, struct
 bool kl_catalog__name_taken(
     const struct kl_cat *cat, const struct kl_table *spec, struct kl_slice ns, struct kl_slice name) {
     struct kl_table *t;
-    return kl_cat_table(cat, ns, name) || table_cut_alike(cat, ns, name) || kl_cat_index(cat, ns, name, &t) ||
+    return kl_cat_table(cat, ns, name) || has_truncated_name_clash(cat, ns, name) || kl_cat_index(cat, ns, name, &t) ||
            (spec && (kl_slice_ieq_str(name, spec->name) || index_named(spec, name)));
 }
 
-const char *kl_catalog__make_name(const struct kl_cat *cat, const struct kl_table *spec, struct kl_slice middle,
+const char *kl_catalog__generate_name(const struct kl_cat *cat, const struct kl_table *spec, struct kl_slice middle,
     const char *label, struct kl_arena *arena) {
     for (unsigned i = 0;; i++) {
         const char *name = kl_catalog__compose_name(spec->name, middle, label, i, arena);
@@ -76,20 +76,20 @@ const char *kl_catalog__make_name(const struct kl_cat *cat, const struct kl_tabl
     }
 }
 
-enum kl_rc kl_catalog__name_key(
+enum kl_rc kl_catalog__set_pk_name(
     struct kl_table *spec, struct kl_slice name, struct kl_arena *arena, struct kl_err *err) {
-    const char *usual = kl_catalog__compose_name(spec->name, KL_SLICE_NONE, "pkey", 0, arena);
+    const char *default_name = kl_catalog__compose_name(spec->name, KL_SLICE_NONE, "pkey", 0, arena);
     if (name.len > 0) {
         KL_TRY(kl_name_check("constraint", name, err));
     }
-    spec->has_pk_name = name.len > 0 && !kl_slice_eq(name, kl_slice_str(usual));
-    spec->pk_name = spec->has_pk_name ? kl_catalog__text(arena, name) : usual;
+    spec->has_pk_name = name.len > 0 && !kl_slice_eq(name, kl_slice_str(default_name));
+    spec->pk_name = spec->has_pk_name ? kl_catalog__text(arena, name) : default_name;
     return spec->pk_name ? KL_OK : kl_catalog__too_large(err);
 }
 
 /* ---- space for indexes and checks ---- */
 
-enum kl_rc kl_catalog__room(
+enum kl_rc kl_catalog__reserve(
     struct kl_table *spec, size_t indexes, size_t checks, struct kl_arena *arena, struct kl_err *err) {
     if (spec->n_indexes + indexes > KL_INDEXES_MAX) {
         return kl_fail(err, KL_E_EXEC, "a table can have at most %d indexes", KL_INDEXES_MAX);
@@ -121,7 +121,7 @@ static const struct kl_column *find_column(const struct kl_column *cols, size_t 
 }
 
 /* Checks that the column's type suits the index method, and that the index does not already contain the column. */
-static enum kl_rc index_column(const struct kl_index *x, const struct kl_column *c, struct kl_err *err) {
+static enum kl_rc check_index_column(const struct kl_index *x, const struct kl_column *c, struct kl_err *err) {
     if (x->method == KL_INDEX_TEXT && c->type.id != KL_T_TEXT) {
         return kl_fail(
             err, KL_E_INVALID_SQL, "a text index requires a TEXT column, but column \"%s\" has another type", c->name);
@@ -148,7 +148,7 @@ static enum kl_rc index_column(const struct kl_index *x, const struct kl_column 
 
 /* Resolves the column names of `def` into x->column_ids. Also appends the names to `ret_joined`, separated by
  * underscores, for use in a generated index name. */
-static enum kl_rc fill_columns(struct kl_index *x, const struct kl_column *cols, size_t n_cols,
+static enum kl_rc resolve_columns(struct kl_index *x, const struct kl_column *cols, size_t n_cols,
     const struct kl_index_def *def, struct kl_buf *ret_joined, struct kl_err *err) {
     if (def->n_cols == 0 || def->n_cols > KL_INDEX_COLS_MAX) {
         return kl_fail(err, KL_E_INVALID_SQL, "an index must have 1 to %d columns", KL_INDEX_COLS_MAX);
@@ -158,7 +158,7 @@ static enum kl_rc fill_columns(struct kl_index *x, const struct kl_column *cols,
         if (!c) {
             return kl_fail(err, KL_E_NOT_FOUND, "Column '%.*s' does not exist", KL_FMT(def->cols[i]));
         }
-        KL_TRY(index_column(x, c, err));
+        KL_TRY(check_index_column(x, c, err));
         x->column_ids[x->n_cols++] = c->id;
         kl_buf_printf(ret_joined, "%s%s", i ? "_" : "", c->name);
     }
@@ -170,11 +170,11 @@ static enum kl_rc name_index(struct kl_catalog *c, const struct kl_table *spec, 
     const struct kl_index_def *def, struct kl_slice joined, struct kl_arena *arena, struct kl_err *err) {
     const struct kl_cat *cat = kl_catalog__base(c);
     if (def->name.len == 0) {
-        x->name = kl_catalog__make_name(cat, spec, joined, def->constraint ? "key" : "idx", arena);
+        x->name = kl_catalog__generate_name(cat, spec, joined, def->constraint ? "key" : "idx", arena);
         return x->name ? KL_OK : kl_catalog__too_large(err);
     }
     KL_TRY(kl_name_check("index", def->name, err));
-    KL_TRY(kl_catalog__check_spelling(def->name, err));
+    KL_TRY(kl_catalog__check_name_case(def->name, err));
     if (kl_catalog__name_taken(cat, spec, kl_slice_str(spec->ns), def->name) ||
         (def->constraint && check_named(spec, def->name))) {
         return kl_fail(err, KL_E_EXISTS, "Already exists: relation \"%.*s\" already exists", KL_FMT(def->name));
@@ -199,7 +199,7 @@ enum kl_rc kl_catalog__add_index(struct kl_catalog *c, struct kl_table *spec, co
         .created_us = spec->updated_us};
     struct kl_buf joined;
     kl_buf_init(&joined, 4096);
-    enum kl_rc rc = fill_columns(&x, cols, n_cols, def, &joined, err);
+    enum kl_rc rc = resolve_columns(&x, cols, n_cols, def, &joined, err);
     if (rc == KL_OK) {
         rc = name_index(c, spec, &x, def, kl_buf_view(&joined), arena, err);
     }
@@ -208,7 +208,7 @@ enum kl_rc kl_catalog__add_index(struct kl_catalog *c, struct kl_table *spec, co
     if (!x.options) {
         return kl_catalog__too_large(err);
     }
-    KL_TRY(kl_cat_take_ids(c, 1, &x.id, err));
+    KL_TRY(kl_cat_allocate_ids(c, 1, &x.id, err));
     spec->indexes[spec->n_indexes++] = x;
     return KL_OK;
 }
@@ -217,7 +217,7 @@ static enum kl_rc create_index(struct kl_catalog *c, const struct kl_table *t, c
     int64_t now_us, struct kl_arena *arena, uint32_t *ret_id, struct kl_err *err) {
     struct kl_table spec = kl_catalog__spec(t);
     spec.updated_us = now_us;
-    KL_TRY(kl_catalog__room(&spec, 1, 0, arena, err));
+    KL_TRY(kl_catalog__reserve(&spec, 1, 0, arena, err));
     KL_TRY(kl_catalog__add_index(c, &spec, t->cols, t->n_cols, def, arena, err));
     *ret_id = spec.indexes[spec.n_indexes - 1].id;
     return kl_catalog__store_spec(c, &spec, err);
@@ -249,7 +249,7 @@ static enum kl_rc open_index(struct kl_catalog *c, uint32_t table_id, uint32_t i
     }
     *ret_spec = kl_catalog__spec(t);
     *ret_at = (size_t)(x - t->indexes);
-    return kl_catalog__room(ret_spec, 0, 0, arena, err);
+    return kl_catalog__reserve(ret_spec, 0, 0, arena, err);
 }
 
 enum kl_rc kl_cat_index_ready(struct kl_catalog *c, uint32_t table_id, uint32_t index_id, struct kl_err *err) {
@@ -291,7 +291,7 @@ enum kl_rc kl_catalog__add_check(struct kl_catalog *c, struct kl_table *spec, co
             err, KL_E_TOO_LARGE, "the condition of a CHECK constraint can have at most %u bytes", KL_CATALOG_CHECK_MAX);
     }
     if (def->name.len == 0) {
-        k.name = kl_catalog__make_name(kl_catalog__base(c), spec, KL_SLICE_NONE, "check", arena);
+        k.name = kl_catalog__generate_name(kl_catalog__base(c), spec, KL_SLICE_NONE, "check", arena);
     } else {
         KL_TRY(kl_catalog__check_constraint_name(spec, def->name, err));
         k.name = kl_catalog__text(arena, def->name);
@@ -417,7 +417,7 @@ static bool names_column(const struct words *w, struct kl_slice column) {
     return w->before != ':' && !w->after_as && *next != '(' && *next != '\'' && !from;
 }
 
-bool kl_catalog__check_uses(const char *expr, struct kl_slice column) {
+bool kl_catalog__expr_uses_column(const char *expr, struct kl_slice column) {
     struct words w = {.at = expr};
     while (next_word(&w)) {
         if (names_column(&w, column)) {
@@ -427,16 +427,16 @@ bool kl_catalog__check_uses(const char *expr, struct kl_slice column) {
     return false;
 }
 
-enum kl_rc kl_catalog__refuse_in_filter(
-    struct kl_catalog *c, const struct kl_table *t, struct kl_slice column, const char *what, struct kl_err *err) {
+enum kl_rc kl_catalog__reject_if_in_topic_filter(
+    struct kl_catalog *c, const struct kl_table *t, struct kl_slice column, const char *action, struct kl_err *err) {
     const struct kl_cat *cat = kl_catalog__base(c);
     for (size_t i = 0; i < cat->n_topics; i++) {
         const struct kl_topic *topic = cat->topics[i];
         for (size_t k = 0; k < topic->n_sources; k++) {
             const struct kl_topic_source *s = &topic->sources[k];
-            if (s->table_id == t->id && s->filter && kl_catalog__check_uses(s->filter, column)) {
+            if (s->table_id == t->id && s->filter && kl_catalog__expr_uses_column(s->filter, column)) {
                 kl_fail(err, KL_E_EXEC, "column \"%.*s\" is used by a source of topic \"%.*s\" and cannot %s",
-                    KL_FMT(column), KL_FMT(topic->qualified), what);
+                    KL_FMT(column), KL_FMT(topic->qualified), action);
                 kl_err_hint(err, "Run ALTER TOPIC %.*s DROP SOURCE %s.%s ON %s first.", KL_FMT(topic->qualified), t->ns,
                     t->name, kl_change_op_name(s->op));
                 return KL_E_EXEC;
@@ -455,7 +455,7 @@ static bool is_plain(struct kl_slice name) {
     return plain;
 }
 
-const char *kl_catalog__check_rename(
+const char *kl_catalog__expr_rename_column(
     const char *expr, struct kl_slice from, struct kl_slice to, struct kl_arena *arena) {
     struct words w = {.at = expr};
     struct kl_buf out;

@@ -104,12 +104,13 @@ static enum kl_rc check_names(struct kl_catalog *c, const struct kl_table *t, st
  * exhausted. */
 static const char *rename_index(const struct kl_cat *cat, const struct kl_table *from, const struct kl_table *to,
     const char *index, struct kl_arena *arena) {
-    size_t own = strlen(from->name);
-    const char *rest = strncmp(index, from->name, own) == 0 && index[own] == '_' ? index + own + 1 : index;
+    size_t prefix_len = strlen(from->name);
+    const char *rest =
+        strncmp(index, from->name, prefix_len) == 0 && index[prefix_len] == '_' ? index + prefix_len + 1 : index;
     const char *last = strrchr(rest, '_');
     bool is_key = last != NULL && strcmp(last, "_key") == 0, is_idx = last != NULL && strcmp(last, "_idx") == 0;
     struct kl_slice middle = kl_slice(rest, is_key || is_idx ? (size_t)(last - rest) : strlen(rest));
-    return kl_catalog__make_name(cat, to, middle, is_key ? "key" : "idx", arena);
+    return kl_catalog__generate_name(cat, to, middle, is_key ? "key" : "idx", arena);
 }
 
 /* Assigns IDs and, if the table is renamed, new names to the indexes of `spec`, and then stores the table. */
@@ -156,7 +157,7 @@ static const struct kl_table *find_qualified(const struct kl_cat *cat, struct kl
 
 /* Stores a restored topic under a new ID. Resolves its source tables by the names in `names`, and omits those that do
  * not exist. */
-static enum kl_rc put_copy(struct kl_catalog *c, struct kl_topic *t, struct kl_reader *names, struct kl_err *err) {
+static enum kl_rc restore_topic(struct kl_catalog *c, struct kl_topic *t, struct kl_reader *names, struct kl_err *err) {
     struct kl_slice ns = kl_slice_str(t->ns), name = kl_slice_str(t->name);
     struct kl_topic_source sources[KL_TOPIC_SOURCES_MAX];
     struct kl_topic spec = {
@@ -178,7 +179,7 @@ static enum kl_rc put_copy(struct kl_catalog *c, struct kl_topic *t, struct kl_r
     if (names->failed) {
         return kl_fail(err, KL_E_CORRUPT, "the definition of topic %s is corrupt", t->qualified.ptr);
     }
-    KL_TRY(kl_cat_take_ids(c, 1, &spec.id, err));
+    KL_TRY(kl_cat_allocate_ids(c, 1, &spec.id, err));
     return kl_catalog__store_topic(c, &spec, err);
 }
 
@@ -187,7 +188,7 @@ enum kl_rc kl_cat_copy_topic(struct kl_catalog *c, struct kl_slice record, struc
     struct kl_topic *t;
     kl_reader_init(&r, record);
     KL_TRY(kl_catalog__topic_decode(1, kl_read_lstr(&r), &t, err));
-    enum kl_rc rc = put_copy(c, t, &r, err);
+    enum kl_rc rc = restore_topic(c, t, &r, err);
     kl_topic_unref(t);
     return rc;
 }

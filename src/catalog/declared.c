@@ -39,8 +39,8 @@ enum kl_rc kl_declared_fit(const struct kl_declared *d, struct kl_val *v, struct
         return fit_text(d, v, err);
     }
     int64_t unit = units_us[d->modifier], down = v->i - (v->i % unit + unit) % unit;
-    bool has_room = down + unit < (v->type == KL_T_TIME ? KL_US_PER_DAY : year_10000_us);
-    v->i = 2 * (v->i - down) >= unit && has_room ? down + unit : down;
+    bool can_round_up = down + unit < (v->type == KL_T_TIME ? KL_US_PER_DAY : year_10000_us);
+    v->i = 2 * (v->i - down) >= unit && can_round_up ? down + unit : down;
     return KL_OK;
 }
 

@@ -37,7 +37,7 @@ static enum kl_rc store_list(
     struct kl_enums *list = NULL;
     struct kl_buf record;
     if (n > 0) {
-        KL_TRY(kl_format_need(KL_FORMAT_POSTGRES, "an enum", err));
+        KL_TRY(kl_format_require(KL_FORMAT_POSTGRES, "an enum", err));
     }
     kl_buf_init(&record, KL_CATALOG_RECORD_MAX / 4);
     kl_catalog__enums_encode(&record, all, n);
@@ -56,22 +56,23 @@ static enum kl_rc store_list(
 
 /* Replaces `old_type` with `new_type` in the namespace's list. If `old_type` is NULL, appends `new_type`. If `new_type`
  * is NULL, removes `old_type`. */
-static enum kl_rc replace_in_list(struct kl_catalog *c, struct kl_slice space, const struct kl_enum *was,
-    const struct kl_enum *is, struct kl_arena *arena, struct kl_err *err) {
-    const struct kl_namespace *ns = kl_cat_namespace(kl_catalog__base(c), space);
+static enum kl_rc replace_in_list(struct kl_catalog *c, struct kl_slice ns_name, const struct kl_enum *old_type,
+    const struct kl_enum *new_type, struct kl_arena *arena, struct kl_err *err) {
+    const struct kl_namespace *ns = kl_cat_namespace(kl_catalog__base(c), ns_name);
     size_t before = ns->enums ? ns->enums->n : 0, n = 0;
     struct kl_enum *all = KL_ARENA_ARRAY(arena, struct kl_enum, before + 1);
     if (!all) {
         return kl_catalog__too_large(err);
     }
     for (size_t i = 0; i < before; i++) {
-        const struct kl_enum *e = was && strcmp(ns->enums->all[i].name, was->name) == 0 ? is : &ns->enums->all[i];
+        const struct kl_enum *e =
+            old_type && strcmp(ns->enums->all[i].name, old_type->name) == 0 ? new_type : &ns->enums->all[i];
         if (e) {
             all[n++] = *e;
         }
     }
-    if (!was) {
-        all[n++] = *is;
+    if (!old_type) {
+        all[n++] = *new_type;
     }
     return store_list(c, ns, all, n, err);
 }
@@ -83,7 +84,7 @@ enum kl_rc kl_catalog__renumber_enums(struct kl_catalog *c, struct kl_slice name
     if (!ns->enums) {
         return KL_OK;
     }
-    KL_TRY(kl_cat_take_ids(c, (uint32_t)ns->enums->n, &first, err));
+    KL_TRY(kl_cat_allocate_ids(c, (uint32_t)ns->enums->n, &first, err));
     for (size_t i = 0; i < ns->enums->n; i++) {
         all[i] = ns->enums->all[i];
         all[i].id = first + (uint32_t)i;
@@ -127,12 +128,12 @@ static enum kl_rc drop_columns(
     return KL_OK;
 }
 
-static enum kl_rc renew_columns(
-    struct kl_catalog *c, const struct kl_enum *was, const struct kl_enum *is, int64_t now_us, struct kl_err *err) {
+static enum kl_rc update_columns(struct kl_catalog *c, const struct kl_enum *old_type, const struct kl_enum *new_type,
+    int64_t now_us, struct kl_err *err) {
     const struct kl_cat *cat = kl_catalog__draft(c);
-    const struct kl_alter alter = {.op = KL_ALTER_ENUM, .old_enum = was, .declared.enum_type = is};
+    const struct kl_alter alter = {.op = KL_ALTER_ENUM, .old_enum = old_type, .declared.enum_type = new_type};
     for (size_t i = 0; i < cat->n_tables; i++) {
-        if (kl_table_enum_col(cat->by_id[i], was) >= 0) {
+        if (kl_table_enum_col(cat->by_id[i], old_type) >= 0) {
             KL_TRY(alter_table(c, cat->by_id[i], &alter, now_us, err));
         }
     }
@@ -201,7 +202,7 @@ static enum kl_rc create_enum(struct kl_catalog *c, const struct kl_enum_change 
     if (!e->name) {
         return kl_catalog__too_large(err);
     }
-    KL_TRY(kl_cat_take_ids(c, 1, &e->id, err));
+    KL_TRY(kl_cat_allocate_ids(c, 1, &e->id, err));
     return replace_in_list(c, x->ns, NULL, e, arena, err);
 }
 
@@ -228,7 +229,7 @@ static enum kl_rc alter_enum(
 
 /* Returns a creation time later than that of every existing type, so that types created within the same microsecond
  * remain distinguishable. */
-static int64_t unused_moment(const struct kl_cat *cat, int64_t now_us) {
+static int64_t unique_creation_time(const struct kl_cat *cat, int64_t now_us) {
     for (size_t i = 0; i < cat->n_ns; i++) {
         const struct kl_enums *list = cat->ns[i]->pub.enums;
         for (size_t k = 0; list && k < list->n; k++) {
@@ -242,7 +243,7 @@ static int64_t unused_moment(const struct kl_cat *cat, int64_t now_us) {
 static enum kl_rc change_enum(
     struct kl_catalog *c, const struct kl_enum_change *x, int64_t now_us, struct kl_arena *arena, struct kl_err *err) {
     const char *labels[KL_ENUM_LABELS_MAX];
-    struct kl_enum next = {.created_us = unused_moment(kl_catalog__base(c), now_us), .labels = labels};
+    struct kl_enum next = {.created_us = unique_creation_time(kl_catalog__base(c), now_us), .labels = labels};
     if (x->op == KL_ENUM_CREATE) {
         return create_enum(c, x, &next, arena, err);
     }
@@ -250,20 +251,21 @@ static enum kl_rc change_enum(
     if (!found) {
         return kl_fail(err, KL_E_NOT_FOUND, "type \"%.*s\" does not exist", KL_FMT(kl_slice_head(x->name, 64)));
     }
-    const struct kl_enum *was = kl_enum_dup(found, arena); /* copied, because replacing the list can free `found` */
-    if (!was) {
+    const struct kl_enum *old_type =
+        kl_enum_dup(found, arena); /* copied, because replacing the list can free `found` */
+    if (!old_type) {
         return kl_catalog__too_large(err);
     }
     if (x->op == KL_ENUM_DROP) {
-        KL_TRY(drop_columns(c, was, x->cascade, now_us, err));
-        return replace_in_list(c, x->ns, was, NULL, arena, err);
+        KL_TRY(drop_columns(c, old_type, x->cascade, now_us, err));
+        return replace_in_list(c, x->ns, old_type, NULL, arena, err);
     }
-    next = *was;
+    next = *old_type;
     next.id = found->id;
-    next.labels = memcpy(labels, was->labels, was->n_labels * sizeof(*labels));
+    next.labels = memcpy(labels, old_type->labels, old_type->n_labels * sizeof(*labels));
     KL_TRY(alter_enum(c, x, &next, err));
-    KL_TRY(replace_in_list(c, x->ns, was, &next, arena, err));
-    return renew_columns(c, was, &next, now_us, err);
+    KL_TRY(replace_in_list(c, x->ns, old_type, &next, arena, err));
+    return update_columns(c, old_type, &next, now_us, err);
 }
 
 enum kl_rc kl_cat_change_enum(

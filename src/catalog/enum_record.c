@@ -34,20 +34,21 @@ bool kl_catalog__same_enum(const struct kl_enum *a, const struct kl_enum *b) {
 
 /* Consecutive versions differ by at most one ALTER TYPE, and only RENAME VALUE changes a label without changing the
  * number of labels. */
-int kl_catalog__renamed_label(const struct kl_enum *was, const struct kl_enum *is) {
-    bool may_be = was && is && was != is && was->created_us == is->created_us && was->n_labels == is->n_labels;
-    for (size_t i = 0; may_be && i < is->n_labels; i++) {
-        if (strcmp(was->labels[i], is->labels[i]) != 0) {
+int kl_catalog__renamed_label(const struct kl_enum *before, const struct kl_enum *after) {
+    bool comparable = before && after && before != after && before->created_us == after->created_us &&
+                      before->n_labels == after->n_labels;
+    for (size_t i = 0; comparable && i < after->n_labels; i++) {
+        if (strcmp(before->labels[i], after->labels[i]) != 0) {
             return (int)i;
         }
     }
     return -1;
 }
 
-void kl_catalog__follow_label(const struct kl_enum *was, const struct kl_enum *is, struct kl_val *v) {
-    int i = v->null || v->type != KL_T_TEXT ? -1 : kl_catalog__renamed_label(was, is);
-    if (i >= 0 && kl_slice_eq_str(kl_val_slice(v), was->labels[i])) {
-        *v = kl_val_text(kl_slice_str(is->labels[i]));
+void kl_catalog__apply_label_rename(const struct kl_enum *before, const struct kl_enum *after, struct kl_val *v) {
+    int i = v->null || v->type != KL_T_TEXT ? -1 : kl_catalog__renamed_label(before, after);
+    if (i >= 0 && kl_slice_eq_str(kl_val_slice(v), before->labels[i])) {
+        *v = kl_val_text(kl_slice_str(after->labels[i]));
     }
 }
 
@@ -94,9 +95,9 @@ const struct kl_enum *kl_enum_dup(const struct kl_enum *e, struct kl_arena *aren
     struct kl_reader r;
     kl_catalog__enum_encode(&bytes, e);
     kl_reader_init(&r, kl_buf_view(&bytes));
-    bool good = copy && kl_catalog__enum_decode(&r, arena, copy) == KL_OK;
+    bool ok = copy && kl_catalog__enum_decode(&r, arena, copy) == KL_OK;
     kl_buf_deinit(&bytes);
-    return good ? copy : NULL;
+    return ok ? copy : NULL;
 }
 
 /* ---- encoding of a namespace's types ---- */

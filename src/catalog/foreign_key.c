@@ -41,7 +41,7 @@ bool kl_cat_next_referencing(const struct kl_cat *cat, const struct kl_table *pa
 
 /* ---- resolving a foreign key ---- */
 
-static bool place_columns(const struct kl_table *t, const uint32_t *ids, size_t n, uint16_t *ret) {
+static bool find_column_positions(const struct kl_table *t, const uint32_t *ids, size_t n, uint16_t *ret) {
     for (size_t i = 0; i < n; i++) {
         size_t at = 0;
         while (at < t->n_cols && t->cols[at].id != ids[i]) {
@@ -89,8 +89,8 @@ static bool find_unique(struct kl_reference *r) {
 static bool link_tables(
     struct kl_table *child, struct kl_table *parent, const struct kl_foreign_key *key, struct kl_reference *ret) {
     *ret = (struct kl_reference){.key = key, .child = child, .parent = parent};
-    return place_columns(child, key->column_ids, key->n_cols, ret->cols) &&
-           place_columns(parent, key->parent_column_ids, key->n_cols, ret->parent_cols) && find_unique(ret);
+    return find_column_positions(child, key->column_ids, key->n_cols, ret->cols) &&
+           find_column_positions(parent, key->parent_column_ids, key->n_cols, ret->parent_cols) && find_unique(ret);
 }
 
 enum kl_rc kl_cat_reference(const struct kl_cat *cat, struct kl_table *child, const struct kl_foreign_key *key,
@@ -127,17 +127,17 @@ static enum kl_rc check_table_types(const struct kl_table *child, const struct k
     if (child->type == parent->type && kl_table_is_stored(child)) {
         return KL_OK;
     }
-    const char *why = "a row that is visible to all users would depend on a row that one user owns";
+    const char *reason = "a row that is visible to all users would depend on a row that one user owns";
     if (child->type == KL_TABLE_STREAM || parent->type == KL_TABLE_STREAM) {
-        why = "rows of a STREAM table expire and are lost on restart";
+        reason = "rows of a STREAM table expire and are lost on restart";
     } else if (!kl_table_is_stored(parent)) {
         return kl_fail(err, KL_E_INVALID_SQL, "referenced relation \"%s\" is not a table", parent->name);
     } else if (child->type == KL_TABLE_USER) {
-        why = "deleting a referenced row would require searching the partitions of all users";
+        reason = "deleting a referenced row would require searching the partitions of all users";
     }
     kl_fail(err, KL_E_UNSUPPORTED, "%s table %s cannot have a foreign key to %s table %s: %s",
         kl_table_type_name(child->type), child->qualified.ptr, kl_table_type_name(parent->type), parent->qualified.ptr,
-        why);
+        reason);
     kl_err_hint(
         err, "A foreign key must link two USER tables or two SHARED tables. Declare the column without REFERENCES.");
     return KL_E_UNSUPPORTED;
@@ -159,8 +159,8 @@ static enum kl_rc find_columns(
 /* Sets *ret to the validated name of a new foreign key, or to a generated name if the definition has none. */
 static enum kl_rc name_key(const struct kl_cat *cat, const struct kl_table *child, const struct kl_foreign_key_def *def,
     struct kl_arena *arena, const char **ret, struct kl_err *err) {
-    char room[KL_FOREIGN_KEY_COLS_MAX * 72];
-    struct kl_buf columns = kl_buf_on(room, sizeof(room));
+    char buffer[KL_FOREIGN_KEY_COLS_MAX * 72];
+    struct kl_buf columns = kl_buf_on(buffer, sizeof(buffer));
     for (size_t i = 0; i < def->n_cols; i++) {
         kl_buf_printf(&columns, "%s%s", i ? "_" : "", child->cols[kl_table_col(child, def->cols[i])].name);
     }
@@ -168,12 +168,12 @@ static enum kl_rc name_key(const struct kl_cat *cat, const struct kl_table *chil
         KL_TRY(kl_catalog__check_constraint_name(child, def->name, err));
         *ret = kl_catalog__text(arena, def->name);
     } else {
-        *ret = kl_catalog__make_name(cat, child, kl_buf_view(&columns), "fkey", arena);
+        *ret = kl_catalog__generate_name(cat, child, kl_buf_view(&columns), "fkey", arena);
     }
     return *ret ? KL_OK : kl_catalog__too_large(err);
 }
 
-enum kl_rc kl_cat_make_foreign_key(const struct kl_cat *cat, struct kl_table *child,
+enum kl_rc kl_cat_resolve_foreign_key(const struct kl_cat *cat, struct kl_table *child,
     const struct kl_foreign_key_def *def, struct kl_arena *arena, struct kl_foreign_key *ret, struct kl_err *err) {
     struct kl_table *parent = kl_cat_table(cat, def->parent_ns, def->parent);
     struct kl_reference r;
@@ -202,7 +202,7 @@ enum kl_rc kl_cat_make_foreign_key(const struct kl_cat *cat, struct kl_table *ch
     return check_types(&r, err);
 }
 
-enum kl_rc kl_catalog__own_foreign_keys(struct kl_table *spec, struct kl_arena *arena, struct kl_err *err) {
+enum kl_rc kl_catalog__unshare_foreign_keys(struct kl_table *spec, struct kl_arena *arena, struct kl_err *err) {
     struct kl_foreign_key *keys = KL_ARENA_ARRAY(arena, struct kl_foreign_key, spec->n_foreign_keys + 1);
     if (!keys) {
         return kl_catalog__too_large(err);
@@ -218,8 +218,8 @@ enum kl_rc kl_catalog__add_foreign_key(struct kl_catalog *c, struct kl_table *sp
     if (spec->n_foreign_keys == KL_FOREIGN_KEYS_MAX) {
         return kl_fail(err, KL_E_EXEC, "a table can have at most %d foreign keys", KL_FOREIGN_KEYS_MAX);
     }
-    KL_TRY(kl_catalog__own_foreign_keys(spec, arena, err));
-    KL_TRY(kl_cat_make_foreign_key(
+    KL_TRY(kl_catalog__unshare_foreign_keys(spec, arena, err));
+    KL_TRY(kl_cat_resolve_foreign_key(
         cat, kl_cat_table_by_id(cat, spec->id), def, arena, &spec->foreign_keys[spec->n_foreign_keys], err));
     spec->n_foreign_keys++;
     return KL_OK;
@@ -235,25 +235,25 @@ static bool uses_column(const struct kl_foreign_key *key, uint32_t column_id) {
 
 enum kl_rc kl_catalog__drop_keys_of_column(
     struct kl_table *spec, uint32_t column_id, struct kl_arena *arena, struct kl_err *err) {
-    size_t kept = 0;
-    KL_TRY(kl_catalog__own_foreign_keys(spec, arena, err));
+    size_t n_remaining = 0;
+    KL_TRY(kl_catalog__unshare_foreign_keys(spec, arena, err));
     for (size_t i = 0; i < spec->n_foreign_keys; i++) {
         const struct kl_foreign_key key = spec->foreign_keys[i];
-        spec->foreign_keys[kept] = key;
-        kept += !uses_column(&key, column_id);
+        spec->foreign_keys[n_remaining] = key;
+        n_remaining += !uses_column(&key, column_id);
     }
-    spec->n_foreign_keys = kept;
+    spec->n_foreign_keys = n_remaining;
     return KL_OK;
 }
 
 /* ---- changes that foreign keys prevent ---- */
 
-enum kl_rc kl_catalog__refuse_in_foreign_key(
-    const struct kl_table *t, const struct kl_column *c, const char *what, struct kl_err *err) {
+enum kl_rc kl_catalog__reject_if_in_foreign_key(
+    const struct kl_table *t, const struct kl_column *c, const char *action, struct kl_err *err) {
     for (size_t i = 0; i < t->n_foreign_keys; i++) {
         if (uses_column(&t->foreign_keys[i], c->id)) {
             return kl_fail(err, KL_E_EXEC, "column \"%s\" is used by foreign key \"%s\" and cannot %s", c->name,
-                t->foreign_keys[i].name, what);
+                t->foreign_keys[i].name, action);
         }
     }
     return KL_OK;
@@ -300,7 +300,7 @@ static bool references(const struct kl_table *child, const struct kl_table *pare
 
 /* Rebuilds the list of tables that reference the parent `name`. Stores the parent even if the list is unchanged, so
  * that concurrent transactions detect the new foreign key (see foreign_key.h). */
-static enum kl_rc list_children(
+static enum kl_rc rebuild_children(
     struct kl_catalog *c, struct kl_qualified name, struct kl_arena *arena, struct kl_err *err) {
     const struct kl_cat *cat = kl_catalog__base(c);
     const struct kl_table *parent = find_table(cat, name);
@@ -323,66 +323,66 @@ static enum kl_rc list_children(
 }
 
 /* Redirects the child's foreign keys from `before` to the renamed parent `after`, or drops them if `after` is NULL. */
-static enum kl_rc follow_parent(struct kl_catalog *c, const struct kl_table *child, const struct kl_table *was,
-    const struct kl_table *is, struct kl_err *err) {
+static enum kl_rc retarget_child_keys(struct kl_catalog *c, const struct kl_table *child, const struct kl_table *before,
+    const struct kl_table *after, struct kl_err *err) {
     struct kl_foreign_key keys[KL_FOREIGN_KEYS_MAX];
     struct kl_table spec = kl_catalog__spec(child);
     spec.foreign_keys = keys;
     spec.n_foreign_keys = 0;
     for (size_t i = 0; i < child->n_foreign_keys; i++) {
         struct kl_foreign_key key = child->foreign_keys[i];
-        bool follows = is_named(was, key.parent);
-        key.parent = follows && is ? (struct kl_qualified){is->ns, is->name} : key.parent;
+        bool affected = is_named(before, key.parent);
+        key.parent = affected && after ? (struct kl_qualified){after->ns, after->name} : key.parent;
         keys[spec.n_foreign_keys] = key;
-        spec.n_foreign_keys += !follows || is;
+        spec.n_foreign_keys += !affected || after;
     }
     return kl_catalog__store_spec(c, &spec, err);
 }
 
 /* Updates the related tables after a table changed from `before` to `after`, which is NULL if it was dropped. A rename
  * or drop affects its children and parents. An added or removed foreign key affects only its parents. */
-static enum kl_rc relink(struct kl_catalog *c, const struct kl_table *was, const struct kl_table *is,
+static enum kl_rc relink(struct kl_catalog *c, const struct kl_table *before, const struct kl_table *after,
     struct kl_arena *arena, struct kl_err *err) {
     struct kl_cat *draft = kl_catalog__draft(c);
-    bool moved = !is || !is_named(is, (struct kl_qualified){was->ns, was->name});
-    for (size_t i = 0; moved && was->n_children > 0 && i < draft->n_tables; i++) {
-        if (references(draft->by_id[i], was)) {
-            KL_TRY(follow_parent(c, draft->by_id[i], was, is, err));
+    bool moved = !after || !is_named(after, (struct kl_qualified){before->ns, before->name});
+    for (size_t i = 0; moved && before->n_children > 0 && i < draft->n_tables; i++) {
+        if (references(draft->by_id[i], before)) {
+            KL_TRY(retarget_child_keys(c, draft->by_id[i], before, after, err));
         }
     }
-    if (!moved && was->n_foreign_keys == is->n_foreign_keys) {
+    if (!moved && before->n_foreign_keys == after->n_foreign_keys) {
         return KL_OK;
     }
-    const struct kl_table *more = is && is->n_foreign_keys > was->n_foreign_keys ? is : was;
+    const struct kl_table *more = after && after->n_foreign_keys > before->n_foreign_keys ? after : before;
     for (size_t i = 0; i < more->n_foreign_keys; i++) {
         struct kl_qualified parent = more->foreign_keys[i].parent;
         struct kl_arena_mark mark = kl_arena_mark(arena);
-        KL_TRY(list_children(
-            c, is && is_named(was, parent) ? (struct kl_qualified){is->ns, is->name} : parent, arena, err));
+        KL_TRY(rebuild_children(
+            c, after && is_named(before, parent) ? (struct kl_qualified){after->ns, after->name} : parent, arena, err));
         kl_arena_rewind(arena, mark);
     }
     return KL_OK;
 }
 
-enum kl_rc kl_catalog__relink(struct kl_catalog *c, const struct kl_table *was, struct kl_err *err) {
-    struct kl_table *is = kl_cat_table_by_id(kl_catalog__base(c), was->id);
+enum kl_rc kl_catalog__relink(struct kl_catalog *c, const struct kl_table *before, struct kl_err *err) {
+    struct kl_table *after = kl_cat_table_by_id(kl_catalog__base(c), before->id);
     struct kl_arena arena;
-    if (is) {
-        kl_table_ref(is); /* keep it alive, because relinking replaces a self-referencing table in the draft */
+    if (after) {
+        kl_table_ref(after); /* keep it alive, because relinking replaces a self-referencing table in the draft */
     }
     kl_arena_init(&arena, KL_CATALOG_RECORD_MAX);
-    enum kl_rc rc = relink(c, was, is, &arena, err);
+    enum kl_rc rc = relink(c, before, after, &arena, err);
     kl_arena_deinit(&arena);
-    kl_table_unref(is);
+    kl_table_unref(after);
     return rc;
 }
 
 enum kl_rc kl_catalog__store_linked(struct kl_catalog *c, const struct kl_table *spec, struct kl_err *err) {
-    struct kl_table *was = kl_cat_table_by_id(kl_catalog__base(c), spec->id);
-    kl_table_ref(was);
+    struct kl_table *before = kl_cat_table_by_id(kl_catalog__base(c), spec->id);
+    kl_table_ref(before);
     enum kl_rc rc = kl_catalog__store_spec(c, spec, err);
-    rc = rc == KL_OK ? kl_catalog__relink(c, was, err) : rc;
-    kl_table_unref(was);
+    rc = rc == KL_OK ? kl_catalog__relink(c, before, err) : rc;
+    kl_table_unref(before);
     return rc;
 }
 

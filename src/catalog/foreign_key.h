@@ -78,7 +78,7 @@ struct kl_referencing {
 bool kl_cat_next_referencing(const struct kl_cat *cat, const struct kl_table *parent, struct kl_referencing *r);
 /* Validates a foreign key definition for `child`, and resolves its names into *ret, which borrows from `cat` and
  * `arena`. Does not modify the catalog. */
-enum kl_rc kl_cat_make_foreign_key(const struct kl_cat *cat, struct kl_table *child,
+enum kl_rc kl_cat_resolve_foreign_key(const struct kl_cat *cat, struct kl_table *child,
     const struct kl_foreign_key_def *def, struct kl_arena *arena, struct kl_foreign_key *ret, struct kl_err *err);
 /* Restores the foreign keys of `t`, which kl_cat_copy_table omits, on the table with the same name. If `only` is not
  * empty, restores only the keys whose parent is in that namespace. The parents must have been restored from the same

@@ -69,11 +69,11 @@ static enum kl_rc decode_key(struct kl_reader *r, struct kl_arena *arena, struct
         .initially_deferred = flags & INITIALLY_DEFERRED,
         .not_valid = flags & NOT_VALID};
     for (key->n_cols = 0; key->n_cols < n; key->n_cols++) {
-        uint64_t own = kl_read_varint(r), parent = kl_read_varint(r);
-        if (own > UINT32_MAX || parent > UINT32_MAX) {
+        uint64_t child = kl_read_varint(r), parent = kl_read_varint(r);
+        if (child > UINT32_MAX || parent > UINT32_MAX) {
             return KL_E_CORRUPT;
         }
-        key->column_ids[key->n_cols] = (uint32_t)own;
+        key->column_ids[key->n_cols] = (uint32_t)child;
         key->parent_column_ids[key->n_cols] = (uint32_t)parent;
     }
     return KL_OK;

@@ -17,11 +17,11 @@ struct merge {
     struct kl_err *err;
 };
 
-static enum kl_rc fail_changed(const struct merge *m, const char *what, const char *ns, const char *name) {
+static enum kl_rc fail_changed(const struct merge *m, const char *kind, const char *ns, const char *name) {
     return kl_fail(m->err, KL_E_CONFLICT,
         "could not serialize access: a concurrent transaction changed %s %s%s%s or took its name; retry the "
         "transaction",
-        what, ns, ns[0] != '\0' ? "." : "", name);
+        kind, ns, ns[0] != '\0' ? "." : "", name);
 }
 
 /* ---- namespaces ---- */
@@ -44,23 +44,23 @@ static bool is_used(const struct kl_cat *cat, const struct kl_namespace *ns) {
 /* Applies the transaction's change to one namespace, if there is any. Returns KL_E_CONFLICT if the namespace was
  * changed concurrently, or if the transaction dropped it and it is not empty. */
 static enum kl_rc merge_namespace(const struct merge *m, struct kl_slice name) {
-    const struct kl_namespace *was = kl_cat_namespace(m->base, name), *is = kl_cat_namespace(m->own, name),
-                              *now = kl_cat_namespace(m->onto, name);
-    if (same_namespace(was, is)) {
+    const struct kl_namespace *before = kl_cat_namespace(m->base, name), *after = kl_cat_namespace(m->own, name),
+                              *latest = kl_cat_namespace(m->onto, name);
+    if (same_namespace(before, after)) {
         return KL_OK;
     }
-    bool stays = was != NULL && is != NULL && was->created_us == is->created_us;
-    if (!same_namespace(was, now) || (!stays && now != NULL && is_used(m->onto, now))) {
-        return fail_changed(m, "namespace", "", was != NULL ? was->name : is->name);
+    bool same_identity = before != NULL && after != NULL && before->created_us == after->created_us;
+    if (!same_namespace(before, latest) || (!same_identity && latest != NULL && is_used(m->onto, latest))) {
+        return fail_changed(m, "namespace", "", before != NULL ? before->name : after->name);
     }
-    if (is == NULL) {
+    if (after == NULL) {
         kl_catalog__cat_del_ns(m->onto, name);
         return KL_OK;
     }
-    kl_catalog__cat_put_ns(
-        m->onto, kl_catalog__ns_with_enums(kl_catalog__ns_new(kl_slice_str(is->name), kl_slice_str(is->options_json),
-                                               is->created_us, now != NULL ? now->n_tables : 0),
-                     is));
+    kl_catalog__cat_put_ns(m->onto,
+        kl_catalog__ns_with_enums(kl_catalog__ns_new(kl_slice_str(after->name), kl_slice_str(after->options_json),
+                                      after->created_us, latest != NULL ? latest->n_tables : 0),
+            after));
     return KL_OK;
 }
 
@@ -84,7 +84,7 @@ static struct kl_topic *same_name(const struct kl_cat *cat, const struct kl_topi
     return kl_cat_topic(cat, kl_slice_str(t->ns), kl_slice_str(t->name));
 }
 
-static enum kl_rc take_topics_out(const struct merge *m) {
+static enum kl_rc remove_old_topics(const struct merge *m) {
     for (size_t i = 0; i < m->base->n_topics; i++) {
         struct kl_topic *t = m->base->topics[i];
         if (same_name(m->own, t) == t) {
@@ -98,7 +98,7 @@ static enum kl_rc take_topics_out(const struct merge *m) {
     return KL_OK;
 }
 
-static enum kl_rc put_topics_in(const struct merge *m) {
+static enum kl_rc add_new_topics(const struct merge *m) {
     for (size_t i = 0; i < m->own->n_topics; i++) {
         struct kl_topic *t = m->own->topics[i];
         if (same_name(m->base, t) == t) {
@@ -129,22 +129,22 @@ static bool has_new_source(const struct merge *m, uint32_t table_id) {
     return false;
 }
 
-static enum kl_rc take_tables_out(const struct merge *m) {
+static enum kl_rc remove_old_tables(const struct merge *m) {
     for (struct kl_cat_diff d = {0}; kl_cat_diff(m->base, m->own, &d);) {
-        if (d.was == NULL) {
+        if (d.old_table == NULL) {
             continue;
         }
-        if (kl_cat_table_by_id(m->onto, d.was->id) != d.was || has_new_source(m, d.was->id)) {
-            return fail_changed(m, "table", d.was->ns, d.was->name);
+        if (kl_cat_table_by_id(m->onto, d.old_table->id) != d.old_table || has_new_source(m, d.old_table->id)) {
+            return fail_changed(m, "table", d.old_table->ns, d.old_table->name);
         }
-        kl_catalog__cat_del_table(m->onto, d.was);
+        kl_catalog__cat_del_table(m->onto, d.old_table);
     }
     return KL_OK;
 }
 
 /* Returns true if the table can be added to `cat`: its ID, its name and its index names are free, and its namespace and
  * storage exist. */
-static bool has_place(const struct kl_cat *cat, const struct kl_table *t) {
+static bool can_add_table(const struct kl_cat *cat, const struct kl_table *t) {
     struct kl_slice ns = kl_slice_str(t->ns);
     bool free = kl_cat_namespace(cat, ns) != NULL && kl_cat_table_by_id(cat, t->id) == NULL &&
                 !kl_catalog__name_taken(cat, NULL, ns, kl_slice_str(t->name));
@@ -154,16 +154,16 @@ static bool has_place(const struct kl_cat *cat, const struct kl_table *t) {
     return free && (t->options.storage_id[0] == '\0' || kl_cat_storage(cat, kl_slice_str(t->options.storage_id)));
 }
 
-static enum kl_rc put_tables_in(const struct merge *m) {
+static enum kl_rc add_new_tables(const struct merge *m) {
     for (struct kl_cat_diff d = {0}; kl_cat_diff(m->base, m->own, &d);) {
-        if (d.is == NULL) {
+        if (d.new_table == NULL) {
             continue;
         }
-        if (!has_place(m->onto, d.is)) {
-            return fail_changed(m, "table", d.is->ns, d.is->name);
+        if (!can_add_table(m->onto, d.new_table)) {
+            return fail_changed(m, "table", d.new_table->ns, d.new_table->name);
         }
-        kl_table_ref(d.is);
-        kl_catalog__cat_put_table(m->onto, d.is);
+        kl_table_ref(d.new_table);
+        kl_catalog__cat_put_table(m->onto, d.new_table);
     }
     return KL_OK;
 }
@@ -171,11 +171,11 @@ static enum kl_rc put_tables_in(const struct merge *m) {
 /* Applies the fork's changes since its base to `onto`, a draft that contains the concurrent changes. */
 static enum kl_rc merge(const struct kl_catalog *fork, struct kl_cat *onto, struct kl_err *err) {
     const struct merge m = {fork->base, fork->current, onto, err};
-    KL_TRY(take_tables_out(&m));
-    KL_TRY(take_topics_out(&m));
+    KL_TRY(remove_old_tables(&m));
+    KL_TRY(remove_old_topics(&m));
     KL_TRY(merge_namespaces(&m));
-    KL_TRY(put_topics_in(&m));
-    KL_TRY(put_tables_in(&m));
+    KL_TRY(add_new_topics(&m));
+    KL_TRY(add_new_tables(&m));
     return kl_cat_check_enums(onto, err);
 }
 
@@ -186,12 +186,12 @@ static struct kl_cat *share(struct kl_cat *cat) {
     return cat;
 }
 
-struct kl_catalog *kl_catalog_fork(struct kl_catalog *of) {
+struct kl_catalog *kl_catalog_fork(struct kl_catalog *parent) {
     struct kl_catalog *c = kl_xcalloc(1, sizeof(*c));
-    c->of = of;
-    c->store = of->store;
-    c->user_shards = of->user_shards;
-    c->base = kl_catalog_acquire(of);
+    c->parent = parent;
+    c->store = parent->store;
+    c->user_shards = parent->user_shards;
+    c->base = kl_catalog_acquire(parent);
     c->current = share(c->base);
     atomic_init(&c->version, c->current->version);
     pthread_mutex_init(&c->lock, NULL);
@@ -210,29 +210,29 @@ static void set_snapshots(struct kl_catalog *fork, struct kl_cat *base, struct k
     atomic_store_explicit(&fork->version, current->version, memory_order_release);
 }
 
-enum kl_rc kl_catalog_follow(struct kl_catalog *fork, struct kl_err *err) {
-    KL_ASSERT(fork->of && !fork->changing);
-    if (kl_catalog_version(fork->of) == fork->base->version) {
+enum kl_rc kl_catalog_rebase(struct kl_catalog *fork, struct kl_err *err) {
+    KL_ASSERT(fork->parent && !fork->changing);
+    if (kl_catalog_version(fork->parent) == fork->base->version) {
         return KL_OK;
     }
-    struct kl_cat *newest = kl_catalog_acquire(fork->of);
-    struct kl_cat *with = fork->current == fork->base ? share(newest) : kl_catalog__cat_clone(newest);
+    struct kl_cat *newest = kl_catalog_acquire(fork->parent);
+    struct kl_cat *merged = fork->current == fork->base ? share(newest) : kl_catalog__cat_clone(newest);
     enum kl_rc rc = KL_OK;
-    if (with != newest) {
-        with->version = kl_catalog__own_version();
-        rc = merge(fork, with, err);
+    if (merged != newest) {
+        merged->version = kl_catalog__private_version();
+        rc = merge(fork, merged, err);
     }
     if (rc != KL_OK) {
-        kl_cat_release(with);
+        kl_cat_release(merged);
         kl_cat_release(newest);
         return rc;
     }
-    set_snapshots(fork, newest, with);
+    set_snapshots(fork, newest, merged);
     return KL_OK;
 }
 
 enum kl_rc kl_catalog_merge(struct kl_catalog *c, const struct kl_catalog *fork, struct kl_err *err) {
-    KL_ASSERT(fork->of == c && !fork->changing);
+    KL_ASSERT(fork->parent == c && !fork->changing);
     if (fork->current == fork->base) {
         return KL_OK;
     }
@@ -250,7 +250,7 @@ void kl_catalog_restore(struct kl_catalog *fork, struct kl_catalog_state *s) {
     *s = (struct kl_catalog_state){0};
 }
 
-void kl_catalog_forget(struct kl_catalog_state *s) {
+void kl_catalog_state_release(struct kl_catalog_state *s) {
     kl_cat_release(s->base);
     kl_cat_release(s->own);
     *s = (struct kl_catalog_state){0};

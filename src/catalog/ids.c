@@ -43,20 +43,20 @@ enum kl_rc kl_cat_store_counter(struct kl_catalog *c, struct kl_err *err) {
     return KL_OK;
 }
 
-enum kl_rc kl_cat_take_ids(struct kl_catalog *c, uint32_t n, uint32_t *ret_first, struct kl_err *err) {
-    struct kl_catalog *real = c->of ? c->of : c;
+enum kl_rc kl_cat_allocate_ids(struct kl_catalog *c, uint32_t n, uint32_t *ret_first, struct kl_err *err) {
+    struct kl_catalog *root = c->parent ? c->parent : c;
     uint64_t stored;
     KL_TRY(read_counter(c, &stored, err));
-    pthread_mutex_lock(&real->lock);
-    uint64_t first = KL_MAX(stored, real->next_id);
-    bool left = first + n <= KL_SYS_TABLE_BASE;
-    real->next_id = left ? (uint32_t)first + n : real->next_id;
-    pthread_mutex_unlock(&real->lock);
-    if (!left) {
+    pthread_mutex_lock(&root->lock);
+    uint64_t first = KL_MAX(stored, root->next_id);
+    bool available = first + n <= KL_SYS_TABLE_BASE;
+    root->next_id = available ? (uint32_t)first + n : root->next_id;
+    pthread_mutex_unlock(&root->lock);
+    if (!available) {
         return kl_fail(err, KL_E_TOO_LARGE, "all table IDs are exhausted");
     }
     *ret_first = (uint32_t)first;
-    return c->of ? KL_OK : kl_cat_store_counter(c, err);
+    return c->parent ? KL_OK : kl_cat_store_counter(c, err);
 }
 
 /* ---- ids in use ---- */

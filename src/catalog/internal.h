@@ -63,8 +63,8 @@ struct kl_catalog {
     struct kl_cat *draft;   /* next snapshot, or NULL until the first modification */
     uint32_t next_id;       /* lowest unallocated ID; used only in the main catalog; protected by lock */
     /* The following fields are set only in a fork (fork.c). */
-    struct kl_catalog *of; /* the main catalog, or NULL if this is the main catalog */
-    struct kl_cat *base;   /* snapshot of the main catalog that the fork is based on; holds a reference */
+    struct kl_catalog *parent; /* the main catalog, or NULL if this is the main catalog */
+    struct kl_cat *base;       /* snapshot of the main catalog that the fork is based on; holds a reference */
 };
 
 /* ---- record.c ---- */
@@ -91,7 +91,7 @@ enum kl_rc kl_catalog__storage_decode(
 /* ---- table.c ---- */
 /* Returns true if a column's stored values need conversion between two consecutive schema versions, because its type
  * changed or an enum label was renamed. */
-bool kl_catalog__is_recast(const struct kl_column *was, const struct kl_column *is);
+bool kl_catalog__is_recast(const struct kl_column *before, const struct kl_column *after);
 
 /* ---- table_record.c ---- */
 /* Appends a table's record. Does not read the shortcuts to the current version, the layouts or from_current. Sets
@@ -102,7 +102,7 @@ void kl_catalog__table_encode(struct kl_buf *out, const struct kl_table *t);
 enum kl_rc kl_catalog__table_decode(uint32_t id, struct kl_slice rec, struct kl_table **ret, struct kl_err *err);
 /* Builds an immutable table by encoding `spec` and decoding the result, which guarantees that memory and disk agree. On
  * success, the caller owns *ret and the encoded record in *rec. */
-enum kl_rc kl_catalog__table_make(
+enum kl_rc kl_catalog__table_build(
     const struct kl_table *spec, struct kl_buf *rec, struct kl_table **ret, struct kl_err *err);
 
 /* ---- declared.c ---- */
@@ -132,9 +132,9 @@ static inline bool kl_catalog__has_enum(const struct kl_column *c, const struct 
 }
 /* Compares a column's enum type in two consecutive schema versions. Returns the position of the label that was renamed,
  * or -1 if there is none. Either type may be NULL. */
-int kl_catalog__renamed_label(const struct kl_enum *was, const struct kl_enum *is);
+int kl_catalog__renamed_label(const struct kl_enum *before, const struct kl_enum *after);
 /* Replaces *v with the new label if it is the label that was renamed between two consecutive versions of a type. */
-void kl_catalog__follow_label(const struct kl_enum *was, const struct kl_enum *is, struct kl_val *v);
+void kl_catalog__apply_label_rename(const struct kl_enum *before, const struct kl_enum *after, struct kl_val *v);
 
 /* ---- enum.c ---- */
 /* Returns true if `e` is NULL or matches the snapshot's definition of that type. */
@@ -159,7 +159,7 @@ enum kl_rc kl_catalog__name_decode(struct kl_reader *r, struct kl_arena *arena, 
 struct kl_catalog__ns *kl_catalog__ns_new(
     struct kl_slice name, struct kl_slice options_json, int64_t created_us, uint32_t n_tables);
 /* Makes the newly created `ns` share the enum types of `source`, and returns `ns`. */
-struct kl_catalog__ns *kl_catalog__ns_with_enums(struct kl_catalog__ns *ns, const struct kl_namespace *of);
+struct kl_catalog__ns *kl_catalog__ns_with_enums(struct kl_catalog__ns *ns, const struct kl_namespace *source);
 /* Releases a reference to the namespace. Accepts NULL. */
 void kl_catalog__ns_unref(struct kl_catalog__ns *ns);
 /* Creates an empty snapshot with version 1. The caller owns its only reference. */
@@ -167,7 +167,7 @@ struct kl_cat *kl_catalog__cat_new(void);
 /* Creates a draft that shares all objects of `from` and has the next version number. The caller owns it. */
 struct kl_cat *kl_catalog__cat_clone(const struct kl_cat *from);
 /* Returns a unique version number for a private snapshot, such as that of a transaction. */
-uint64_t kl_catalog__own_version(void);
+uint64_t kl_catalog__private_version(void);
 void kl_catalog__storage_unref(struct kl_catalog__storage *s); /* Releases a reference to the storage. Accepts NULL. */
 /* Inserts a namespace, or replaces the one with the same name. Takes ownership of the caller's reference. This and the
  * following functions may be called only on drafts. */
@@ -211,7 +211,7 @@ enum kl_rc kl_catalog__default_fit(
     const struct kl_column_def *def, struct kl_arena *arena, struct kl_default *ret, struct kl_err *err);
 /* Rejects a name with uppercase letters while the cluster uses KL_FORMAT_FIRST, because servers of that format look up
  * only lowercase names. */
-enum kl_rc kl_catalog__check_spelling(struct kl_slice name, struct kl_err *err);
+enum kl_rc kl_catalog__check_name_case(struct kl_slice name, struct kl_err *err);
 
 /* Returns a spec: a shallow copy of the table that the caller can modify and store. The copy borrows from `t`. */
 struct kl_table kl_catalog__spec(const struct kl_table *t);
@@ -234,21 +234,21 @@ enum kl_rc kl_catalog__first_free_id(struct kl_store *s, const struct kl_cat *ca
 /* Returns true if a table, view or index in the namespace has this name. */
 bool kl_catalog__name_taken(
     const struct kl_cat *cat, const struct kl_table *spec, struct kl_slice ns, struct kl_slice name);
-#define KL__MADE_NAME_MAX 63 /* maximum length of a generated name, as in PostgreSQL */
+#define KL__GENERATED_NAME_MAX 63 /* maximum length of a generated name, as in PostgreSQL */
 /* Builds the name "<table>_<middle>_<label>", followed by `number` unless it is 0, and shortens it to PostgreSQL's
  * limit. Returns NULL if the arena is exhausted. */
 const char *kl_catalog__compose_name(
     const char *table, struct kl_slice middle, const char *label, unsigned number, struct kl_arena *arena);
 /* Generates a name as PostgreSQL does: the first unused one of table_middle_label, table_middle_label1, and so on.
  * `middle` may be empty. Returns NULL if the arena is exhausted. */
-const char *kl_catalog__make_name(const struct kl_cat *cat, const struct kl_table *spec, struct kl_slice middle,
+const char *kl_catalog__generate_name(const struct kl_cat *cat, const struct kl_table *spec, struct kl_slice middle,
     const char *label, struct kl_arena *arena);
 /* Sets the name of the primary key constraint. An empty name selects the default, "<table>_pkey". */
-enum kl_rc kl_catalog__name_key(
+enum kl_rc kl_catalog__set_pk_name(
     struct kl_table *spec, struct kl_slice name, struct kl_arena *arena, struct kl_err *err);
 /* Replaces spec->indexes and spec->checks with modifiable copies that have space for `indexes` and `checks` more
  * entries. Returns KL_E_EXEC if that would exceed the limits of a table. */
-enum kl_rc kl_catalog__room(
+enum kl_rc kl_catalog__reserve(
     struct kl_table *spec, size_t indexes, size_t checks, struct kl_arena *arena, struct kl_err *err);
 /* Adds an index in state BUILDING to `spec`. `cols` are the columns of the schema version being built. The caller must
  * have reserved space with kl_catalog__reserve. */
@@ -259,13 +259,13 @@ enum kl_rc kl_catalog__add_check(struct kl_catalog *c, struct kl_table *spec, co
     struct kl_arena *arena, struct kl_err *err);
 /* Returns KL_E_EXEC if the filter of a topic source references the column. `action`, such as "be dropped", completes
  * the error message. */
-enum kl_rc kl_catalog__refuse_in_filter(
-    struct kl_catalog *c, const struct kl_table *t, struct kl_slice column, const char *what, struct kl_err *err);
+enum kl_rc kl_catalog__reject_if_in_topic_filter(
+    struct kl_catalog *c, const struct kl_table *t, struct kl_slice column, const char *action, struct kl_err *err);
 /* Returns true if the SQL expression references the column. */
-bool kl_catalog__check_uses(const char *expr, struct kl_slice column);
+bool kl_catalog__expr_uses_column(const char *expr, struct kl_slice column);
 /* Returns a copy of the SQL expression in which column `from` is renamed to `to`, or NULL if the result is too
  * large. */
-const char *kl_catalog__check_rename(
+const char *kl_catalog__expr_rename_column(
     const char *expr, struct kl_slice from, struct kl_slice to, struct kl_arena *arena);
 
 /* Validates the explicit name of a CHECK constraint or foreign key. Returns KL_E_EXISTS if the table already has a
@@ -274,7 +274,7 @@ enum kl_rc kl_catalog__check_constraint_name(const struct kl_table *t, struct kl
 
 /* ---- foreign_key.c ---- */
 /* Replaces spec->foreign_keys with a modifiable copy in the arena that has space for one more key. */
-enum kl_rc kl_catalog__own_foreign_keys(struct kl_table *spec, struct kl_arena *arena, struct kl_err *err);
+enum kl_rc kl_catalog__unshare_foreign_keys(struct kl_table *spec, struct kl_arena *arena, struct kl_err *err);
 /* Validates a foreign key and adds it to `spec`. The table must already exist in the draft. */
 enum kl_rc kl_catalog__add_foreign_key(struct kl_catalog *c, struct kl_table *spec,
     const struct kl_foreign_key_def *def, struct kl_arena *arena, struct kl_err *err);
@@ -282,14 +282,14 @@ enum kl_rc kl_catalog__add_foreign_key(struct kl_catalog *c, struct kl_table *sp
 enum kl_rc kl_catalog__drop_keys_of_column(
     struct kl_table *spec, uint32_t column_id, struct kl_arena *arena, struct kl_err *err);
 /* Returns KL_E_EXEC if one of the table's foreign keys uses the column. `action` completes the error message. */
-enum kl_rc kl_catalog__refuse_in_foreign_key(
-    const struct kl_table *t, const struct kl_column *c, const char *what, struct kl_err *err);
+enum kl_rc kl_catalog__reject_if_in_foreign_key(
+    const struct kl_table *t, const struct kl_column *c, const char *action, struct kl_err *err);
 /* Checks, before a table is stored, that the columns and unique indexes that its incoming and outgoing foreign keys
  * depend on still exist. */
 enum kl_rc kl_catalog__check_foreign_keys(const struct kl_cat *cat, struct kl_table *t, struct kl_err *err);
 /* Updates the parents and children of a table that was dropped or renamed, or whose foreign keys changed. `before` is
  * its previous definition. After an error, the caller must abort the change. */
-enum kl_rc kl_catalog__relink(struct kl_catalog *c, const struct kl_table *was, struct kl_err *err);
+enum kl_rc kl_catalog__relink(struct kl_catalog *c, const struct kl_table *before, struct kl_err *err);
 /* Stores a new definition of an existing table with kl_catalog__store_spec, and then calls kl_catalog__relink. */
 enum kl_rc kl_catalog__store_linked(struct kl_catalog *c, const struct kl_table *spec, struct kl_err *err);
 

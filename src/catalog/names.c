@@ -33,7 +33,7 @@ static bool is_digit(char c) { return c >= '0' && c <= '9'; }
 static bool is_word(char c) { return is_digit(c) || (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || c == '_'; }
 
 /* Checks the characters of a column name, which may be any valid UTF-8 without double quotes or control characters. */
-static enum kl_rc check_text(struct kl_slice name, struct kl_err *err) {
+static enum kl_rc check_column_characters(struct kl_slice name, struct kl_err *err) {
     bool ok = kl_utf8_valid(name);
     for (size_t i = 0; ok && i < name.len; i++) {
         ok = (unsigned char)name.ptr[i] >= ' ' && name.ptr[i] != '"' && name.ptr[i] != 0x7f;
@@ -92,7 +92,7 @@ enum kl_rc kl_name_check(const char *what, struct kl_slice name, struct kl_err *
         if (name.ptr[0] == '_') {
             return kl_fail(err, KL_E_INVALID_SQL, "Name cannot start with underscore (reserved for system columns)");
         }
-        return check_text(name, err);
+        return check_column_characters(name, err);
     }
     if (is_digit(name.ptr[0])) {
         return kl_fail(err, KL_E_INVALID_SQL, "Name cannot start with a number");
@@ -104,16 +104,16 @@ enum kl_rc kl_name_check(const char *what, struct kl_slice name, struct kl_err *
     return KL_OK;
 }
 
-enum kl_rc kl_catalog__check_spelling(struct kl_slice name, struct kl_err *err) {
+enum kl_rc kl_catalog__check_name_case(struct kl_slice name, struct kl_err *err) {
     for (size_t i = 0; i < name.len && kl_format() < KL_FORMAT_POSTGRES; i++) {
         if (name.ptr[i] >= 'A' && name.ptr[i] <= 'Z') {
-            return kl_format_need(KL_FORMAT_POSTGRES, "a quoted name with uppercase letters", err);
+            return kl_format_require(KL_FORMAT_POSTGRES, "a quoted name with uppercase letters", err);
         }
     }
     return KL_OK;
 }
 
-void kl_name_make_plain(char *text) {
+void kl_name_sanitize(char *text) {
     for (; *text; text++) {
         *text = is_word(*text) ? *text : '_';
     }

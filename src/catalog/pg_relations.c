@@ -38,9 +38,9 @@ static void read_columns(const struct definition *d, struct kl_table_version *v)
         struct kl_type type = kl_pg_relation_type(kl_slice_str(strtok_r(rest, " ,", &rest)));
         bool has_zero = kl_type_is_number(type.id) || type.id == KL_T_BOOLEAN || type.pg == KL_PG_CHAR;
         KL_GROW(v->cols, cap, v->n_cols + 1);
-        uint16_t place = (uint16_t)++v->n_cols;
-        v->cols[place - 1] = (struct kl_column){.id = place,
-            .ordinal = place,
+        uint16_t position = (uint16_t)++v->n_cols;
+        v->cols[position - 1] = (struct kl_column){.id = position,
+            .ordinal = position,
             .name = name,
             .type = type,
             .nullable = d->kind != 'r' || !has_zero,
@@ -50,7 +50,7 @@ static void read_columns(const struct definition *d, struct kl_table_version *v)
 }
 
 /* Builds all relations, and assigns consecutive OIDs to those of information_schema. Runs once. */
-static void make_relations(void) {
+static void build_relations(void) {
     uint32_t standard_oid = FIRST_STANDARD_OID;
     for (uint32_t i = 0; i < KL_LEN(definitions); i++) {
         const struct definition *d = &definitions[i];
@@ -78,7 +78,7 @@ size_t kl_pg_n_relations(void) { return KL_LEN(definitions); }
 
 struct kl_pg_relation *kl_pg_relation_at(size_t i) {
     static pthread_once_t once = PTHREAD_ONCE_INIT;
-    pthread_once(&once, make_relations);
+    pthread_once(&once, build_relations);
     return &relations[i];
 }
 

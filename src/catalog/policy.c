@@ -54,7 +54,7 @@ static enum kl_rc insert_policy(
     list[at] = *p;
     /* Enable row-level security explicitly, so that a PUBLIC table does not become readable by all users again when its
      * last SELECT policy is dropped. */
-    if (p->commands & KL_POLICY_SELECT && spec->options.row_security == KL_ROW_SECURITY_UNSAID) {
+    if (p->commands & KL_POLICY_SELECT && spec->options.row_security == KL_ROW_SECURITY_UNSET) {
         spec->options.row_security = KL_ROW_SECURITY_ENABLED;
     }
     return KL_OK;

@@ -8,7 +8,8 @@
 #include "catalog/internal.h"
 #include <stdlib.h>
 
-#define OWN_VERSIONS (UINT64_C(1) << 63) /* private snapshots, such as a transaction's, have versions above this */
+#define PRIVATE_VERSION_BASE                                                                                           \
+    (UINT64_C(1) << 63) /* private snapshots, such as a transaction's, have versions above this */
 
 /* ---- namespaces ---- */
 
@@ -26,10 +27,10 @@ struct kl_catalog__ns *kl_catalog__ns_new(
     return ns;
 }
 
-struct kl_catalog__ns *kl_catalog__ns_with_enums(struct kl_catalog__ns *ns, const struct kl_namespace *of) {
-    ns->pub.enums = of->enums;
-    if (of->enums) {
-        atomic_fetch_add_explicit(&of->enums->refs, 1, memory_order_relaxed);
+struct kl_catalog__ns *kl_catalog__ns_with_enums(struct kl_catalog__ns *ns, const struct kl_namespace *source) {
+    ns->pub.enums = source->enums;
+    if (source->enums) {
+        atomic_fetch_add_explicit(&source->enums->refs, 1, memory_order_relaxed);
     }
     return ns;
 }
@@ -93,7 +94,7 @@ static size_t find_id(const struct kl_cat *cat, uint32_t id, bool *ret_found) {
 /* ---- reading ---- */
 
 /* Resolves an alias or a former name of a relation in the namespace `system`. */
-static struct kl_slice newest_name(struct kl_slice name) {
+static struct kl_slice canonical_name(struct kl_slice name) {
     static const char *const names[][2] = {{"live_queries", "live"}, {"nodes", "cluster"},
         {"storage_locations", "storages"}, {"table_schemas", "schemas"}};
     for (size_t i = 0; i < KL_LEN(names); i++) {
@@ -106,7 +107,7 @@ static struct kl_slice newest_name(struct kl_slice name) {
 
 struct kl_table *kl_cat_table(const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name) {
     bool found;
-    size_t i = find_table(cat, ns, kl_slice_ieq_str(ns, "system") ? newest_name(name) : name, &found);
+    size_t i = find_table(cat, ns, kl_slice_ieq_str(ns, "system") ? canonical_name(name) : name, &found);
     return found ? cat->tables[i] : NULL;
 }
 
@@ -242,8 +243,8 @@ struct kl_cat *kl_catalog__cat_new(void) {
     return cat;
 }
 
-uint64_t kl_catalog__own_version(void) {
-    static _Atomic uint64_t last = OWN_VERSIONS;
+uint64_t kl_catalog__private_version(void) {
+    static _Atomic uint64_t last = PRIVATE_VERSION_BASE;
     return atomic_fetch_add_explicit(&last, 1, memory_order_relaxed) + 1;
 }
 
@@ -308,15 +309,15 @@ void kl_cat_release(struct kl_cat *cat) {
 
 bool kl_cat_diff(const struct kl_cat *from, const struct kl_cat *to, struct kl_cat_diff *d) {
     while (d->i < from->n_tables || d->j < to->n_tables) {
-        struct kl_table *was = d->i < from->n_tables ? from->by_id[d->i] : NULL;
-        struct kl_table *is = d->j < to->n_tables ? to->by_id[d->j] : NULL;
-        bool gone = was != NULL && (is == NULL || was->id < is->id),
-             made = is != NULL && (was == NULL || is->id < was->id);
-        d->i += !made;
-        d->j += !gone;
-        d->was = made ? NULL : was;
-        d->is = gone ? NULL : is;
-        if (d->was != d->is) {
+        struct kl_table *before = d->i < from->n_tables ? from->by_id[d->i] : NULL;
+        struct kl_table *after = d->j < to->n_tables ? to->by_id[d->j] : NULL;
+        bool dropped = before != NULL && (after == NULL || before->id < after->id),
+             created = after != NULL && (before == NULL || after->id < before->id);
+        d->i += !created;
+        d->j += !dropped;
+        d->old_table = created ? NULL : before;
+        d->new_table = dropped ? NULL : after;
+        if (d->old_table != d->new_table) {
             return true;
         }
     }

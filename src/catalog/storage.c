@@ -59,14 +59,14 @@ static enum kl_rc check_path(const char *title, const char *path, struct kl_err 
 
 /* Validates a template, and writes it to `out` with each placeholder in its canonical spelling. `required` and
  * `allowed` are masks of placeholder bits. */
-static enum kl_rc fit_template(
-    const char *title, const char *given, int required, int allowed, struct kl_buf *out, struct kl_err *err) {
+static enum kl_rc normalize_template(
+    const char *title, const char *input, int required, int allowed, struct kl_buf *out, struct kl_err *err) {
     int seen = 0;
-    if (strlen(given) > TEMPLATE_MAX) {
+    if (strlen(input) > TEMPLATE_MAX) {
         return kl_fail(err, KL_E_INVALID_INPUT, "%s: exceeds the limit of %d bytes", title, TEMPLATE_MAX);
     }
-    KL_TRY(check_path(title, given, err));
-    for (const char *p = given; *p;) {
+    KL_TRY(check_path(title, input, err));
+    for (const char *p = input; *p;) {
         const struct placeholder *x = *p == '{' ? find_placeholder(p) : NULL;
         if (!x && (*p == '{' || *p == '}')) {
             return kl_fail(err, KL_E_INVALID_INPUT, "%s: unknown placeholder at \"%.40s\"", title, p);
@@ -93,10 +93,11 @@ static enum kl_rc fit_template(
     return KL_OK;
 }
 
-static enum kl_rc fit_templates(struct kl_storage *s, struct kl_buf *shared, struct kl_buf *user, struct kl_err *err) {
-    KL_TRY(fit_template("Shared table template", s->shared_template ? s->shared_template : DEFAULT_SHARED,
+static enum kl_rc normalize_templates(
+    struct kl_storage *s, struct kl_buf *shared, struct kl_buf *user, struct kl_err *err) {
+    KL_TRY(normalize_template("Shared table template", s->shared_template ? s->shared_template : DEFAULT_SHARED,
         NAMESPACE | TABLE_NAME, NAMESPACE | TABLE_NAME | SHARD, shared, err));
-    KL_TRY(fit_template("User table template", s->user_template ? s->user_template : DEFAULT_USER,
+    KL_TRY(normalize_template("User table template", s->user_template ? s->user_template : DEFAULT_USER,
         USER_ID | NAMESPACE | TABLE_NAME, USER_ID | NAMESPACE | TABLE_NAME | SHARD, user, err));
     kl_buf_u8(shared, 0);
     kl_buf_u8(user, 0);
@@ -135,9 +136,9 @@ static enum kl_rc check_type(const char *type, struct kl_err *err) {
         type ? type : "");
 }
 
-static enum kl_rc check_object(const char *what, const char *json, struct kl_err *err) {
+static enum kl_rc check_object(const char *option, const char *json, struct kl_err *err) {
     bool ok = !json || kl_json_is_document(kl_slice_str(json));
-    return ok ? KL_OK : kl_fail(err, KL_E_INVALID_SQL, "%s must be a JSON object", what);
+    return ok ? KL_OK : kl_fail(err, KL_E_INVALID_SQL, "%s must be a JSON object", option);
 }
 
 static enum kl_rc check_lengths(const struct kl_storage *s, struct kl_err *err) {
@@ -153,7 +154,7 @@ static enum kl_rc check_lengths(const struct kl_storage *s, struct kl_err *err) 
 
 /* Copies the fields that ALTER STORAGE did not specify from `old`. The type and base directory never change, because
  * existing files are stored there. */
-static void over(struct kl_storage *s, const struct kl_storage *old) {
+static void inherit_fields(struct kl_storage *s, const struct kl_storage *old) {
     s->type = old->type;
     s->base_directory = old->base_directory;
     s->created_us = old->created_us;
@@ -169,24 +170,24 @@ static void over(struct kl_storage *s, const struct kl_storage *old) {
 static enum kl_rc store(struct kl_catalog *c, const struct kl_storage *s, struct kl_err *err) {
     struct kl_buf rec;
     struct kl_catalog__key key;
-    struct kl_catalog__storage *made;
+    struct kl_catalog__storage *decoded;
     kl_buf_init(&rec, KL_CATALOG_RECORD_MAX);
     kl_catalog__storage_encode(&rec, s);
     enum kl_rc rc = rec.failed ? kl_fail(err, KL_E_NOMEM, "out of memory")
-                               : kl_catalog__storage_decode(kl_slice_str(s->id), kl_buf_view(&rec), &made, err);
+                               : kl_catalog__storage_decode(kl_slice_str(s->id), kl_buf_view(&rec), &decoded, err);
     if (rc == KL_OK) {
         kl_catalog__key(&key, KL_META_STORAGE, kl_slice_str(s->id));
         kl_batch_put(c->batch, KL_CF_META, kl_catalog__key_view(&key), kl_buf_view(&rec));
-        kl_catalog__cat_put_storage(kl_catalog__draft(c), made);
+        kl_catalog__cat_put_storage(kl_catalog__draft(c), decoded);
     }
     kl_buf_deinit(&rec);
     return rc;
 }
 
 enum kl_rc kl_cat_put_storage(
-    struct kl_catalog *c, const struct kl_storage *given, bool replace, int64_t now_us, struct kl_err *err) {
+    struct kl_catalog *c, const struct kl_storage *input, bool replace, int64_t now_us, struct kl_err *err) {
     const struct kl_cat *base = kl_catalog__base(c);
-    struct kl_slice id = kl_slice_str(given->id);
+    struct kl_slice id = kl_slice_str(input->id);
     KL_TRY(check_id(id, err));
     const struct kl_storage *old = kl_cat_storage(base, id);
     if (old && !replace) {
@@ -198,10 +199,10 @@ enum kl_rc kl_cat_put_storage(
     if (!old && kl_cat_n_storages(base) >= KL_CATALOG_STORAGES_MAX) {
         return kl_fail(err, KL_E_EXEC, "there can be at most %d storages", KL_CATALOG_STORAGES_MAX);
     }
-    struct kl_storage s = *given;
+    struct kl_storage s = *input;
     s.created_us = s.updated_us = now_us;
     if (old) {
-        over(&s, old);
+        inherit_fields(&s, old);
     }
     s.name = s.name ? s.name : s.id;
     s.base_directory = s.base_directory ? s.base_directory : "";
@@ -212,7 +213,7 @@ enum kl_rc kl_cat_put_storage(
     struct kl_buf shared, user;
     kl_buf_init(&shared, TEMPLATE_MAX * 2);
     kl_buf_init(&user, TEMPLATE_MAX * 2);
-    enum kl_rc rc = fit_templates(&s, &shared, &user, err);
+    enum kl_rc rc = normalize_templates(&s, &shared, &user, err);
     if (rc == KL_OK) {
         rc = store(c, &s, err);
     }
@@ -259,9 +260,9 @@ void kl_catalog__add_local_storage(struct kl_cat *cat, int64_t created_us) {
         .created_us = created_us,
         .updated_us = created_us};
     struct kl_buf rec = {0};
-    struct kl_catalog__storage *made;
+    struct kl_catalog__storage *decoded;
     kl_catalog__storage_encode(&rec, &s);
-    KL_ASSERT(kl_catalog__storage_decode(KL_S(KL_CATALOG_STORAGE), kl_buf_view(&rec), &made, NULL) == KL_OK);
+    KL_ASSERT(kl_catalog__storage_decode(KL_S(KL_CATALOG_STORAGE), kl_buf_view(&rec), &decoded, NULL) == KL_OK);
     kl_buf_deinit(&rec);
-    kl_catalog__cat_put_storage(cat, made);
+    kl_catalog__cat_put_storage(cat, decoded);
 }

@@ -30,16 +30,16 @@ static const struct {
 };
 
 /* Builds the definition of one system relation. The caller owns the returned reference. */
-static struct kl_table *make(enum kl_sys_table index, int64_t created_us) {
+static struct kl_table *build_system_table(enum kl_sys_table index, int64_t created_us) {
     struct kl_column cols[KL_LEN(columns)];
     struct kl_table_version version = {.version = 1, .created_us = created_us, .cols = cols};
     uint8_t n_keys = 0;
     for (size_t i = 0; i < KL_LEN(columns); i++) {
         const struct system_col *c = &columns[i];
         if (c->table == index) {
-            uint16_t place = (uint16_t)++version.n_cols;
-            cols[place - 1] = (struct kl_column){.id = place,
-                .ordinal = place,
+            uint16_t position = (uint16_t)++version.n_cols;
+            cols[position - 1] = (struct kl_column){.id = position,
+                .ordinal = position,
                 .name = c->name,
                 .type = c->type,
                 .nullable = c->flags == OPT,
@@ -64,7 +64,7 @@ static struct kl_table *make(enum kl_sys_table index, int64_t created_us) {
     struct kl_table *t;
     /* System relations are encoded and decoded like any other table. The input is constant, so this can fail only if
      * system_tables.def is invalid. */
-    KL_ASSERT(kl_catalog__table_make(&spec, &rec, &t, NULL) == KL_OK);
+    KL_ASSERT(kl_catalog__table_build(&spec, &rec, &t, NULL) == KL_OK);
     kl_buf_deinit(&rec);
     return t;
 }
@@ -103,7 +103,7 @@ enum kl_rc kl_table_of_rows(uint32_t id, struct kl_slice name, const struct kl_s
             .n_versions = 1,
             .next_ordinal = (uint16_t)(n + 1),
             .next_column_id = (uint32_t)n + 1};
-        rc = kl_catalog__table_make(&spec, &rec, ret, err);
+        rc = kl_catalog__table_build(&spec, &rec, ret, err);
     }
     if (rc == KL_OK) {
         kl_buf_deinit(&rec);
@@ -116,6 +116,6 @@ void kl_catalog__add_system(struct kl_cat *cat, int64_t created_us) {
     kl_catalog__cat_put_ns(cat, kl_catalog__ns_new(KL_S("system"), KL_SLICE_NONE, created_us, 0));
     kl_catalog__cat_put_ns(cat, kl_catalog__ns_new(KL_S("information_schema"), KL_SLICE_NONE, created_us, 0));
     for (int i = 0; i < KL_SYS_COUNT; i++) {
-        kl_catalog__cat_put_table(cat, make((enum kl_sys_table)i, created_us));
+        kl_catalog__cat_put_table(cat, build_system_table((enum kl_sys_table)i, created_us));
     }
 }

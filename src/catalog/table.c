@@ -138,9 +138,9 @@ static bool same_type(struct kl_type a, struct kl_type b) {
     return a.id == b.id && a.precision == b.precision && a.scale == b.scale && a.dim == b.dim;
 }
 
-bool kl_catalog__is_recast(const struct kl_column *was, const struct kl_column *is) {
-    return !same_type(was->type, is->type) ||
-           kl_catalog__renamed_label(was->declared.enum_type, is->declared.enum_type) >= 0;
+bool kl_catalog__is_recast(const struct kl_column *old_col, const struct kl_column *new_col) {
+    return !same_type(old_col->type, new_col->type) ||
+           kl_catalog__renamed_label(old_col->declared.enum_type, new_col->declared.enum_type) >= 0;
 }
 
 bool kl_table_recast(const struct kl_table *t, const struct kl_table_version *v, unsigned col) {
@@ -157,15 +157,15 @@ bool kl_table_recast(const struct kl_table *t, const struct kl_table_version *v,
 static enum kl_rc cast_through(const struct kl_table *t, const struct kl_table_version *written, unsigned col,
     struct kl_arena *arena, struct kl_val *v) {
     const struct kl_table_version *newest = &t->versions[t->n_versions - 1];
-    const struct kl_column *have = &written->cols[written->from_current[col]];
+    const struct kl_column *from = &written->cols[written->from_current[col]];
     for (const struct kl_table_version *at = written + 1; at <= newest; at++) {
-        const struct kl_column *want = &at->cols[at->from_current[col]];
-        if (!same_type(have->type, want->type)) {
+        const struct kl_column *to = &at->cols[at->from_current[col]];
+        if (!same_type(from->type, to->type)) {
             struct kl_val before = *v;
-            KL_TRY(kl_val_cast(&before, want->type, KL_CAST_EXPLICIT, arena, v, NULL));
+            KL_TRY(kl_val_cast(&before, to->type, KL_CAST_EXPLICIT, arena, v, NULL));
         }
-        kl_catalog__follow_label(have->declared.enum_type, want->declared.enum_type, v);
-        have = want;
+        kl_catalog__apply_label_rename(from->declared.enum_type, to->declared.enum_type, v);
+        from = to;
     }
     return KL_OK;
 }

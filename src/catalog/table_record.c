@@ -48,7 +48,7 @@ enum table_flag {
 enum column_flag {
     COLUMN_NULLABLE = 1,
     COLUMN_COMMENT = 2,
-    COLUMN_AS_BEFORE = 4,
+    COLUMN_UNCHANGED = 4,
     COLUMN_DECLARED = 8,
     COLUMN_ENUM = 32
 };
@@ -114,7 +114,7 @@ static void encode_column(struct kl_buf *out, const struct kl_column *c) {
 
 /* Returns the column of `v` with this ID, or NULL. The search starts at *at and advances it, so successive calls must
  * use ascending IDs. */
-static const struct kl_column *same_id(const struct kl_table_version *v, uint32_t id, size_t *at) {
+static const struct kl_column *find_column_by_id(const struct kl_table_version *v, uint32_t id, size_t *at) {
     while (v && *at < v->n_cols && v->cols[*at].id < id) {
         ++*at;
     }
@@ -128,7 +128,7 @@ static bool same_column(const struct kl_column *a, const struct kl_column *b) {
 }
 
 /* Returns the number of leading columns that are unchanged from the previous version. */
-static size_t count_as_before(const struct kl_table_version *v, const struct kl_table_version *before) {
+static size_t count_unchanged(const struct kl_table_version *v, const struct kl_table_version *before) {
     size_t n = before ? KL_MIN(v->n_cols, before->n_cols) : 0, i = 0;
     if (before && v->cols == before->cols) {
         return n;
@@ -142,16 +142,16 @@ static size_t count_as_before(const struct kl_table_version *v, const struct kl_
 /* Appends a schema version, omitting the definitions of columns that are unchanged from `before`, which may be NULL. */
 static void encode_version(
     struct kl_buf *out, const struct kl_table_version *v, const struct kl_table_version *before) {
-    size_t as_before = count_as_before(v, before), at = as_before;
+    size_t n_unchanged = count_unchanged(v, before), at = n_unchanged;
     kl_buf_varint(out, v->version);
     kl_buf_le64(out, (uint64_t)v->created_us);
     kl_buf_varint(out, v->n_cols);
-    kl_buf_varint(out, as_before);
-    for (size_t i = as_before; i < v->n_cols; i++) {
-        const struct kl_column *old = same_id(before, v->cols[i].id, &at);
+    kl_buf_varint(out, n_unchanged);
+    for (size_t i = n_unchanged; i < v->n_cols; i++) {
+        const struct kl_column *old = find_column_by_id(before, v->cols[i].id, &at);
         kl_buf_varint(out, v->cols[i].id);
         if (old && same_column(old, &v->cols[i])) {
-            kl_buf_u8(out, COLUMN_AS_BEFORE);
+            kl_buf_u8(out, COLUMN_UNCHANGED);
         } else {
             encode_column(out, &v->cols[i]);
         }
@@ -240,7 +240,7 @@ static void encode_rest(struct kl_buf *out, const struct kl_table *t) {
         kl_buf_lstr(out, kl_slice_str(t->view_sql));
         kl_buf_lstr(out, kl_slice_str(t->view_ns));
     }
-    if (t->n_policies > 0 || t->options.row_security != KL_ROW_SECURITY_UNSAID || t->options.force_row_security) {
+    if (t->n_policies > 0 || t->options.row_security != KL_ROW_SECURITY_UNSET || t->options.force_row_security) {
         encode_policies(out, t);
     }
 }
@@ -274,7 +274,7 @@ struct decoder {
     bool full; /* decoding failed because the arena is exhausted, not because the record is corrupt */
     /* Columns of the most recently decoded version, in an array that may have spare capacity. */
     struct kl_column *cols;
-    size_t n_cols, room;
+    size_t n_cols, capacity;
 };
 
 static const char *decode_text(struct decoder *d, size_t max) {
@@ -289,7 +289,7 @@ static const char *decode_text(struct decoder *d, size_t max) {
 }
 
 /* Upper bound for stored numbers that later changes increment. Half of the range stays free to prevent overflow. */
-#define COUNTED_MAX (UINT32_MAX / 2)
+#define COUNTER_MAX (UINT32_MAX / 2)
 
 static uint64_t decode_number(struct decoder *d, uint64_t min, uint64_t max) {
     uint64_t v = kl_read_varint(&d->r);
@@ -380,10 +380,10 @@ static bool decode_new_column(struct decoder *d, uint8_t flags, struct kl_column
 
 /* Returns the slot for column `i` of version `v`, or NULL if the arena is exhausted. Consecutive versions share one
  * array as long as they only append columns, so that hundreds of ADD COLUMN do not cost quadratic time and memory. */
-static struct kl_column *place_column(struct decoder *d, struct kl_table_version *v, size_t i) {
-    if (v->cols != d->cols || i != d->n_cols || i == d->room) {
-        size_t room = v == d->t->versions ? v->n_cols : v->n_cols + v->n_cols / 2 + 4;
-        struct kl_column *own = KL_ARENA_ARRAY(d->arena, struct kl_column, room);
+static struct kl_column *column_slot(struct decoder *d, struct kl_table_version *v, size_t i) {
+    if (v->cols != d->cols || i != d->n_cols || i == d->capacity) {
+        size_t capacity = v == d->t->versions ? v->n_cols : v->n_cols + v->n_cols / 2 + 4;
+        struct kl_column *own = KL_ARENA_ARRAY(d->arena, struct kl_column, capacity);
         if (!own) {
             d->full = true;
             return NULL;
@@ -392,7 +392,7 @@ static struct kl_column *place_column(struct decoder *d, struct kl_table_version
             memcpy(own, v->cols, i * sizeof(*own));
         }
         v->cols = d->cols = own;
-        d->room = room;
+        d->capacity = capacity;
     }
     d->n_cols = i + 1;
     return &d->cols[i];
@@ -404,12 +404,12 @@ static bool decode_column(
     struct decoder *d, struct kl_table_version *v, const struct kl_table_version *before, size_t i, size_t *at) {
     uint32_t id = (uint32_t)decode_number(d, 1, UINT32_MAX);
     uint8_t flags = kl_read_u8(&d->r);
-    const struct kl_column *old = same_id(before, id, at);
-    bool same = flags == COLUMN_AS_BEFORE && old && !d->r.failed;
+    const struct kl_column *old = find_column_by_id(before, id, at);
+    bool same = flags == COLUMN_UNCHANGED && old && !d->r.failed;
     if (same && old == &v->cols[i]) {
         return true;
     }
-    struct kl_column *c = place_column(d, v, i);
+    struct kl_column *c = column_slot(d, v, i);
     if (c && same) {
         memcpy(c, old, sizeof(*c)); /* assignment might skip the padding, which the encoder also compares */
         return true;
@@ -440,7 +440,7 @@ static bool build_layout(struct decoder *d, struct kl_table_version *v) {
 /* Decodes one schema version and builds its row layout. `before` is the previous version, or NULL. Returns false on
  * failure. */
 static bool decode_version(struct decoder *d, struct kl_table_version *v, const struct kl_table_version *before) {
-    v->version = (uint32_t)decode_number(d, 1, COUNTED_MAX);
+    v->version = (uint32_t)decode_number(d, 1, COUNTER_MAX);
     v->created_us = (int64_t)kl_read_le64(&d->r);
     size_t n = (size_t)decode_number(d, 1, KL_ROW_MAX_COLS);
     if (d->r.failed || (before && v->version != before->version + 1)) {
@@ -448,13 +448,13 @@ static bool decode_version(struct decoder *d, struct kl_table_version *v, const 
     }
     v->cols = before ? before->cols : NULL;
     v->n_cols = n;
-    size_t most = before ? KL_MIN(n, before->n_cols) : 0;
-    size_t as_before = d->format == FORMAT ? (size_t)decode_number(d, 0, most) : 0;
-    size_t at = as_before;
+    size_t max_unchanged = before ? KL_MIN(n, before->n_cols) : 0;
+    size_t n_unchanged = d->format == FORMAT ? (size_t)decode_number(d, 0, max_unchanged) : 0;
+    size_t at = n_unchanged;
     if (d->r.failed) {
         return false;
     }
-    for (size_t i = as_before; i < n; i++) {
+    for (size_t i = n_unchanged; i < n; i++) {
         if (!decode_column(d, v, before, i, &at)) {
             return false;
         }
@@ -480,7 +480,7 @@ static bool map_from_current(struct decoder *d, struct kl_table_version *v) {
     bool shared = v->cols == t->cols;
     size_t at = 0;
     for (size_t i = 0; i < t->n_cols; i++) {
-        const struct kl_column *old = shared ? &v->cols[i] : same_id(v, t->cols[i].id, &at);
+        const struct kl_column *old = shared ? &v->cols[i] : find_column_by_id(v, t->cols[i].id, &at);
         v->from_current[i] = old && (size_t)(old - v->cols) < v->n_cols ? (int16_t)(old - v->cols) : -1;
     }
     return true;
@@ -583,7 +583,7 @@ static bool decode_head(struct decoder *d) {
     }
     t->system_ordinal = (uint16_t)decode_number(d, 0, UINT16_MAX - 2);
     t->next_ordinal = (uint16_t)decode_number(d, 1, UINT16_MAX);
-    t->next_column_id = (uint32_t)decode_number(d, 1, COUNTED_MAX);
+    t->next_column_id = (uint32_t)decode_number(d, 1, COUNTER_MAX);
     const char *qualified = kl_arena_printf(d->arena, "%s.%s", t->ns, t->name);
     d->full = d->full || !qualified;
     t->qualified = kl_slice_str(qualified);
@@ -591,10 +591,10 @@ static bool decode_head(struct decoder *d) {
 }
 
 /* Sets x->cols to the positions of the indexed columns in the current version. Returns false if a column is missing. */
-static bool place_columns(const struct kl_table *t, struct kl_index *x) {
+static bool map_index_columns(const struct kl_table *t, struct kl_index *x) {
     for (size_t i = 0; i < x->n_cols; i++) {
         size_t at = 0;
-        const struct kl_column *c = same_id(&t->versions[t->n_versions - 1], x->column_ids[i], &at);
+        const struct kl_column *c = find_column_by_id(&t->versions[t->n_versions - 1], x->column_ids[i], &at);
         if (!c) {
             return false;
         }
@@ -620,7 +620,7 @@ static bool decode_index(struct decoder *d, struct kl_index *x) {
     x->options = flags & INDEX_METHOD ? decode_text(d, INDEX_OPTIONS_MAX) : "";
     return !d->r.failed && !d->full && x->id != 0 && x->id < KL_SYS_TABLE_BASE && x->name[0] != 0 &&
            flags <= (INDEX_UNIQUE | INDEX_CONSTRAINT | INDEX_METHOD) && state >= KL_INDEX_BUILDING &&
-           state <= KL_INDEX_READY && place_columns(d->t, x);
+           state <= KL_INDEX_READY && map_index_columns(d->t, x);
 }
 
 static bool decode_indexes(struct decoder *d) {
@@ -667,7 +667,7 @@ static bool decode_policies(struct decoder *d) {
     if (d->t->options.row_security > KL_ROW_SECURITY_DISABLED) {
         return false;
     }
-    size_t n = (size_t)decode_number(d, security == KL_ROW_SECURITY_UNSAID, KL_POLICIES_MAX);
+    size_t n = (size_t)decode_number(d, security == KL_ROW_SECURITY_UNSET, KL_POLICIES_MAX);
     struct kl_policy *list = KL_ARENA_ARRAY(d->arena, struct kl_policy, n + 1);
     d->full = d->full || !list;
     for (size_t i = 0; list && i < n; i++) {
@@ -728,11 +728,11 @@ static bool decode_table(struct decoder *d) {
             return false;
         }
     }
-    const struct kl_table_version *now = &t->versions[n - 1];
-    t->version = now->version;
-    t->cols = now->cols;
-    t->n_cols = now->n_cols;
-    t->layout = &now->layout;
+    const struct kl_table_version *current = &t->versions[n - 1];
+    t->version = current->version;
+    t->cols = current->cols;
+    t->n_cols = current->n_cols;
+    t->layout = &current->layout;
     for (size_t i = 0; i < t->n_cols; i++) {
         t->has_files = t->has_files || t->cols[i].type.id == KL_T_FILE;
     }
@@ -766,10 +766,10 @@ enum kl_rc kl_catalog__table_decode(uint32_t id, struct kl_slice rec, struct kl_
     return kl_fail(err, KL_E_CORRUPT, "the catalog record of table %u is corrupt", id);
 }
 
-enum kl_rc kl_catalog__table_make(
+enum kl_rc kl_catalog__table_build(
     const struct kl_table *spec, struct kl_buf *rec, struct kl_table **ret, struct kl_err *err) {
     if (spec->options.force_row_security) {
-        KL_TRY(kl_format_need(KL_FORMAT_LIMITS, "FORCE ROW LEVEL SECURITY", err));
+        KL_TRY(kl_format_require(KL_FORMAT_LIMITS, "FORCE ROW LEVEL SECURITY", err));
     }
     kl_buf_init(rec, KL_CATALOG_RECORD_MAX);
     kl_catalog__table_encode(rec, spec);

@@ -1,4 +1,4 @@
-/* Namespaces of temporary tables (docs/adr/060): builds and parses their names, and hides them from snapshots. Any
+/* Namespaces of temporary tables (ADR 060): builds and parses their names, and hides them from snapshots. Any
  * thread. */
 #include "catalog/internal.h"
 #include <inttypes.h>
@@ -12,9 +12,10 @@ void kl_temporary_name(uint64_t number, char out[KL_TEMPORARY_NAME_BYTES]) {
 
 uint64_t kl_temporary_number(struct kl_slice ns) {
     int64_t number;
-    bool is = ns.len == KL_TEMPORARY_NAME_BYTES - 1 && kl_slice_ieq_str(kl_slice_head(ns, strlen(PREFIX)), PREFIX) &&
-              kl_parse_i64(kl_slice_from(ns, strlen(PREFIX)), &number);
-    return is ? (uint64_t)number : 0;
+    bool is_temporary = ns.len == KL_TEMPORARY_NAME_BYTES - 1 &&
+                        kl_slice_ieq_str(kl_slice_head(ns, strlen(PREFIX)), PREFIX) &&
+                        kl_parse_i64(kl_slice_from(ns, strlen(PREFIX)), &number);
+    return is_temporary ? (uint64_t)number : 0;
 }
 
 static bool is_hidden(const char *ns, uint64_t own) {
@@ -30,18 +31,18 @@ struct kl_cat *kl_cat_without_temporary(struct kl_cat *cat, uint64_t own) {
     if (first == cat->n_ns) {
         return cat;
     }
-    struct kl_cat *shown = kl_catalog__cat_clone(cat);
-    shown->version = kl_catalog__own_version();
+    struct kl_cat *visible = kl_catalog__cat_clone(cat);
+    visible->version = kl_catalog__private_version();
     for (size_t i = 0; i < cat->n_tables; i++) {
         if (is_hidden(cat->tables[i]->ns, own)) {
-            kl_catalog__cat_del_table(shown, cat->tables[i]);
+            kl_catalog__cat_del_table(visible, cat->tables[i]);
         }
     }
     for (size_t i = first; i < cat->n_ns; i++) {
         if (is_hidden(cat->ns[i]->pub.name, own)) {
-            kl_catalog__cat_del_ns(shown, kl_slice_str(cat->ns[i]->pub.name));
+            kl_catalog__cat_del_ns(visible, kl_slice_str(cat->ns[i]->pub.name));
         }
     }
     kl_cat_release(cat);
-    return shown;
+    return visible;
 }

@@ -11,20 +11,20 @@
 /* The draft receives a decoded copy of the record, which guarantees that memory and disk agree. */
 enum kl_rc kl_catalog__store_topic(struct kl_catalog *c, const struct kl_topic *spec, struct kl_err *err) {
     struct kl_buf rec;
-    struct kl_topic *made;
+    struct kl_topic *decoded;
     if (spec->options.user_queries > 0) {
-        KL_TRY(kl_format_need(KL_FORMAT_AGENTS, "the option user_queries", err));
+        KL_TRY(kl_format_require(KL_FORMAT_AGENTS, "the option user_queries", err));
     }
     kl_buf_init(&rec, KL_CATALOG_RECORD_MAX);
     kl_catalog__topic_encode(&rec, spec);
     enum kl_rc rc =
         rec.failed ? kl_fail(err, KL_E_TOO_LARGE, "the definition of topic %s.%s is too large", spec->ns, spec->name)
-                   : kl_catalog__topic_decode(spec->id, kl_buf_view(&rec), &made, err);
+                   : kl_catalog__topic_decode(spec->id, kl_buf_view(&rec), &decoded, err);
     if (rc == KL_OK) {
         struct kl_catalog__key key;
         kl_catalog__key_topic(&key, spec->id);
         kl_batch_put(c->batch, KL_CF_META, kl_catalog__key_view(&key), kl_buf_view(&rec));
-        kl_catalog__cat_put_topic(kl_catalog__draft(c), made);
+        kl_catalog__cat_put_topic(kl_catalog__draft(c), decoded);
     }
     kl_buf_deinit(&rec);
     return rc;
@@ -38,7 +38,8 @@ static void split_name(const char *qualified, struct kl_slice *ret_ns, struct kl
 
 /* Returns true if the chain of dead-letter topics that starts at `dead_letter` leads back to the topic `ns`.`name`, so
  * that messages would circulate forever. */
-static bool is_circle(const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name, const char *dead_letter) {
+static bool has_dead_letter_cycle(
+    const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name, const char *dead_letter) {
     for (size_t i = 0; dead_letter != NULL && i <= TOPICS_MAX; i++) {
         struct kl_slice to_ns, to_name;
         split_name(dead_letter, &to_ns, &to_name);
@@ -84,7 +85,7 @@ static enum kl_rc check_options(struct kl_catalog *c, struct kl_slice ns, struct
     if (o->dead_letter && o->max_deliveries == 0) {
         return kl_fail(err, KL_E_INVALID_SQL, "dead_letter requires max_deliveries");
     }
-    if (is_circle(kl_catalog__base(c), ns, name, o->dead_letter)) {
+    if (has_dead_letter_cycle(kl_catalog__base(c), ns, name, o->dead_letter)) {
         return kl_fail(err, KL_E_INVALID_SQL, "the dead-letter topics of topic \"%.*s.%.*s\" would form a cycle",
             KL_FMT(ns), KL_FMT(name));
     }
@@ -94,7 +95,7 @@ static enum kl_rc check_options(struct kl_catalog *c, struct kl_slice ns, struct
 enum kl_rc kl_cat_create_topic(struct kl_catalog *c, struct kl_slice ns, struct kl_slice name,
     const struct kl_topic_options *options, int64_t now_us, uint32_t *ret_id, struct kl_err *err) {
     KL_TRY(kl_name_check("topic", name, err));
-    KL_TRY(kl_catalog__check_spelling(name, err));
+    KL_TRY(kl_catalog__check_name_case(name, err));
     KL_TRY(kl_catalog__check_namespace(c, ns, name, err));
     const struct kl_cat *base = kl_catalog__base(c);
     if (kl_cat_topic(base, ns, name)) {
@@ -105,13 +106,13 @@ enum kl_rc kl_cat_create_topic(struct kl_catalog *c, struct kl_slice ns, struct 
     }
     struct kl_topic t = {.options = *options, .created_us = now_us, .updated_us = now_us};
     KL_TRY(check_options(c, ns, name, &t.options, err));
-    KL_TRY(kl_cat_take_ids(c, 1, &t.id, err));
-    struct kl_arena texts;
-    kl_arena_init(&texts, 0);
-    t.ns = kl_arena_dup(&texts, ns).ptr;
-    t.name = kl_arena_dup(&texts, name).ptr;
+    KL_TRY(kl_cat_allocate_ids(c, 1, &t.id, err));
+    struct kl_arena arena;
+    kl_arena_init(&arena, 0);
+    t.ns = kl_arena_dup(&arena, ns).ptr;
+    t.name = kl_arena_dup(&arena, name).ptr;
     enum kl_rc rc = kl_catalog__store_topic(c, &t, err);
-    kl_arena_deinit(&texts);
+    kl_arena_deinit(&arena);
     *ret_id = t.id;
     return rc;
 }

@@ -180,10 +180,10 @@ void kl_catalog__cat_del_topic(struct kl_cat *cat, struct kl_topic *t) {
     bool found;
     size_t i = find_topic(cat, kl_slice_str(t->ns), kl_slice_str(t->name), &found);
     KL_ASSERT(found);
-    struct kl_topic *gone = cat->topics[i];
+    struct kl_topic *removed = cat->topics[i];
     cat->n_topics--;
     memmove(&cat->topics[i], &cat->topics[i + 1], (cat->n_topics - i) * sizeof(*cat->topics));
-    kl_topic_unref(gone);
+    kl_topic_unref(removed);
 }
 
 void kl_catalog__key_topic(struct kl_catalog__key *key, uint32_t id) {

@@ -46,7 +46,7 @@ static enum kl_rc check_view(struct kl_catalog *c, const struct kl_table_def *de
 }
 
 /* Copies the view's names, query and columns into `spec` and its only version `v`, allocating from `arena`. */
-static enum kl_rc fill_view(const struct kl_table_def *def, struct kl_arena *arena, struct kl_table_version *v,
+static enum kl_rc build_view(const struct kl_table_def *def, struct kl_arena *arena, struct kl_table_version *v,
     struct kl_table *spec, struct kl_err *err) {
     v->cols = KL_ARENA_ARRAY(arena, struct kl_column, def->n_cols);
     v->n_cols = def->n_cols;
@@ -94,12 +94,12 @@ enum kl_rc kl_cat_create_view(struct kl_catalog *c, const struct kl_table_def *d
         spec.comment = old->comment;
         v.version = old->version + 1;
     } else {
-        rc = kl_cat_take_ids(c, 1, &spec.id, err);
+        rc = kl_cat_allocate_ids(c, 1, &spec.id, err);
     }
     struct kl_arena arena;
     kl_arena_init(&arena, KL_CATALOG_RECORD_MAX);
     if (rc == KL_OK) {
-        rc = fill_view(def, &arena, &v, &spec, err);
+        rc = build_view(def, &arena, &v, &spec, err);
     }
     if (rc == KL_OK) {
         rc = kl_catalog__store_spec(c, &spec, err);

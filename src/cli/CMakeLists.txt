@@ -5,10 +5,10 @@ if(sources)
     target_link_libraries(kl_cli PUBLIC kl_client kl_duck kl_copy kl_types kl_base PkgConfig::EDIT PkgConfig::JANSSON ZLIB::ZLIB)
     add_executable(kalam main.c)
     target_link_libraries(kalam PRIVATE kl_cli)
-    # DuckDB reads and writes Parquet files; it is loaded when there is one, from where the server has it.
+    # DuckDB is loaded on first use, for Parquet files, from the same directory that the server loads it from.
     set_target_properties(kalam PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR} INSTALL_RPATH "$ORIGIN/../lib/kalamdb")
     install(TARGETS kalam RUNTIME DESTINATION bin)
-    # kalamdb is a second name for the same program.
+    # kalamdb is an alias for kalam.
     add_custom_command(TARGET kalam POST_BUILD
         COMMAND ${CMAKE_COMMAND} -E create_symlink kalam ${CMAKE_BINARY_DIR}/kalamdb)
     install(FILES ${CMAKE_BINARY_DIR}/kalamdb DESTINATION bin)

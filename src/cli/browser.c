@@ -15,8 +15,8 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#define PATIENCE_MS 60000
-#define ROUND_MS 200
+#define BROWSER_TIMEOUT_MS 60000
+#define POLL_MS 200
 #define REQUEST_MS 1000
 
 extern char **environ;
@@ -34,9 +34,9 @@ int kl_cli__listen(int port) {
     int fd = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0), yes = 1;
     if (fd >= 0 && (setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &yes, sizeof yes) != 0 ||
                        bind(fd, (const struct sockaddr *)&here, sizeof here) != 0 || listen(fd, 8) != 0)) {
-        int why = errno;
+        int saved_errno = errno;
         close(fd);
-        errno = why;
+        errno = saved_errno;
         fd = -1;
     }
     return fd;
@@ -44,7 +44,7 @@ int kl_cli__listen(int port) {
 
 /* Returns true if the peer socket belongs to the current user. The columns of /proc/net/tcp are: index, local address,
  * remote address, state, queues, timer, retransmits, uid. */
-static bool is_ours(const struct sockaddr_in *peer, const struct sockaddr_in *own) {
+static bool is_same_user(const struct sockaddr_in *peer, const struct sockaddr_in *own) {
     FILE *f = fopen("/proc/net/tcp", "re");
     char line[512];
     bool ours = false;
@@ -61,7 +61,7 @@ static bool is_ours(const struct sockaddr_in *peer, const struct sockaddr_in *ow
 }
 
 /* Returns true if a GET request arrives within REQUEST_MS. Browsers open connections that they may never use. */
-static bool asks(int fd) {
+static bool read_get_request(int fd) {
     char request[4096];
     struct pollfd p = {.fd = fd, .events = POLLIN};
     return poll(&p, 1, REQUEST_MS) == 1 && recv(fd, request, sizeof request, 0) > 4 && memcmp(request, "GET ", 4) == 0;
@@ -69,15 +69,15 @@ static bool asks(int fd) {
 
 /* Accepts one connection. Returns true if it was redirected to `address`; a connection from another user gets a 403
  * response. */
-static bool answer_one(int listener, const struct sockaddr_in *own, const char *address) {
+static bool serve_redirect(int listener, const struct sockaddr_in *own, const char *address) {
     struct sockaddr_in peer;
     socklen_t len = sizeof peer;
     int fd = accept4(listener, (struct sockaddr *)&peer, &len, SOCK_CLOEXEC);
     if (fd < 0) {
         return false;
     }
-    bool ours = is_ours(&peer, own), done = false;
-    if (asks(fd)) {
+    bool ours = is_same_user(&peer, own), done = false;
+    if (read_get_request(fd)) {
         done = ours && dprintf(fd,
                            "HTTP/1.1 302 Found\r\nLocation: %s\r\nCache-Control: no-store\r\nContent-Length: 0\r\n"
                            "Connection: close\r\n\r\n",
@@ -106,7 +106,7 @@ static bool start_browser(const struct sockaddr_in *own, pid_t *ret) {
     return ok;
 }
 
-void kl_cli__open_browser(const char *address, int over_fd) {
+void kl_cli__open_browser(const char *address, int done_fd) {
     struct sockaddr_in own = {0};
     socklen_t len = sizeof own;
     pid_t browser;
@@ -115,13 +115,13 @@ void kl_cli__open_browser(const char *address, int over_fd) {
         return;
     }
     KL_ASSERT(getsockname(listener, (struct sockaddr *)&own, &len) == 0);
-    struct pollfd wait[] = {{.fd = listener, .events = POLLIN}, {.fd = over_fd, .events = POLLIN},
+    struct pollfd wait[] = {{.fd = listener, .events = POLLIN}, {.fd = done_fd, .events = POLLIN},
         {.fd = kl_cli__interrupt_fd(), .events = POLLIN}};
-    int64_t end = kl_clock_mono_ms() + PATIENCE_MS;
+    int64_t end = kl_clock_mono_ms() + BROWSER_TIMEOUT_MS;
     bool waiting = start_browser(&own, &browser), runs = waiting;
     while (waiting && !wait[1].revents && !kl_cli__interrupted() && kl_clock_mono_ms() < end) {
-        if (poll(wait, KL_LEN(wait), ROUND_MS) > 0 && wait[0].revents) {
-            waiting = !answer_one(listener, &own, address);
+        if (poll(wait, KL_LEN(wait), POLL_MS) > 0 && wait[0].revents) {
+            waiting = !serve_redirect(listener, &own, address);
         }
         if (runs && waitpid(browser, &status, WNOHANG) == browser) {
             runs = false;

@@ -19,7 +19,7 @@ static void set_locale(void) {
     }
 }
 
-static void greet(struct kl_cli *cli) {
+static void print_banner(struct kl_cli *cli) {
     struct kl_buf out = {0};
     kl_buf_printf(&out, "kalam %s, connected to %s", KL_VERSION, kl_client_url(cli->client)->authority);
     if (cli->version != NULL) {
@@ -52,7 +52,7 @@ static bool run_cluster(struct kl_cli *cli) {
 }
 
 /* Runs the --command and --file options in command-line order, and stops at the first failure. */
-static bool run_given(struct kl_cli *cli) {
+static bool run_commands_and_files(struct kl_cli *cli) {
     bool ok = true;
     for (size_t i = 0; ok && !cli->quit && i < cli->o.n_runs; i++) {
         const char *text = cli->o.runs[i].text;
@@ -77,7 +77,7 @@ static int run(struct kl_cli *cli) {
     struct kl_err err = {0};
     kl_autofree char *user_id = NULL;
     if (kl_cli__connect(cli, &err) != KL_OK) {
-        kl_cli__complain(cli, &err);
+        kl_cli__report_error(cli, &err);
         return kl_cli__interrupted() ? EXIT_INTERRUPTED : 1;
     }
     const char **user = user_option(&cli->o);
@@ -90,11 +90,11 @@ static int run(struct kl_cli *cli) {
     bool ok;
     if (cli->o.types.wanted) {
         ok = kl_cli__types(cli);
-    } else if (cli->o.copy.way == KL_COPY_IMPORT) {
+    } else if (cli->o.copy.mode == KL_COPY_IMPORT) {
         ok = kl_cli__import(cli, &cli->o.copy);
-    } else if (cli->o.copy.way == KL_COPY_EXPORT) {
+    } else if (cli->o.copy.mode == KL_COPY_EXPORT) {
         ok = kl_cli__export(cli, &cli->o.copy);
-    } else if (cli->o.copy.way == KL_COPY_DUMP) {
+    } else if (cli->o.copy.mode == KL_COPY_DUMP) {
         ok = kl_cli__dump(cli, cli->o.copy.table, cli->o.types.output);
     } else if (cli->o.ui) {
         ok = kl_cli__ui(cli);
@@ -111,13 +111,13 @@ static int run(struct kl_cli *cli) {
     } else if (cli->o.consume != NULL) {
         ok = kl_cli__consume(cli);
     } else if (cli->o.n_runs > 0) {
-        ok = run_given(cli);
+        ok = run_commands_and_files(cli);
     } else if (!isatty(STDIN_FILENO) || !isatty(STDOUT_FILENO)) {
         ok = kl_cli__run_file(cli, "-");
     } else {
         cli->interactive = cli->timing = true;
-        kl_cli__describe(cli);
-        greet(cli);
+        kl_cli__fetch_session_info(cli);
+        print_banner(cli);
         int code = kl_cli__prompt(cli);
         kl_cli__end_transaction(cli);
         return code;
@@ -147,8 +147,8 @@ int kl_cli_main(int argc, char **argv) {
     cli.format = cli.o.format;
     int code = run(&cli);
     kl_client_free(cli.client);
-    kl_cli__words_forget(&cli);
-    kl_cli__forget_secret(&cli);
+    kl_cli__words_invalidate(&cli);
+    kl_cli__clear_secret(&cli);
     free(cli.namespace_id);
     free(cli.user);
     free(cli.email);

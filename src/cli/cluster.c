@@ -10,7 +10,7 @@
 #define GROUPS                                                                                                         \
     "SELECT group_id, group_type, current_term, last_applied, snapshot, state, current_leader "                        \
     "FROM system.cluster_groups ORDER BY group_id"
-#define VERDICTS "SELECT node_id, status, is_leader, keep_running FROM system.cluster"
+#define STOP_STATUS "SELECT node_id, status, is_leader, keep_running FROM system.cluster"
 
 static bool is_any(struct kl_slice text, const char *const *words) {
     while (*words != NULL && !kl_slice_ieq_str(text, *words)) {
@@ -45,7 +45,7 @@ static bool run(struct kl_cli *cli, const char *sql) {
 /* Appends a confirmation to `out` if the node can be stopped, and otherwise returns an error with the reason. If the
  * queried node has no leader, the check fails, because that node may be partitioned and its view of the others is
  * unreliable. */
-static enum kl_rc judge(const json_t *result, struct kl_slice node, struct kl_buf *yes, struct kl_err *err) {
+static enum kl_rc check_can_stop(const json_t *result, struct kl_slice node, struct kl_buf *out, struct kl_err *err) {
     const json_t *row, *found = NULL;
     bool has_leader = false;
     size_t i;
@@ -58,11 +58,11 @@ static enum kl_rc judge(const json_t *result, struct kl_slice node, struct kl_bu
         return kl_fail(err, KL_E_NOT_FOUND, "node %.*s is not a member of the cluster", KL_FMT(node));
     }
     const char *status = text_of(result, found, "status");
-    const char *why = has_leader ? text_of(result, found, "keep_running") : "the queried node has no known leader";
-    if (why != NULL) {
-        return kl_fail(err, KL_E_EXEC, "node %.*s cannot be stopped safely: %s", KL_FMT(node), why);
+    const char *reason = has_leader ? text_of(result, found, "keep_running") : "the queried node has no known leader";
+    if (reason != NULL) {
+        return kl_fail(err, KL_E_EXEC, "node %.*s cannot be stopped safely: %s", KL_FMT(node), reason);
     }
-    kl_buf_printf(yes, "Node %.*s can be stopped safely%s.\n", KL_FMT(node),
+    kl_buf_printf(out, "Node %.*s can be stopped safely%s.\n", KL_FMT(node),
         status != NULL && strcmp(status, "offline") == 0 ? ": it is already offline" : "");
     return KL_OK;
 }
@@ -70,20 +70,20 @@ static enum kl_rc judge(const json_t *result, struct kl_slice node, struct kl_bu
 /* Runs `can-stop`. Returns true if the node can be stopped, and otherwise reports the reason as an error. */
 static bool can_stop(struct kl_cli *cli, struct kl_slice node) {
     struct kl_reply reply = {0};
-    struct kl_buf yes = {0};
+    struct kl_buf out = {0};
     struct kl_err err = {0};
     if (node.len == 0) {
         kl_fail(&err, KL_E_INVALID_INPUT, "can-stop requires a node id");
-        kl_cli__complain(cli, &err);
+        kl_cli__report_error(cli, &err);
         return false;
     }
-    bool ok = kl_cli__fetch(cli, VERDICTS, &reply);
-    if (ok && judge(json_array_get(reply.results, 0), node, &yes, &err) != KL_OK) {
-        kl_cli__complain(cli, &err);
+    bool ok = kl_cli__fetch(cli, STOP_STATUS, &reply);
+    if (ok && check_can_stop(json_array_get(reply.results, 0), node, &out, &err) != KL_OK) {
+        kl_cli__report_error(cli, &err);
         ok = false;
     }
-    kl_cli__print(cli, &yes);
-    kl_buf_deinit(&yes);
+    kl_cli__print(cli, &out);
+    kl_buf_deinit(&out);
     kl_reply_deinit(&reply);
     return ok;
 }
@@ -91,15 +91,15 @@ static bool can_stop(struct kl_cli *cli, struct kl_slice node) {
 /* ---- dispatch ---- */
 
 bool kl_cli__cluster(struct kl_cli *cli, struct kl_slice rest) {
-    const struct kl_slice asks = KL_S("can-stop");
+    const struct kl_slice subcommand = KL_S("can-stop");
     if (rest.len == 0 || is_any(rest, (const char *const[]){"list", "ls", "status", NULL})) {
         return run(cli, SERVERS);
     }
     if (is_any(rest, (const char *const[]){"groups", "list groups", NULL})) {
         return run(cli, GROUPS);
     }
-    if (kl_slice_starts_with(rest, asks)) {
-        return can_stop(cli, kl_slice_trim(kl_slice_from(rest, asks.len)));
+    if (kl_slice_starts_with(rest, subcommand)) {
+        return can_stop(cli, kl_slice_trim(kl_slice_from(rest, subcommand.len)));
     }
     kl_autofree char *sql = kl_xprintf("CLUSTER %.*s", KL_FMT(rest));
     return run(cli, sql);

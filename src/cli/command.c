@@ -54,17 +54,17 @@ static const char help_text[] = "End each statement with a semicolon. Statements
                                 "  \\? or \\help            show this help\n"
                                 "  \\q                     quit (also Ctrl+D)\n";
 
-static bool refuse(struct kl_cli *cli, const char *text, const char *hint) {
+static bool usage_error(struct kl_cli *cli, const char *text, const char *hint) {
     struct kl_err err;
     kl_fail(&err, KL_E_INVALID_INPUT, "%s", text);
     if (hint != NULL) {
         kl_err_hint(&err, "%s", hint);
     }
-    kl_cli__complain(cli, &err);
+    kl_cli__report_error(cli, &err);
     return false;
 }
 
-static void say(struct kl_cli *cli, const char *text) {
+static void print_text(struct kl_cli *cli, const char *text) {
     struct kl_buf out = {0};
     kl_buf_puts(&out, text);
     kl_cli__print(cli, &out);
@@ -72,9 +72,9 @@ static void say(struct kl_cli *cli, const char *text) {
 }
 
 /* Runs a generated statement outside the open transaction, and frees `sql`. */
-static bool run_made(struct kl_cli *cli, struct kl_buf *sql) {
+static bool run_generated(struct kl_cli *cli, struct kl_buf *sql) {
     struct kl_cli_source source = {.all = kl_buf_view(sql), .is_command = true};
-    bool ok = sql->failed ? refuse(cli, "the statement is too long", NULL)
+    bool ok = sql->failed ? usage_error(cli, "the statement is too long", NULL)
                           : kl_cli__run_sql(cli, kl_buf_view(sql), &source, 0);
     kl_buf_deinit(sql);
     return ok;
@@ -83,7 +83,7 @@ static bool run_made(struct kl_cli *cli, struct kl_buf *sql) {
 static bool run_fixed(struct kl_cli *cli, const char *text) {
     struct kl_buf sql = {0};
     kl_buf_puts(&sql, text);
-    return run_made(cli, &sql);
+    return run_generated(cli, &sql);
 }
 
 /* Runs \subscribe. The argument is a SELECT with an optional OPTIONS clause, or a SUBSCRIBE statement. */
@@ -96,11 +96,11 @@ static bool subscribe(struct kl_cli *cli, struct kl_slice rest) {
         return kl_cli__run_sql(cli, rest, &source, 0);
     }
     if (rest.len == 0) {
-        return refuse(cli, "\\subscribe requires a SELECT statement",
+        return usage_error(cli, "\\subscribe requires a SELECT statement",
             "For example: \\subscribe SELECT * FROM chat.messages OPTIONS (last_rows = 20)");
     }
     if (kl_cli__split_options(rest, &sql, &options, &err) != KL_OK) {
-        kl_cli__complain(cli, &err);
+        kl_cli__report_error(cli, &err);
         return false;
     }
     char *text = kl_xprintf("%.*s", KL_FMT(sql));
@@ -111,7 +111,7 @@ static bool subscribe(struct kl_cli *cli, struct kl_slice rest) {
 }
 
 /* Returns the first word of *rest, without its quotes if it has any, and advances *rest past it. */
-static struct kl_slice take_word(struct kl_slice *rest) {
+static struct kl_slice next_word(struct kl_slice *rest) {
     char quote = rest->len > 0 && (rest->ptr[0] == '\'' || rest->ptr[0] == '"') ? rest->ptr[0] : 0;
     size_t i = quote != 0, start = i;
     while (i < rest->len && (quote ? rest->ptr[i] != quote : !isspace((unsigned char)rest->ptr[i]))) {
@@ -124,16 +124,16 @@ static struct kl_slice take_word(struct kl_slice *rest) {
 
 /* Runs \as, which wraps a statement in EXECUTE AS USER. The user may be specified by id or by email address. */
 static bool run_as(struct kl_cli *cli, struct kl_slice rest) {
-    struct kl_slice user = take_word(&rest);
+    struct kl_slice user = next_word(&rest);
     while (rest.len > 0 && rest.ptr[rest.len - 1] == ';') {
         rest = kl_slice_trim(kl_slice(rest.ptr, rest.len - 1));
     }
     if (user.len == 0 || rest.len == 0) {
-        return refuse(
+        return usage_error(
             cli, "\\as requires a user and a statement", "For example: \\as alice SELECT * FROM chat.messages");
     }
-    kl_autofree char *given = kl_xprintf("%.*s", KL_FMT(user));
-    kl_autofree char *id = kl_cli__user_id(cli, given);
+    kl_autofree char *id_or_email = kl_xprintf("%.*s", KL_FMT(user));
+    kl_autofree char *id = kl_cli__user_id(cli, id_or_email);
     if (id == NULL) {
         return false;
     }
@@ -141,37 +141,37 @@ static bool run_as(struct kl_cli *cli, struct kl_slice rest) {
     kl_buf_puts(&sql, "EXECUTE AS USER ");
     kl_text_to_sql(kl_slice_str(id), &sql);
     kl_buf_printf(&sql, " (%.*s\n)", KL_FMT(rest)); /* the newline terminates a trailing -- comment */
-    return run_made(cli, &sql);
+    return run_generated(cli, &sql);
 }
 
 /* Sets *value from the argument "on" or "off", or toggles it if there is no argument. Returns false after reporting an
  * invalid argument. */
-static bool take_switch(struct kl_cli *cli, struct kl_slice rest, bool *value) {
+static bool parse_switch(struct kl_cli *cli, struct kl_slice rest, bool *value) {
     if (rest.len == 0) {
         *value = !*value;
     } else if (kl_slice_ieq_str(rest, "on") || kl_slice_ieq_str(rest, "off")) {
         *value = rest.len == 2;
     } else {
-        return refuse(cli, "expected \"on\" or \"off\"", NULL);
+        return usage_error(cli, "expected \"on\" or \"off\"", NULL);
     }
     return true;
 }
 
 static bool set_timing(struct kl_cli *cli, struct kl_slice rest) {
-    if (!take_switch(cli, rest, &cli->timing)) {
+    if (!parse_switch(cli, rest, &cli->timing)) {
         return false;
     }
-    say(cli, cli->timing ? "Timing is on.\n" : "Timing is off.\n");
+    print_text(cli, cli->timing ? "Timing is on.\n" : "Timing is off.\n");
     return true;
 }
 
 static bool set_pager(struct kl_cli *cli, struct kl_slice rest) {
     bool on = !cli->no_pager;
-    if (!take_switch(cli, rest, &on)) {
+    if (!parse_switch(cli, rest, &on)) {
         return false;
     }
     cli->no_pager = !on;
-    say(cli, on ? "Pager is used for long output.\n" : "Pager usage is off.\n");
+    print_text(cli, on ? "Pager is used for long output.\n" : "Pager usage is off.\n");
     return true;
 }
 
@@ -179,14 +179,14 @@ static bool set_expanded(struct kl_cli *cli, struct kl_slice rest) {
     bool on = cli->expanded == KL_CLI_TALL;
     if (kl_slice_ieq_str(rest, "auto")) {
         cli->expanded = KL_CLI_AUTO;
-        say(cli, "Expanded display is used when the columns do not fit.\n");
+        print_text(cli, "Expanded display is used when the columns do not fit.\n");
         return true;
     }
-    if (!take_switch(cli, rest, &on)) {
+    if (!parse_switch(cli, rest, &on)) {
         return false;
     }
     cli->expanded = on ? KL_CLI_TALL : KL_CLI_WIDE;
-    say(cli, on ? "Expanded display is on.\n" : "Expanded display is off.\n");
+    print_text(cli, on ? "Expanded display is on.\n" : "Expanded display is off.\n");
     return true;
 }
 
@@ -194,27 +194,27 @@ static bool set_format(struct kl_cli *cli, struct kl_slice rest) {
     char name[16];
     snprintf(name, sizeof(name), "%.*s", KL_FMT(rest));
     if (rest.len > 0 && !kl_cli__format_parse(name, &cli->format)) {
-        return refuse(cli, "format must be table, json, jsonl or csv", NULL);
+        return usage_error(cli, "format must be table, json, jsonl or csv", NULL);
     }
     snprintf(name, sizeof(name), "Format %s\n", kl_cli__format_name(cli->format));
     if (cli->interactive || rest.len == 0) {
-        say(cli, name);
+        print_text(cli, name);
     }
     return true;
 }
 
 static bool use(struct kl_cli *cli, struct kl_slice rest) {
     if (rest.len == 0) {
-        return refuse(cli, "\\use requires a namespace", NULL);
+        return usage_error(cli, "\\use requires a namespace", NULL);
     }
     struct kl_buf sql = {0};
     kl_buf_printf(&sql, "USE NAMESPACE %.*s", KL_FMT(rest));
-    return run_made(cli, &sql);
+    return run_generated(cli, &sql);
 }
 
 /* Runs \info, which prints the connection details and the session's settings. */
 static bool info(struct kl_cli *cli, struct kl_slice rest) {
-    kl_cli__describe(cli);
+    kl_cli__fetch_session_info(cli);
     struct kl_buf out = {0};
     const struct kl_url *url = kl_client_url(cli->client);
     kl_buf_printf(&out, "Server     %s://%s", url->tls ? "https" : "http", url->authority);
@@ -240,23 +240,23 @@ static bool info(struct kl_cli *cli, struct kl_slice rest) {
 /* Runs \health. Returns false unless the server responds with status 200, so that the command can serve as a container
  * health check. */
 static bool health(struct kl_cli *cli, struct kl_slice rest) {
-    struct kl_client_response answer;
+    struct kl_client_response response;
     struct kl_err err = {0};
     struct kl_buf out = {0};
     if (rest.len > 0 && !kl_slice_eq_str(rest, "live") && !kl_slice_eq_str(rest, "ready") &&
         !kl_slice_eq_str(rest, "leader")) {
-        return refuse(cli, "the argument of \\health must be live, ready or leader", NULL);
+        return usage_error(cli, "the argument of \\health must be live, ready or leader", NULL);
     }
     kl_autofree char *path = kl_xprintf("/health%s%.*s", rest.len > 0 ? "/" : "", KL_FMT(rest));
-    if (kl_client_request(cli->client, "GET", path, KL_SLICE_NONE, &answer, &err) != KL_OK) {
-        kl_cli__complain(cli, &err);
+    if (kl_client_request(cli->client, "GET", path, KL_SLICE_NONE, &response, &err) != KL_OK) {
+        kl_cli__report_error(cli, &err);
         return false;
     }
-    kl_cli__clean(&out, answer.body);
+    kl_cli__sanitize(&out, response.body);
     kl_buf_putc(&out, '\n');
     kl_cli__print(cli, &out);
     kl_buf_deinit(&out);
-    return answer.status == 200;
+    return response.status == 200;
 }
 
 static bool sessions(struct kl_cli *cli, struct kl_slice rest) {
@@ -272,18 +272,18 @@ static bool sessions(struct kl_cli *cli, struct kl_slice rest) {
 }
 
 static bool help(struct kl_cli *cli, struct kl_slice rest) {
-    say(cli, help_text);
+    print_text(cli, help_text);
     return true;
 }
 
-static bool leave(struct kl_cli *cli, struct kl_slice rest) {
+static bool quit_session(struct kl_cli *cli, struct kl_slice rest) {
     cli->quit = true;
     return true;
 }
 
 static bool include(struct kl_cli *cli, struct kl_slice rest) {
     if (rest.len == 0) {
-        return refuse(cli, "\\i requires a file name", NULL);
+        return usage_error(cli, "\\i requires a file name", NULL);
     }
     char *path = kl_xprintf("%.*s", KL_FMT(rest));
     bool ok = kl_cli__run_file(cli, path);
@@ -303,8 +303,8 @@ static const struct {
     {"?", help, NULL},
     {"help", help, NULL},
     {"h", help, NULL},
-    {"q", leave, NULL},
-    {"quit", leave, NULL},
+    {"q", quit_session, NULL},
+    {"quit", quit_session, NULL},
     {"d", kl_cli__describe_table, NULL},
     {"describe", kl_cli__describe_table, NULL},
     {"info", info, NULL},
@@ -354,7 +354,7 @@ const char *kl_cli__command_for(struct kl_slice statement) {
 
 bool kl_cli__run_command(struct kl_cli *cli, struct kl_slice line) {
     struct kl_slice rest = kl_slice_trim(kl_slice_from(line, 1));
-    struct kl_slice name = take_word(&rest);
+    struct kl_slice name = next_word(&rest);
     while (name.len > 1 && (name.ptr[name.len - 1] == ';' || name.ptr[name.len - 1] == '+')) {
         name.len--; /* ignore a trailing ';' or '+', so that \dt+ is the same as \dt */
     }
@@ -370,7 +370,7 @@ bool kl_cli__run_command(struct kl_cli *cli, struct kl_slice line) {
     struct kl_buf text = {0};
     kl_buf_printf(&text, "unknown command \\%.*s", (int)KL_MIN(name.len, 40), name.ptr ? name.ptr : "");
     kl_buf_putc(&text, '\0');
-    bool ok = refuse(cli, text.data, "\\? lists the commands.");
+    bool ok = usage_error(cli, text.data, "\\? lists the commands.");
     kl_buf_deinit(&text);
     return ok;
 }

@@ -35,7 +35,7 @@ void kl_words_free(struct kl_words *words) {
     }
 }
 
-void kl_cli__words_forget(struct kl_cli *cli) {
+void kl_cli__words_invalidate(struct kl_cli *cli) {
     kl_words_free(cli->words);
     cli->words = NULL;
 }
@@ -124,19 +124,19 @@ size_t kl_words__match(const struct kl_words *words, struct kl_slice word, char 
             }
         }
     }
-    size_t kept = 0;
+    size_t n_unique = 0;
     if (n > 0) {
         qsort(list, n, sizeof(*list), by_text);
     }
     for (size_t i = 0; i < n; i++) {
-        if (kept > 0 && strcmp(list[kept - 1], list[i]) == 0) {
+        if (n_unique > 0 && strcmp(list[n_unique - 1], list[i]) == 0) {
             free(list[i]);
         } else {
-            list[kept++] = list[i];
+            list[n_unique++] = list[i];
         }
     }
     *ret = list;
-    return kept;
+    return n_unique;
 }
 
 /* Runs a query and adds the names that it returns to the completion words: namespace and table pairs if `tables` is

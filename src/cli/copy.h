@@ -13,9 +13,9 @@
 struct kl_copy_file {
     struct kl_copy_input in;
     int fd;
-    struct gzFile_s *packed;           /* zlib stream that reads fd; NULL if fd is read directly */
+    struct gzFile_s *gz;               /* zlib stream that reads fd; NULL if fd is read directly */
     int64_t size;                      /* file size in bytes; -1 if unknown */
-    char *piece;                       /* buffer for the most recent read, before conversion to UTF-8 */
+    char *chunk;                       /* buffer for the most recent read, before conversion to UTF-8 */
     uint64_t n_read;                   /* number of bytes read so far, after decompression */
     struct kl_copy_download *download; /* download that writes to fd; NULL if there is none or it has finished */
     /* Optional callback, called when a pipe or download delivers no data for 200 ms. */
@@ -29,7 +29,7 @@ enum kl_rc kl_copy__open(const char *path, const char *encoding, struct kl_copy_
 /* Closes the file, waits for its download thread if it has one, and frees its buffers. */
 void kl_copy__close(struct kl_copy_file *f);
 /* Copies the whole input at `path` into an unlinked temporary file, which is deleted when the caller closes *ret_fd. */
-enum kl_rc kl_copy__keep(const char *path, int *ret_fd, struct kl_err *err);
+enum kl_rc kl_copy__spool(const char *path, int *ret_fd, struct kl_err *err);
 /* Returns the percentage of the file that has been read, or -1 if the file size is unknown. */
 int kl_copy__percent(const struct kl_copy_file *f);
 
@@ -60,9 +60,9 @@ enum kl_rc kl_copy__table_parse(struct kl_slice text, struct kl_slice *ret_name,
     struct kl_slice *rest, struct kl_err *err);
 /* Returns the namespace part of a qualified table name if that namespace does not exist on the server. Otherwise
  * returns an empty slice. */
-struct kl_slice kl_copy__new_namespace(struct kl_cli *cli, struct kl_slice table);
+struct kl_slice kl_copy__missing_namespace(struct kl_cli *cli, struct kl_slice table);
 /* Runs one statement like kl_cli__query. If `owner` is not NULL, the statement runs as that user. */
-enum kl_rc kl_copy__ask(
+enum kl_rc kl_copy__query(
     struct kl_cli *cli, const char *owner, struct kl_slice sql, struct kl_reply *ret, struct kl_err *err);
 /* Adds the columns of a result schema to `to`, except for _seq and _deleted. Sets to->versioned if there is a _seq. */
 void kl_copy__add_schema(struct kl_copy_columns *to, const json_t *schema);
@@ -103,7 +103,7 @@ void kl_copy__close_pages(struct kl_copy_pages *p);
 
 /* Returns the narrowest type that can hold both the values seen so far and this cell (copy_guess.c). If
  * `quoted_is_text` is set, a quoted value such as "12" is never a number, as in JSON. Performs no I/O. */
-struct kl_type kl_copy__guess(struct kl_type so_far, const struct kl_copy_cell *cell, bool quotes_are_texts);
+struct kl_type kl_copy__guess_type(struct kl_type so_far, const struct kl_copy_cell *cell, bool quoted_is_text);
 
 /* ---- sending rows to the server (copy_load.c) ---- */
 struct kl_load;
@@ -115,10 +115,10 @@ struct kl_load_options {
      * response was lost is not retried. */
     const char *id;
     /* Callback for each rejected row. It may run on any thread, but calls never overlap. */
-    void (*refused)(void *ctx, uint64_t line, struct kl_slice raw, const char *why);
+    void (*on_reject)(void *ctx, uint64_t line, struct kl_slice raw, const char *reason);
     void *ctx;
 };
-#define KL_LOAD_REFUSED_MAX 1000 /* number of rejected rows at which the import is aborted */
+#define KL_LOAD_REJECTED_MAX 1000 /* number of rejected rows at which the import is aborted */
 /* Creates a loader and starts its sender thread. The strings and the file in `options` must outlive the loader, which
  * the caller frees with kl_load_end. */
 struct kl_load *kl_load_start(const struct kl_load_options *options);
@@ -127,10 +127,10 @@ struct kl_load *kl_load_start(const struct kl_load_options *options);
 enum kl_rc kl_load_row(struct kl_load *l, struct kl_slice raw, uint64_t line, struct kl_err *err);
 /* Passes the queued rows to the sender thread without waiting for a full batch. Used when the input stalls. */
 enum kl_rc kl_load_flush(struct kl_load *l, struct kl_err *err);
-/* Reports a rejected row through the callback, and aborts the import at KL_LOAD_REFUSED_MAX rejected rows. May be
+/* Reports a rejected row through the callback, and aborts the import at KL_LOAD_REJECTED_MAX rejected rows. May be
  * called from any thread. */
-void kl_load_refuse(struct kl_load *l, uint64_t line, struct kl_slice raw, const char *why);
-uint64_t kl_load_done(struct kl_load *l); /* Returns the number of rows that the server has imported so far. */
+void kl_load_reject(struct kl_load *l, uint64_t line, struct kl_slice raw, const char *reason);
+uint64_t kl_load_row_count(struct kl_load *l); /* Returns the number of rows that the server has imported so far. */
 /* Sends the remaining rows unless `stop` is set, waits for the sender thread, and frees the loader. Sets *ret_rows to
  * the number of imported rows, even on failure. */
 enum kl_rc kl_load_end(struct kl_load *l, bool stop, uint64_t *ret_rows, struct kl_err *err);

@@ -16,7 +16,7 @@
 
 /* Consumes the next token from *rest: a word, a quoted string without its quotes, or a punctuation character. Returns
  * an empty string at the end of the input. The caller frees the result. */
-static char *take_token(struct kl_slice *rest, bool *ret_quoted) {
+static char *next_token(struct kl_slice *rest, bool *ret_quoted) {
     struct kl_buf text = {0};
     size_t i = 0;
     *rest = kl_slice_trim(*rest);
@@ -51,7 +51,7 @@ static bool is_word(struct kl_slice text, size_t at, const char *word) {
 
 /* Returns the offset of the first FROM or TO outside quotes and parentheses, and stores the direction in *ret. Returns
  * SIZE_MAX if there is none. */
-static size_t find_way(struct kl_slice text, enum kl_copy_way *ret) {
+static size_t find_direction(struct kl_slice text, enum kl_copy_mode *ret) {
     int depth = 0;
     char quote = '\0';
     for (size_t i = 0; i < text.len; i++) {
@@ -73,24 +73,24 @@ static size_t find_way(struct kl_slice text, enum kl_copy_way *ret) {
 }
 
 /* Option values parsed from the command. The struct owns the strings, which kl_copy_options borrows. */
-struct texts {
+struct parsed_args {
     char *table, *file, *null_text, *encoding;
     bool csv, header;
 };
 
 /* Applies the option `name`, and consumes its value from *rest. CSV has no value, and the value of HEADER is
  * optional. */
-static enum kl_rc take_option(
-    struct kl_copy_options *o, struct texts *t, const char *name, struct kl_slice *rest, struct kl_err *err) {
+static enum kl_rc parse_option(
+    struct kl_copy_options *o, struct parsed_args *t, const char *name, struct kl_slice *rest, struct kl_err *err) {
     bool quoted;
     struct kl_slice after = *rest;
-    kl_autofree char *value = take_token(&after, &quoted);
+    kl_autofree char *value = next_token(&after, &quoted);
     if (strcasecmp(value, "as") == 0) {
         free(value);
-        value = take_token(&after, &quoted);
+        value = next_token(&after, &quoted);
     }
     if (strcasecmp(name, "csv") == 0) {
-        t->csv = o->format_given = true;
+        t->csv = o->has_format = true;
         o->format = KL_COPY_CSV;
         return KL_OK;
     }
@@ -102,7 +102,7 @@ static enum kl_rc take_option(
     }
     *rest = after;
     if (strcasecmp(name, "format") == 0 && strchr(value, '.') == NULL && kl_cli__copy_format(value, &o->format)) {
-        o->format_given = true;
+        o->has_format = true;
         t->csv = o->format == KL_COPY_CSV;
         return KL_OK;
     }
@@ -114,7 +114,7 @@ static enum kl_rc take_option(
         o->null_text = t->null_text = kl_xstrdup(value);
         return KL_OK;
     }
-    if (strcasecmp(name, "encoding") == 0 && o->way == KL_COPY_IMPORT && t->encoding == NULL) {
+    if (strcasecmp(name, "encoding") == 0 && o->mode == KL_COPY_IMPORT && t->encoding == NULL) {
         o->encoding = t->encoding = kl_xstrdup(value);
         return KL_OK;
     }
@@ -122,19 +122,20 @@ static enum kl_rc take_option(
 }
 
 /* Parses the options after the file name, and applies the defaults for the format and the header line. */
-static enum kl_rc take_options(struct kl_copy_options *o, struct texts *t, struct kl_slice rest, struct kl_err *err) {
+static enum kl_rc parse_options(
+    struct kl_copy_options *o, struct parsed_args *t, struct kl_slice rest, struct kl_err *err) {
     static const char *const fillers[] = {"with", "(", ")", ","};
     while (kl_slice_trim(rest).len > 0) {
         bool quoted, filler = false;
-        kl_autofree char *name = take_token(&rest, &quoted);
+        kl_autofree char *name = next_token(&rest, &quoted);
         for (size_t i = 0; i < KL_LEN(fillers); i++) {
             filler = filler || strcasecmp(name, fillers[i]) == 0;
         }
         if (!filler) {
-            KL_TRY(take_option(o, t, name, &rest, err));
+            KL_TRY(parse_option(o, t, name, &rest, err));
         }
     }
-    if (!o->format_given && !kl_cli__copy_format(o->file, &o->format)) {
+    if (!o->has_format && !kl_cli__copy_format(o->file, &o->format)) {
         o->format = KL_COPY_TEXT;
     }
     o->no_header = (t->csv || o->format == KL_COPY_TEXT) && !t->header;
@@ -142,17 +143,17 @@ static enum kl_rc take_options(struct kl_copy_options *o, struct texts *t, struc
 }
 
 /* Parses the arguments of \copy into `o`, whose strings are owned by `t`. */
-static enum kl_rc parse(struct kl_slice line, struct kl_copy_options *o, struct texts *t, struct kl_err *err) {
-    size_t at = find_way(line, &o->way);
+static enum kl_rc parse(struct kl_slice line, struct kl_copy_options *o, struct parsed_args *t, struct kl_err *err) {
+    size_t at = find_direction(line, &o->mode);
     if (at == SIZE_MAX) {
         kl_fail(err, KL_E_INVALID_INPUT, "\\copy requires a table, FROM or TO, and a file name");
         kl_err_hint(err, "For example: \\copy chat.messages FROM 'messages.csv'");
         return KL_E_INVALID_INPUT;
     }
-    struct kl_slice rest = kl_slice_from(line, at + (o->way == KL_COPY_IMPORT ? sizeof("from") : sizeof("to")) - 1);
+    struct kl_slice rest = kl_slice_from(line, at + (o->mode == KL_COPY_IMPORT ? sizeof("from") : sizeof("to")) - 1);
     bool quoted;
     t->table = kl_xprintf("%.*s", KL_FMT(kl_slice_trim(kl_slice(line.ptr, at))));
-    t->file = take_token(&rest, &quoted);
+    t->file = next_token(&rest, &quoted);
     if (!quoted && strcasecmp(t->file, "program") == 0) {
         return kl_fail(err, KL_E_UNSUPPORTED,
             "\\copy does not support PROGRAM; pipe the program's output to \"kalam import - TABLE\" instead");
@@ -162,20 +163,20 @@ static enum kl_rc parse(struct kl_slice line, struct kl_copy_options *o, struct 
     }
     o->table = t->table;
     o->file = t->file;
-    return take_options(o, t, rest, err);
+    return parse_options(o, t, rest, err);
 }
 
 /* Parses the arguments of \copy and runs the import or export. Fails if a transaction is open. */
 static bool run(struct kl_cli *cli, struct kl_slice line, struct kl_copy_options *o) {
-    struct texts t = {0};
+    struct parsed_args t = {0};
     struct kl_err err;
     bool ok = cli->transaction == NULL
                   ? parse(line, o, &t, &err) == KL_OK
                   : kl_fail(&err, KL_E_UNSUPPORTED, "COPY cannot run inside a transaction block") == KL_OK;
     if (!ok) {
-        kl_cli__complain(cli, &err);
+        kl_cli__report_error(cli, &err);
     } else {
-        ok = o->way == KL_COPY_IMPORT ? kl_cli__import(cli, o) : kl_cli__export(cli, o);
+        ok = o->mode == KL_COPY_IMPORT ? kl_cli__import(cli, o) : kl_cli__export(cli, o);
     }
     free(t.table);
     free(t.file);
@@ -188,7 +189,7 @@ bool kl_cli__copy(struct kl_cli *cli, struct kl_slice rest) { return run(cli, re
 
 /* ---- COPY statements ---- */
 
-static struct kl_slice without_end(struct kl_slice sql) {
+static struct kl_slice trim_semicolons(struct kl_slice sql) {
     while (sql.len > 0 && (sql.ptr[sql.len - 1] == ';' || isspace((unsigned char)sql.ptr[sql.len - 1]))) {
         sql.len--;
     }
@@ -196,21 +197,21 @@ static struct kl_slice without_end(struct kl_slice sql) {
 }
 
 /* Returns true if the statement copies FROM STDIN or TO STDOUT. */
-static bool is_standard(struct kl_slice text) {
-    enum kl_copy_way way;
-    size_t at = find_way(text, &way);
+static bool uses_stdio(struct kl_slice text) {
+    enum kl_copy_mode mode;
+    size_t at = find_direction(text, &mode);
     if (at == SIZE_MAX) {
         return false;
     }
-    struct kl_slice rest = kl_slice_from(text, at + (way == KL_COPY_IMPORT ? 4 : 2));
+    struct kl_slice rest = kl_slice_from(text, at + (mode == KL_COPY_IMPORT ? 4 : 2));
     bool quoted;
-    kl_autofree char *word = take_token(&rest, &quoted);
-    return !quoted && strcasecmp(word, way == KL_COPY_IMPORT ? "stdin" : "stdout") == 0;
+    kl_autofree char *word = next_token(&rest, &quoted);
+    return !quoted && strcasecmp(word, mode == KL_COPY_IMPORT ? "stdin" : "stdout") == 0;
 }
 
 /* Returns the inline rows that start on the line after *pos and end before a line that contains only "\.". Advances
  * *pos past that terminator. */
-static struct kl_slice take_data(struct kl_slice all, size_t *pos) {
+static struct kl_slice read_inline_rows(struct kl_slice all, size_t *pos) {
     const char *end = all.ptr + all.len, *line = memchr(all.ptr + *pos, '\n', all.len - *pos), *start;
     line = start = line != NULL ? line + 1 : end;
     while (line < end) {
@@ -225,9 +226,9 @@ static struct kl_slice take_data(struct kl_slice all, size_t *pos) {
     return kl_slice(start, (size_t)(line - start));
 }
 
-static uint64_t line_at(struct kl_slice all, const char *place) {
+static uint64_t line_at(struct kl_slice all, const char *position) {
     uint64_t line = 1;
-    for (const char *at = all.ptr; (at = memchr(at, '\n', (size_t)(place - at))) != NULL; at++) {
+    for (const char *at = all.ptr; (at = memchr(at, '\n', (size_t)(position - at))) != NULL; at++) {
         line++;
     }
     return line;
@@ -236,15 +237,15 @@ static uint64_t line_at(struct kl_slice all, const char *place) {
 bool kl_cli__copy_statement(
     struct kl_cli *cli, struct kl_slice sql, const struct kl_cli_source *source, size_t *pos, bool *ret_ok) {
     struct kl_copy_options o = {0};
-    struct kl_slice text = without_end(sql);
+    struct kl_slice text = trim_semicolons(sql);
     if (text.len < 5 || !kl_slice_ieq_str(kl_slice(text.ptr, 4), "copy") || !isspace((unsigned char)text.ptr[4]) ||
-        !is_standard(text)) {
+        !uses_stdio(text)) {
         return false;
     }
-    enum kl_copy_way way;
-    find_way(text, &way);
-    if (way == KL_COPY_IMPORT) {
-        struct kl_slice data = take_data(source->all, pos);
+    enum kl_copy_mode mode;
+    find_direction(text, &mode);
+    if (mode == KL_COPY_IMPORT) {
+        struct kl_slice data = read_inline_rows(source->all, pos);
         /* with no inline rows and no script, read from standard input */
         bool typed = source->name == NULL && data.ptr == source->all.ptr + source->all.len;
         o.data = typed ? KL_SLICE_NONE : data;

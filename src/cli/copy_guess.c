@@ -9,7 +9,7 @@
 #define WIDE 19 /* precision that marks a BIGINT column with a value that a DOUBLE would round */
 
 /* Returns true for a Boolean literal, including the t and f that PostgreSQL writes. */
-static bool is_word(struct kl_slice text) {
+static bool is_boolean(struct kl_slice text) {
     return kl_slice_ieq_str(text, "true") || kl_slice_ieq_str(text, "false") || kl_slice_eq_str(text, "t") ||
            kl_slice_eq_str(text, "f");
 }
@@ -37,7 +37,7 @@ static bool is_number(struct kl_slice text, bool *ret_whole) {
 
 /* Returns the temporal type that a string appears to have: DATE for 2026-01-31, TIMESTAMP if a time follows, and
  * DATETIME if there is also a time zone. Returns TEXT for anything else. */
-static uint8_t point_type(struct kl_slice text) {
+static uint8_t temporal_type(struct kl_slice text) {
     static const char form[] = "dddd-dd-dd";
     for (size_t i = 0; form[i] != '\0'; i++) {
         if (i >= text.len || (form[i] == 'd' ? !isdigit((unsigned char)text.ptr[i]) : text.ptr[i] != form[i])) {
@@ -56,14 +56,14 @@ static uint8_t point_type(struct kl_slice text) {
 }
 
 /* Returns the type that a cell appears to have, based on its syntax alone. The caller checks that the value parses. */
-static uint8_t shape(const struct kl_copy_cell *cell, bool quotes_are_texts) {
+static uint8_t apparent_type(const struct kl_copy_cell *cell, bool quoted_is_text) {
     struct kl_slice text = cell->text;
     bool whole;
     if (text.len == 0) {
         return KL_T_TEXT;
     }
-    if (!(quotes_are_texts && cell->kind == KL_COPY_QUOTED)) {
-        if (is_word(text)) {
+    if (!(quoted_is_text && cell->kind == KL_COPY_QUOTED)) {
+        if (is_boolean(text)) {
             return KL_T_BOOLEAN;
         }
         if (is_number(text, &whole)) {
@@ -73,17 +73,17 @@ static uint8_t shape(const struct kl_copy_cell *cell, bool quotes_are_texts) {
             return KL_T_JSON;
         }
     }
-    return text.len == 36 && text.ptr[8] == '-' ? KL_T_UUID : point_type(text);
+    return text.len == 36 && text.ptr[8] == '-' ? KL_T_UUID : temporal_type(text);
 }
 
-struct kl_type kl_copy__guess(struct kl_type so_far, const struct kl_copy_cell *cell, bool quotes_are_texts) {
+struct kl_type kl_copy__guess_type(struct kl_type so_far, const struct kl_copy_cell *cell, bool quoted_is_text) {
     struct kl_arena arena;
     struct kl_val v;
     if (cell->kind == KL_COPY_NULL || cell->kind == KL_COPY_ABSENT || so_far.id == KL_T_TEXT) {
         return so_far;
     }
     /* For a JSON column, the JSON reader passes the value on verbatim, so a string still has its quotes. */
-    struct kl_type type = {.id = shape(cell, quotes_are_texts && so_far.id != KL_T_JSON)};
+    struct kl_type type = {.id = apparent_type(cell, quoted_is_text && so_far.id != KL_T_JSON)};
     kl_arena_init(&arena, 2 * KL_COPY_ROW_MAX);
     if (kl_val_parse(type, cell->text, &arena, &v, NULL) != KL_OK || !kl_copy_keeps_digits(type.id, cell->text)) {
         type = KL_TYPE(TEXT);

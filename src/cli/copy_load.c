@@ -15,7 +15,7 @@
 #define FIRST_PART ((size_t)2 << 20) /* first batch is small so that the server starts early; later ones double */
 #define PART_MAX ((size_t)32 << 20)
 #define PART_ROWS ((size_t)1 << 20)
-#define PATIENCE_MS 60000 /* how long to retry while the server is unreachable or overloaded */
+#define RETRY_TIMEOUT_MS 60000 /* how long to retry while the server is unreachable or overloaded */
 
 /* A batch of rows that is sent in one request. */
 struct part {
@@ -40,7 +40,7 @@ struct kl_load {
     /* The next five fields are protected by lock. */
     struct part *sent; /* batch that the sender thread is sending; NULL if it is idle */
     bool closed;
-    uint64_t done, n_refused;
+    uint64_t done, n_rejected;
     enum kl_rc rc; /* first error, which aborts the import; KL_OK if there is none */
     struct kl_err err;
     pthread_mutex_t main_lock; /* serializes use of the session's own client */
@@ -61,7 +61,7 @@ static bool renew(struct kl_client *client, void *ctx) {
     return ok;
 }
 
-static bool is_over(struct kl_load *l) {
+static bool has_failed(struct kl_load *l) {
     pthread_mutex_lock(&l->lock);
     bool over = l->rc != KL_OK;
     pthread_mutex_unlock(&l->lock);
@@ -69,7 +69,7 @@ static bool is_over(struct kl_load *l) {
 }
 
 /* Records an error unless one is already recorded, and wakes both threads. */
-static void finish(struct kl_load *l, enum kl_rc rc, const struct kl_err *err) {
+static void fail_import(struct kl_load *l, enum kl_rc rc, const struct kl_err *err) {
     pthread_mutex_lock(&l->lock);
     if (l->rc == KL_OK) {
         l->rc = rc;
@@ -91,7 +91,7 @@ static bool is_busy(const struct kl_reply *reply) {
 
 /* Sends a COPY request. Retries with exponential backoff while the server is overloaded, and also after a lost response
  * if the import has an idempotency key. */
-static enum kl_rc ask(
+static enum kl_rc send_with_retry(
     struct kl_load *l, const struct part *p, struct kl_slice rows, struct kl_reply *ret, struct kl_err *err) {
     const struct kl_copy_request request = {.sql = kl_slice_str(l->o.sql),
         .namespace_id = l->o.cli->namespace_id,
@@ -99,59 +99,59 @@ static enum kl_rc ask(
         .rows_before = p->first,
         .percent = p->percent,
         .rows = rows};
-    int64_t give_up = kl_clock_mono_ms() + PATIENCE_MS;
+    int64_t deadline = kl_clock_mono_ms() + RETRY_TIMEOUT_MS;
     for (int wait = 50;; wait = KL_MIN(wait * 2, 1000)) {
         enum kl_rc rc = kl_client_copy(l->client, &request, ret, err);
         bool lost = rc == KL_E_IO || (rc == KL_OK && is_unknown(ret));
         bool again = lost ? l->o.id != NULL : rc == KL_OK && is_busy(ret);
-        if (!again || kl_clock_mono_ms() >= give_up || is_over(l) || !kl_cli__rest(wait)) {
+        if (!again || kl_clock_mono_ms() >= deadline || has_failed(l) || !kl_cli__sleep(wait)) {
             return rc;
         }
         kl_reply_deinit(ret);
     }
 }
 
-void kl_load_refuse(struct kl_load *l, uint64_t line, struct kl_slice raw, const char *why) {
+void kl_load_reject(struct kl_load *l, uint64_t line, struct kl_slice raw, const char *reason) {
     struct kl_err err;
     pthread_mutex_lock(&l->lock);
-    l->o.refused(l->o.ctx, line, raw, why);
-    bool enough = ++l->n_refused == KL_LOAD_REFUSED_MAX;
+    l->o.on_reject(l->o.ctx, line, raw, reason);
+    bool enough = ++l->n_rejected == KL_LOAD_REJECTED_MAX;
     pthread_mutex_unlock(&l->lock);
     if (enough) {
-        finish(l, kl_fail(&err, KL_E_TYPE, "import aborted after %d rejected rows", KL_LOAD_REFUSED_MAX), &err);
+        fail_import(l, kl_fail(&err, KL_E_TYPE, "import aborted after %d rejected rows", KL_LOAD_REJECTED_MAX), &err);
     }
 }
 
 /* Updates the row count from a COPY response, and reports the rows of this batch that the server rejected. */
-static void take_answer(struct kl_load *l, const struct part *p, const struct kl_reply *reply) {
+static void apply_response(struct kl_load *l, const struct part *p, const struct kl_reply *reply) {
     uint64_t done = (uint64_t)json_integer_value(json_object_get(json_array_get(reply->results, 0), "row_count"));
     size_t i;
-    json_t *left_out;
+    json_t *rejected;
     pthread_mutex_lock(&l->lock);
     l->done = l->o.id != NULL ? done : l->done + done; /* with an idempotency key, the server's count is cumulative */
     pthread_mutex_unlock(&l->lock);
-    json_array_foreach(json_object_get(json_array_get(reply->results, 1), "rows"), i, left_out) {
+    json_array_foreach(json_object_get(json_array_get(reply->results, 1), "rows"), i, rejected) {
         uint64_t row = 0;
-        const char *number = json_string_value(json_array_get(left_out, 0));
-        const char *why = json_string_value(json_array_get(left_out, 2));
+        const char *number = json_string_value(json_array_get(rejected, 0));
+        const char *reason = json_string_value(json_array_get(rejected, 2));
         if (number != NULL && kl_parse_u64(kl_slice_str(number), &row) && row > p->first && row <= p->first + p->n) {
             size_t at = (size_t)(row - p->first) - 1, start = at > 0 ? p->rows[at - 1].end : 0;
             struct kl_slice raw = kl_slice(p->text.data + start, p->rows[at].end - start - 1);
-            kl_load_refuse(l, p->rows[at].line, raw, why != NULL ? why : "the server rejected the row");
+            kl_load_reject(l, p->rows[at].line, raw, reason != NULL ? reason : "the server rejected the row");
         }
     }
 }
 
 /* Handles a failed COPY request and returns KL_E_EXEC. The server may have imported part of the batch, so an empty
  * request is sent to fetch the final row count. */
-static enum kl_rc end_refused(
-    struct kl_load *l, const struct part *p, const struct kl_reply *refusal, struct kl_err *err) {
+static enum kl_rc handle_failed_request(
+    struct kl_load *l, const struct part *p, const struct kl_reply *failure, struct kl_err *err) {
     struct kl_reply reply = {0};
     struct kl_err ignored;
-    kl_fail(err, KL_E_EXEC, "%s", refusal->message);
-    if (l->o.id != NULL && refusal->http_status == 400 && ask(l, p, KL_S(""), &reply, &ignored) == KL_OK &&
+    kl_fail(err, KL_E_EXEC, "%s", failure->message);
+    if (l->o.id != NULL && failure->http_status == 400 && send_with_retry(l, p, KL_S(""), &reply, &ignored) == KL_OK &&
         !reply.failed) {
-        take_answer(l, p, &reply);
+        apply_response(l, p, &reply);
     }
     kl_reply_deinit(&reply);
     return KL_E_EXEC;
@@ -159,10 +159,10 @@ static enum kl_rc end_refused(
 
 static enum kl_rc send_part(struct kl_load *l, const struct part *p, struct kl_err *err) {
     struct kl_reply reply = {0};
-    KL_TRY(ask(l, p, kl_buf_view(&p->text), &reply, err));
-    enum kl_rc rc = reply.failed ? end_refused(l, p, &reply, err) : KL_OK;
+    KL_TRY(send_with_retry(l, p, kl_buf_view(&p->text), &reply, err));
+    enum kl_rc rc = reply.failed ? handle_failed_request(l, p, &reply, err) : KL_OK;
     if (rc == KL_OK) {
-        take_answer(l, p, &reply);
+        apply_response(l, p, &reply);
     }
     kl_reply_deinit(&reply);
     return rc;
@@ -178,7 +178,7 @@ static void *run_sender(void *arg) {
             pthread_mutex_unlock(&l->lock);
             enum kl_rc rc = send_part(l, l->sent, &err);
             if (rc != KL_OK) {
-                finish(l, rc, &err);
+                fail_import(l, rc, &err);
             }
             pthread_mutex_lock(&l->lock);
             l->sent = NULL;
@@ -206,14 +206,14 @@ struct kl_load *kl_load_start(const struct kl_load_options *options) {
     }
     l->filling = &l->parts[0];
     l->part_bytes = FIRST_PART;
-    l->client = kl_client_beside(options->cli->client, renew, l);
+    l->client = kl_client_clone(options->cli->client, renew, l);
     KL_ASSERT(pthread_create(&l->thread, NULL, run_sender, l) == 0);
     return l;
 }
 
 /* Waits until the sender thread is idle, passes it the current batch, and starts a new one. Returns the import's error
  * if it has failed. */
-static enum kl_rc hand_over(struct kl_load *l, struct kl_err *err) {
+static enum kl_rc submit_batch(struct kl_load *l, struct kl_err *err) {
     struct part *full = l->filling, *next = full == &l->parts[0] ? &l->parts[1] : &l->parts[0];
     pthread_mutex_lock(&l->lock);
     while (l->sent != NULL && l->rc == KL_OK) {
@@ -239,7 +239,7 @@ static enum kl_rc hand_over(struct kl_load *l, struct kl_err *err) {
 enum kl_rc kl_load_row(struct kl_load *l, struct kl_slice raw, uint64_t line, struct kl_err *err) {
     struct part *p = l->filling;
     if (p->text.len >= l->part_bytes || p->n == PART_ROWS) {
-        KL_TRY(hand_over(l, err));
+        KL_TRY(submit_batch(l, err));
         p = l->filling;
     }
     kl_buf_slice(&p->text, raw);
@@ -251,10 +251,10 @@ enum kl_rc kl_load_row(struct kl_load *l, struct kl_slice raw, uint64_t line, st
 }
 
 enum kl_rc kl_load_flush(struct kl_load *l, struct kl_err *err) {
-    return l->filling->n > 0 ? hand_over(l, err) : KL_OK;
+    return l->filling->n > 0 ? submit_batch(l, err) : KL_OK;
 }
 
-uint64_t kl_load_done(struct kl_load *l) {
+uint64_t kl_load_row_count(struct kl_load *l) {
     pthread_mutex_lock(&l->lock);
     uint64_t done = l->done;
     pthread_mutex_unlock(&l->lock);

@@ -36,7 +36,7 @@ static void put_page(struct kl_copy_pages *p, struct kl_buf *sql) {
     }
 }
 
-static void note_last(struct kl_copy_pages *p) {
+static void save_last_key(struct kl_copy_pages *p) {
     const json_t *row = json_array_get(p->rows, json_array_size(p->rows) - 1);
     kl_buf_clear(&p->last);
     for (size_t i = 0; i < p->keys.n; i++) {
@@ -53,7 +53,7 @@ static bool is_too_large(const struct kl_reply *reply) {
     return state != NULL && strcmp(state, "54000") == 0;
 }
 
-static enum kl_rc refuse(struct kl_copy_pages *p, struct kl_err *err) {
+static enum kl_rc page_error(struct kl_copy_pages *p, struct kl_err *err) {
     kl_fail(err, KL_E_EXEC, "%s", p->page.message);
     if (p->keys.n == 0 && is_too_large(&p->page)) {
         kl_err_hint(err, "This limit does not apply when exporting a table, even with a filter such as \"chat.messages "
@@ -64,7 +64,7 @@ static enum kl_rc refuse(struct kl_copy_pages *p, struct kl_err *err) {
 
 /* Fetches the next page into p->page. If the response would exceed the server's size limit, halves the page size and
  * retries. */
-static enum kl_rc ask_page(struct kl_copy_pages *p, struct kl_err *err) {
+static enum kl_rc fetch_page(struct kl_copy_pages *p, struct kl_err *err) {
     for (;;) {
         struct kl_buf sql = {0};
         kl_reply_deinit(&p->page);
@@ -73,26 +73,26 @@ static enum kl_rc ask_page(struct kl_copy_pages *p, struct kl_err *err) {
         } else {
             put_page(p, &sql);
         }
-        enum kl_rc rc = kl_copy__ask(p->cli, p->owner, kl_buf_view(&sql), &p->page, err);
+        enum kl_rc rc = kl_copy__query(p->cli, p->owner, kl_buf_view(&sql), &p->page, err);
         kl_buf_deinit(&sql);
         KL_TRY(rc);
         if (!p->page.failed) {
             return KL_OK;
         }
         if (p->keys.n == 0 || p->page_rows == 1 || !is_too_large(&p->page)) {
-            return refuse(p, err);
+            return page_error(p, err);
         }
         p->page_rows /= 2;
     }
 }
 
 static enum kl_rc next_page(struct kl_copy_pages *p, struct kl_err *err) {
-    KL_TRY(ask_page(p, err));
+    KL_TRY(fetch_page(p, err));
     p->rows = json_object_get(json_array_get(p->page.results, 0), "rows");
     p->at = 0;
     p->ended = p->keys.n == 0 || json_array_size(p->rows) < p->page_rows;
     if (!p->ended) {
-        note_last(p);
+        save_last_key(p);
     }
     return KL_OK;
 }

@@ -12,31 +12,31 @@
 /* ---- one DuckDB instance per file ---- */
 
 struct file {
-    char *path, *folder; /* absolute paths of the file and its directory */
-    const char *folders[1];
+    char *path, *dir; /* absolute paths of the file and its directory */
+    const char *dirs[1];
     struct kl_duck *duck;
 };
 
 static void file_close(struct file *f) {
     kl_duck_free(f->duck);
     free(f->path);
-    free(f->folder);
+    free(f->dir);
 }
 
 /* Creates a DuckDB instance that is restricted to the file's directory. The directory must exist, but the file need
  * not. The caller must call file_close, even after a failure. */
 static enum kl_rc file_open(const char *path, bool copies, struct file *ret, struct kl_err *err) {
     const char *slash = strrchr(path, '/'), *name = slash != NULL ? slash + 1 : path;
-    char *folder = slash == NULL ? kl_xstrdup(".") : kl_xprintf("%.*s", (int)(slash - path) + 1, path);
-    *ret = (struct file){.folder = realpath(folder, NULL)};
-    free(folder);
-    if (ret->folder == NULL) {
+    char *dir = slash == NULL ? kl_xstrdup(".") : kl_xprintf("%.*s", (int)(slash - path) + 1, path);
+    *ret = (struct file){.dir = realpath(dir, NULL)};
+    free(dir);
+    if (ret->dir == NULL) {
         return kl_fail(err, KL_E_IO, "%s: %s", path, strerror(errno));
     }
-    ret->path = kl_xprintf("%s/%s", strcmp(ret->folder, "/") == 0 ? "" : ret->folder, name);
-    ret->folders[0] = ret->folder;
+    ret->path = kl_xprintf("%s/%s", strcmp(ret->dir, "/") == 0 ? "" : ret->dir, name);
+    ret->dirs[0] = ret->dir;
     struct kl_duck_options options = {
-        .memory_bytes = MEMORY_BYTES, .folders = ret->folders, .n_folders = 1, .copies = copies};
+        .memory_bytes = MEMORY_BYTES, .directories = ret->dirs, .n_directories = 1, .copy_only = copies};
     return kl_duck_new(&options, &ret->duck, err);
 }
 
@@ -63,7 +63,7 @@ static enum kl_rc begin(struct kl_sink *base, const struct kl_sink_col *cols, si
 
 /* Converts a row to strings and passes it to the row callback. The cell pointers are set in a second pass, because the
  * text buffer may be reallocated while it grows. */
-static enum kl_rc take_row(struct kl_sink *base, const struct kl_val *vals, struct kl_err *err) {
+static enum kl_rc on_row(struct kl_sink *base, const struct kl_val *vals, struct kl_err *err) {
     struct reading *r = (struct reading *)base;
     size_t start = 0;
     kl_buf_clear(&r->text);
@@ -97,7 +97,7 @@ static void message(struct kl_sink *base, uint64_t n_rows, struct kl_slice text)
 enum kl_rc kl_copy__parquet_read(const char *path, const struct kl_copy_parquet *to, struct kl_err *err) {
     struct file f;
     struct kl_buf sql = {0};
-    struct reading r = {.base = {begin, take_row, end, message}, .to = to};
+    struct reading r = {.base = {begin, on_row, end, message}, .to = to};
     enum kl_rc rc = file_open(path, false, &f, err);
     if (rc == KL_OK) {
         kl_text_to_sql(kl_slice_str(f.path), &sql);

@@ -6,7 +6,7 @@
 
 /* Consumes and returns a name from *rest. The name ends at whitespace or at a character of `ends`, outside double
  * quotes. */
-static struct kl_slice take_name(struct kl_slice *rest, const char *ends) {
+static struct kl_slice next_name(struct kl_slice *rest, const char *ends) {
     size_t i = 0;
     for (bool quoted = false; i < rest->len; i++) {
         char c = rest->ptr[i];
@@ -36,13 +36,13 @@ static void add_name(struct kl_copy_columns *to, struct kl_slice name) {
 enum kl_rc kl_copy__table_parse(struct kl_slice text, struct kl_slice *ret_name, struct kl_copy_columns *list,
     struct kl_slice *rest, struct kl_err *err) {
     *rest = kl_slice_trim(text);
-    *ret_name = take_name(rest, "(");
+    *ret_name = next_name(rest, "(");
     if (rest->len == 0 || rest->ptr[0] != '(') {
         return KL_OK;
     }
     char next = ',';
     for (*rest = kl_slice_trim(kl_slice_from(*rest, 1)); next == ',';) {
-        struct kl_slice name = take_name(rest, ",)");
+        struct kl_slice name = next_name(rest, ",)");
         next = rest->len > 0 ? rest->ptr[0] : '\0';
         if (name.len == 0 || (next != ',' && next != ')')) {
             return kl_fail(err, KL_E_INVALID_INPUT, "invalid column list for table \"%.*s\"", KL_FMT(*ret_name));
@@ -53,8 +53,8 @@ enum kl_rc kl_copy__table_parse(struct kl_slice text, struct kl_slice *ret_name,
     return KL_OK;
 }
 
-struct kl_slice kl_copy__new_namespace(struct kl_cli *cli, struct kl_slice table) {
-    struct kl_slice rest = table, name = take_name(&rest, ".");
+struct kl_slice kl_copy__missing_namespace(struct kl_cli *cli, struct kl_slice table) {
+    struct kl_slice rest = table, name = next_name(&rest, ".");
     bool quoted = name.len > 1 && name.ptr[0] == '"';
     struct kl_buf sql = {0};
     struct kl_reply reply = {0};
@@ -68,7 +68,7 @@ struct kl_slice kl_copy__new_namespace(struct kl_cli *cli, struct kl_slice table
     return missing ? name : KL_SLICE_NONE;
 }
 
-enum kl_rc kl_copy__ask(
+enum kl_rc kl_copy__query(
     struct kl_cli *cli, const char *owner, struct kl_slice sql, struct kl_reply *ret, struct kl_err *err) {
     struct kl_buf whole;
     if (owner == NULL) {
@@ -111,7 +111,7 @@ enum kl_rc kl_copy__read_table(struct kl_cli *cli, const char *owner, struct kl_
     bool *ret_found, struct kl_err *err) {
     struct kl_reply reply = {0};
     char *sql = kl_xprintf("SELECT * FROM %.*s LIMIT 0", KL_FMT(name));
-    enum kl_rc rc = kl_copy__ask(cli, owner, kl_slice_str(sql), &reply, err);
+    enum kl_rc rc = kl_copy__query(cli, owner, kl_slice_str(sql), &reply, err);
     free(sql);
     KL_TRY(rc);
     *ret_found = !reply.failed;

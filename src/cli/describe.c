@@ -6,12 +6,12 @@
 
 /* ---- results built by the client ---- */
 
-struct made {
+struct local_result {
     struct kl_reply reply; /* a reply with one result, in the same form as a server reply */
     json_t *schema, *rows;
 };
 
-static void made_init(struct made *m, const char *const *names) {
+static void local_result_init(struct local_result *m, const char *const *names) {
     m->reply = (struct kl_reply){.root = json_object(), .results = json_array()};
     m->schema = json_array();
     m->rows = json_array();
@@ -23,7 +23,7 @@ static void made_init(struct made *m, const char *const *names) {
     json_object_set(m->reply.root, "results", m->reply.results);
 }
 
-static bool made_show(struct kl_cli *cli, struct made *m, double took_ms) {
+static bool local_result_show(struct kl_cli *cli, struct local_result *m, double took_ms) {
     bool ok = kl_cli__show(cli, &m->reply, took_ms);
     json_decref(m->schema);
     json_decref(m->rows);
@@ -41,13 +41,13 @@ static const char *text(const json_t *result, const json_t *row, const char *nam
 
 /* ---- \dt ---- */
 
-static bool is_servers(const char *space) {
+static bool is_system_namespace(const char *space) {
     return strcmp(space, "system") == 0 || strcmp(space, "information_schema") == 0 || strcmp(space, "dba") == 0;
 }
 
 /* Consumes an identifier from *rest and returns it in the buffer `space`. As in SQL, a quoted identifier keeps its
  * case, and an unquoted one is folded to lowercase. */
-static struct kl_slice take_name(struct kl_slice *rest, char *space, size_t size) {
+static struct kl_slice parse_identifier(struct kl_slice *rest, char *space, size_t size) {
     size_t n = 0, i = 0;
     bool quoted = rest->len > 0 && rest->ptr[0] == '"';
     for (i = quoted; i < rest->len; i++) {
@@ -76,40 +76,42 @@ struct pattern {
     struct kl_slice space, table;
 };
 
-static void take_pattern(struct kl_slice name, struct pattern *ret) {
+static void parse_pattern(struct kl_slice name, struct pattern *ret) {
     ret->space = KL_SLICE_NONE;
-    ret->table = take_name(&name, ret->first, sizeof(ret->first));
+    ret->table = parse_identifier(&name, ret->first, sizeof(ret->first));
     if (name.len > 0 && name.ptr[0] == '.') {
         name = kl_slice_from(name, 1);
         ret->space = ret->table;
-        ret->table = take_name(&name, ret->second, sizeof(ret->second));
+        ret->table = parse_identifier(&name, ret->second, sizeof(ret->second));
     }
 }
 
-static bool is_named(struct kl_slice name, const char *text) { return name.len == 0 || kl_slice_ieq_str(name, text); }
+static bool name_matches(struct kl_slice name, const char *text) {
+    return name.len == 0 || kl_slice_ieq_str(name, text);
+}
 
 /* A single NAME matches both the tables of that name and the tables in the namespace of that name. */
 bool kl_cli__tables(struct kl_cli *cli, struct kl_slice rest) {
     static const char *const names[] = {"namespace", "table", "type", NULL};
     struct kl_reply reply = {0};
     struct pattern want;
-    struct made m;
+    struct local_result m;
     size_t i;
     json_t *row;
-    take_pattern(rest, &want);
+    parse_pattern(rest, &want);
     want.table = kl_slice_eq_str(want.table, "*") ? KL_SLICE_NONE : want.table;
-    bool ok = kl_cli__fetch_inside(cli, "SHOW TABLES", &reply);
+    bool ok = kl_cli__fetch_in_transaction(cli, "SHOW TABLES", &reply);
     if (ok) {
         const json_t *all = first_result(&reply);
-        made_init(&m, names);
+        local_result_init(&m, names);
         json_array_foreach(json_object_get(all, "rows"), i, row) {
             const char *space = text(all, row, "namespace_id"), *table = text(all, row, "table_name");
-            bool named = is_named(want.table, table) || (want.space.len == 0 && is_named(want.table, space));
-            if (rest.len > 0 ? named && is_named(want.space, space) : !is_servers(space)) {
+            bool named = name_matches(want.table, table) || (want.space.len == 0 && name_matches(want.table, space));
+            if (rest.len > 0 ? named && name_matches(want.space, space) : !is_system_namespace(space)) {
                 json_array_append_new(m.rows, json_pack("[s, s, s]", space, table, text(all, row, "table_type")));
             }
         }
-        ok = made_show(cli, &m, reply.took_ms);
+        ok = local_result_show(cli, &m, reply.took_ms);
     }
     kl_reply_deinit(&reply);
     return ok;
@@ -130,7 +132,7 @@ static void put_quoted(struct kl_buf *sql, struct kl_slice name, char quote) {
 
 static bool fetch(struct kl_cli *cli, struct kl_buf *sql, struct kl_reply *ret) {
     kl_buf_putc(sql, '\0');
-    bool ok = !sql->failed && kl_cli__fetch_inside(cli, sql->data, ret);
+    bool ok = !sql->failed && kl_cli__fetch_in_transaction(cli, sql->data, ret);
     kl_buf_deinit(sql);
     return ok;
 }
@@ -140,7 +142,7 @@ static bool show_indexes(struct kl_cli *cli, struct kl_slice space, struct kl_sl
     static const char *const names[] = {"index", "kind", "columns", NULL};
     struct kl_reply reply = {0};
     struct kl_buf sql = {0};
-    struct made m;
+    struct local_result m;
     size_t i;
     json_t *row;
     kl_buf_puts(&sql, "SHOW INDEXES FROM ");
@@ -150,7 +152,7 @@ static bool show_indexes(struct kl_cli *cli, struct kl_slice space, struct kl_sl
     bool ok = fetch(cli, &sql, &reply);
     const json_t *all = first_result(&reply);
     if (ok && json_array_size(json_object_get(all, "rows")) > 0) {
-        made_init(&m, names);
+        local_result_init(&m, names);
         json_array_foreach(json_object_get(all, "rows"), i, row) {
             bool primary = json_is_true(kl_cli__cell_of(all, row, "is_primary")),
                  unique = json_is_true(kl_cli__cell_of(all, row, "is_unique"));
@@ -167,7 +169,7 @@ static bool show_indexes(struct kl_cli *cli, struct kl_slice space, struct kl_sl
             json_array_append_new(
                 m.rows, json_pack("[s, s, s]", text(all, row, "index_name"), kind, text(all, row, "columns")));
         }
-        ok = made_show(cli, &m, reply.took_ms);
+        ok = local_result_show(cli, &m, reply.took_ms);
     }
     kl_reply_deinit(&reply);
     return ok;
@@ -263,7 +265,7 @@ static void put_options(struct kl_buf *out, const json_t *options) {
     }
     if (storage != NULL) {
         kl_buf_puts(out, ", storage ");
-        kl_cli__clean(out, kl_slice_str(storage));
+        kl_cli__sanitize(out, kl_slice_str(storage));
         kl_buf_puts(out, rows + seconds > 0 ? ", archived" : "");
     }
     if (rows > 0) {
@@ -294,11 +296,11 @@ static void show_title(
     struct kl_cli *cli, const char *space, const char *table, const char *type, const json_t *options) {
     struct kl_buf out = {0};
     if (cli->format == KL_CLI_TABLE) {
-        kl_cli__clean(&out, kl_slice_str(space));
+        kl_cli__sanitize(&out, kl_slice_str(space));
         kl_buf_putc(&out, '.');
-        kl_cli__clean(&out, kl_slice_str(table));
+        kl_cli__sanitize(&out, kl_slice_str(table));
         kl_buf_puts(&out, ", type ");
-        kl_cli__clean(&out, kl_slice_str(type));
+        kl_cli__sanitize(&out, kl_slice_str(type));
         put_options(&out, options);
         kl_buf_putc(&out, '\n');
         kl_cli__print(cli, &out);
@@ -315,16 +317,17 @@ static bool show_table(struct kl_cli *cli, const json_t *all, const json_t *row)
     show_title(cli, space_name, table_name, text(all, row, "table_type"), options);
     bool has_policies = json_object_get(options, "row_security") != NULL;
     json_decref(options);
-    return show_columns(cli, space, table) && (is_servers(space_name) || show_constraints(cli, space, table)) &&
+    return show_columns(cli, space, table) &&
+           (is_system_namespace(space_name) || show_constraints(cli, space, table)) &&
            (!has_policies || show_policies(cli, space, table));
 }
 
-static bool no_table(struct kl_cli *cli, const struct pattern *want) {
+static bool report_missing_table(struct kl_cli *cli, const struct pattern *want) {
     struct kl_err err;
     kl_fail(&err, KL_E_NOT_FOUND, "table \"%.*s%s%.*s\" does not exist", KL_FMT(want->space),
         want->space.len > 0 ? "." : "", KL_FMT(want->table));
     kl_err_hint(&err, "Use \\dt to list the tables.");
-    kl_cli__complain(cli, &err);
+    kl_cli__report_error(cli, &err);
     return false;
 }
 
@@ -337,19 +340,19 @@ bool kl_cli__describe_table(struct kl_cli *cli, struct kl_slice name) {
     if (name.len == 0) {
         return kl_cli__tables(cli, name);
     }
-    take_pattern(name, &want);
+    parse_pattern(name, &want);
     if (want.space.len == 0 && cli->namespace_id != NULL) {
         want.space = kl_slice_str(cli->namespace_id);
     }
-    bool ok = kl_cli__fetch_inside(cli, "SHOW TABLES", &reply);
+    bool ok = kl_cli__fetch_in_transaction(cli, "SHOW TABLES", &reply);
     const json_t *all = first_result(&reply);
     json_array_foreach(json_object_get(all, "rows"), i, row) {
         const char *space = text(all, row, "namespace_id"), *table = text(all, row, "table_name");
-        if (ok && is_named(want.space, space) && is_named(want.table, table)) {
+        if (ok && name_matches(want.space, space) && name_matches(want.table, table)) {
             found++;
             ok = show_table(cli, all, row);
         }
     }
     kl_reply_deinit(&reply);
-    return ok && found == 0 ? no_table(cli, &want) : ok;
+    return ok && found == 0 ? report_missing_table(cli, &want) : ok;
 }

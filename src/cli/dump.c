@@ -71,7 +71,7 @@ static enum kl_rc put_storage_limits(struct kl_dump *d, struct kl_err *err) {
     if (!has_quotas(d)) {
         return KL_OK;
     }
-    enum kl_rc rc = kl_dump__ask(
+    enum kl_rc rc = kl_dump__query(
         d->cli, "SELECT user_id, limit_bytes::TEXT AS bytes FROM system.quotas ORDER BY user_id", &reply, err);
     KL_DUMP_EACH_ROW(&reply, i, row) {
         kl_buf_puts(&d->out, i == 0 ? "\nALTER USER " : "ALTER USER ");
@@ -109,7 +109,7 @@ static void put_owner(struct kl_dump *d, const struct kl_copy_pages *p) {
 }
 
 /* Writes statements that advance each sequence of the table past the highest value in its column. */
-static void put_counters(struct kl_dump *d, const struct kl_copy_pages *p, const char *end) {
+static void put_setvals(struct kl_dump *d, const struct kl_copy_pages *p, const char *end) {
     size_t i;
     json_t *row;
     KL_DUMP_EACH_ROW(&d->serials, i, row) {
@@ -157,7 +157,7 @@ static enum kl_rc put_rows(struct kl_dump *d, struct kl_copy_pages *p, struct kl
     }
     if (n > 0) {
         kl_buf_puts(&d->out, end);
-        put_counters(d, p, end);
+        put_setvals(d, p, end);
     }
     return rc == KL_E_END ? kl_dump__flush(d, err) : rc;
 }
@@ -205,7 +205,7 @@ static size_t find_policies(struct kl_slice definition) {
 static enum kl_rc put_definition(struct kl_dump *d, struct kl_slice table, struct kl_err *err) {
     struct kl_reply reply = {0};
     char *sql = kl_xprintf("SHOW CREATE TABLE %.*s", KL_FMT(table));
-    enum kl_rc rc = kl_dump__ask(d->cli, sql, &reply, err);
+    enum kl_rc rc = kl_dump__query(d->cli, sql, &reply, err);
     const char *text = json_string_value(kl_cli__cell(kl_dump__result(&reply), "create_statement"));
     if (rc == KL_OK && text == NULL) {
         rc = kl_fail(err, KL_E_CORRUPT, "the server returned no definition for table %.*s", KL_FMT(table));
@@ -214,7 +214,7 @@ static enum kl_rc put_definition(struct kl_dump *d, struct kl_slice table, struc
     d->overrides = strstr(definition, "GENERATED ALWAYS AS IDENTITY") != NULL;
     size_t policies = find_policies(kl_slice_str(definition));
     kl_buf_slice(&d->out, kl_slice(definition, policies));
-    kl_buf_puts(&d->later, definition + policies);
+    kl_buf_puts(&d->deferred, definition + policies);
     free(definition);
     kl_reply_deinit(&reply);
     free(sql);
@@ -236,7 +236,7 @@ static enum kl_rc put_table(
                                "table_name = '%s' AND column_default LIKE 'nextval(%%::regclass)'",
         space, name);
     enum kl_rc rc = put_definition(d, kl_buf_view(&table), err);
-    rc = rc == KL_OK ? kl_dump__ask(d->cli, serials, &d->serials, err) : rc;
+    rc = rc == KL_OK ? kl_dump__query(d->cli, serials, &d->serials, err) : rc;
     if (rc == KL_OK && strcmp(kind, "shared") == 0) {
         rc = put_partition(d, kl_buf_view(&table), NULL, err);
     } else if (rc == KL_OK && strcmp(kind, "user") == 0) {
@@ -255,7 +255,7 @@ static enum kl_rc put_tables(struct kl_dump *d, bool views, struct kl_err *err) 
     KL_DUMP_EACH_ROW(&d->tables, i, row) {
         const char *space = kl_dump__text(&d->tables, row, "namespace_id"),
                    *kind = kl_dump__text(&d->tables, row, "table_type");
-        if (kl_dump__wants(d, space) && (strcmp(kind, "view") == 0) == views) {
+        if (kl_dump__includes(d, space) && (strcmp(kind, "view") == 0) == views) {
             KL_TRY(put_table(d, space, kl_dump__text(&d->tables, row, "table_name"), kind, err));
         }
     }
@@ -318,7 +318,7 @@ static void put_topics(struct kl_dump *d) {
         KL_DUMP_EACH_ROW(&d->topics, i, row) {
             const char *id = kl_dump__text(&d->topics, row, "topic_id"), *dot = strchr(id, '.');
             char *space = kl_xprintf("%.*s", dot != NULL ? (int)(dot - id) : 0, id);
-            bool included = kl_dump__wants(d, space);
+            bool included = kl_dump__includes(d, space);
             if (included && sources) {
                 put_sources(d, row);
             } else if (included) {
@@ -359,12 +359,12 @@ static enum kl_rc put_queries(struct kl_dump *d, struct kl_err *err) {
     const char *space = "";
     size_t i;
     json_t *row;
-    enum kl_rc rc = kl_dump__ask(d->cli,
+    enum kl_rc rc = kl_dump__query(d->cli,
         "SELECT *, split_part(topic, '.', 1) AS space FROM system.topic_queries WHERE user_id IS NULL OR user_id IN "
         "(SELECT user_id FROM system.users WHERE deleted_at IS NULL) ORDER BY created_at, name",
         &reply, err);
     KL_DUMP_EACH_ROW(&reply, i, row) {
-        if (kl_dump__wants(d, kl_dump__text(&reply, row, "space"))) {
+        if (kl_dump__includes(d, kl_dump__text(&reply, row, "space"))) {
             put_query(d, &reply, row, &space);
         }
     }
@@ -377,22 +377,22 @@ static enum kl_rc put_queries(struct kl_dump *d, struct kl_err *err) {
 /* Loads the lists of users, tables and topics, and writes the whole dump in the selected format. */
 static enum kl_rc write_all(struct kl_dump *d, struct kl_err *err) {
     KL_TRY(
-        kl_dump__ask(d->cli, "SELECT * FROM system.users WHERE deleted_at IS NULL ORDER BY user_id", &d->users, err));
-    KL_TRY(kl_dump__ask(d->cli,
+        kl_dump__query(d->cli, "SELECT * FROM system.users WHERE deleted_at IS NULL ORDER BY user_id", &d->users, err));
+    KL_TRY(kl_dump__query(d->cli,
         "SELECT namespace_id, table_name, table_type FROM system.tables ORDER BY created_at, table_name", &d->tables,
         err));
-    KL_TRY(kl_dump__ask(d->cli, "SELECT * FROM system.topics ORDER BY created_at, topic_id", &d->topics, err));
+    KL_TRY(kl_dump__query(d->cli, "SELECT * FROM system.topics ORDER BY created_at, topic_id", &d->topics, err));
     if (d->cli->o.copy.postgres) {
         return kl_dump__postgres(d, err);
     }
-    kl_buf_printf(&d->out, "-- kalam dump%s%s: restore with \"kalam -f FILE\" on an empty server\n", d->only ? " " : "",
-        d->only ? d->only : "");
+    kl_buf_printf(&d->out, "-- kalam dump%s%s: restore with \"kalam -f FILE\" on an empty server\n",
+        d->only_namespace ? " " : "", d->only_namespace ? d->only_namespace : "");
     put_users(d);
     KL_TRY(kl_dump__namespaces(d, err));
     KL_TRY(put_tables(d, false, err));
-    kl_buf_puts(&d->out, d->later.len > 0 ? "\n" : "");
-    kl_buf_slice(&d->out, kl_buf_view(&d->later));
-    d->out.failed |= d->later.failed;
+    kl_buf_puts(&d->out, d->deferred.len > 0 ? "\n" : "");
+    kl_buf_slice(&d->out, kl_buf_view(&d->deferred));
+    d->out.failed |= d->deferred.failed;
     KL_TRY(put_tables(d, true, err));
     put_topics(d);
     KL_TRY(put_queries(d, err));
@@ -402,10 +402,11 @@ static enum kl_rc write_all(struct kl_dump *d, struct kl_err *err) {
 
 bool kl_cli__dump(struct kl_cli *cli, const char *space, const char *path) {
     path = path != NULL && strcmp(path, "-") == 0 ? NULL : path;
-    struct kl_dump d = {.cli = cli, .only = space, .path = path != NULL ? path : "standard output", .file = stdout};
+    struct kl_dump d = {
+        .cli = cli, .only_namespace = space, .path = path != NULL ? path : "standard output", .file = stdout};
     struct kl_err err = {0};
     kl_buf_init(&d.out, (size_t)1 << 30);
-    kl_buf_init(&d.later, (size_t)1 << 30);
+    kl_buf_init(&d.deferred, (size_t)1 << 30);
     if (path != NULL) {
         d.file = fopen(path, "we");
     }
@@ -415,17 +416,17 @@ bool kl_cli__dump(struct kl_cli *cli, const char *space, const char *path) {
     }
     fputs(path != NULL && isatty(STDERR_FILENO) ? "\r\x1b[K" : "", stderr);
     if (rc != KL_OK) {
-        kl_cli__complain(cli, &err);
+        kl_cli__report_error(cli, &err);
     } else if (path != NULL) {
-        struct kl_buf said = {0};
-        kl_buf_printf(&said, "Wrote %zu tables and views to %s\n", d.n_tables, path);
-        kl_cli__print(cli, &said);
-        kl_buf_deinit(&said);
+        struct kl_buf summary = {0};
+        kl_buf_printf(&summary, "Wrote %zu tables and views to %s\n", d.n_tables, path);
+        kl_cli__print(cli, &summary);
+        kl_buf_deinit(&summary);
     }
     kl_reply_deinit(&d.users);
     kl_reply_deinit(&d.tables);
     kl_reply_deinit(&d.topics);
     kl_buf_deinit(&d.out);
-    kl_buf_deinit(&d.later);
+    kl_buf_deinit(&d.deferred);
     return rc == KL_OK;
 }

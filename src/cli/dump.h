@@ -6,11 +6,11 @@
 
 struct kl_dump {
     struct kl_cli *cli;
-    const char *only; /* the only namespace to dump; NULL to dump all of them */
+    const char *only_namespace; /* the only namespace to dump; NULL to dump all of them */
     const char *path;
     FILE *file;
     struct kl_buf out;
-    struct kl_buf later; /* statements that must be written after all tables and rows, such as foreign keys */
+    struct kl_buf deferred; /* statements that must be written after all tables and rows, such as foreign keys */
     struct kl_reply users, tables, topics;
     size_t n_tables; /* number of tables and views written */
     /* The remaining fields are used only by dump.c. */
@@ -21,7 +21,7 @@ struct kl_dump {
 /* ---- dump_parts.c ---- */
 /* Runs a statement, and treats an error from the server as KL_E_EXEC. The caller frees *ret with kl_reply_deinit, even
  * after a failure. */
-enum kl_rc kl_dump__ask(struct kl_cli *cli, const char *sql, struct kl_reply *ret, struct kl_err *err);
+enum kl_rc kl_dump__query(struct kl_cli *cli, const char *sql, struct kl_reply *ret, struct kl_err *err);
 /* Returns the first result of a reply, or NULL if it has none. */
 static inline const json_t *kl_dump__result(const struct kl_reply *reply) { return json_array_get(reply->results, 0); }
 #define KL_DUMP_EACH_ROW(reply, i, row) json_array_foreach(json_object_get(kl_dump__result(reply), "rows"), i, row)
@@ -30,7 +30,7 @@ const char *kl_dump__text(const struct kl_reply *reply, const json_t *row, const
 /* Writes d->out to the output file and clears the buffer. Returns KL_E_IO on failure. */
 enum kl_rc kl_dump__flush(struct kl_dump *d, struct kl_err *err);
 /* Returns true if the dump includes this namespace. System namespaces are included only if requested by name. */
-bool kl_dump__wants(const struct kl_dump *d, const char *space);
+bool kl_dump__includes(const struct kl_dump *d, const char *space);
 /* Writes the statements that create the namespaces, and then their enum types. Returns KL_E_NOT_FOUND if the requested
  * namespace does not exist. */
 enum kl_rc kl_dump__namespaces(struct kl_dump *d, struct kl_err *err);

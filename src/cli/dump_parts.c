@@ -4,7 +4,7 @@
 
 #include <errno.h>
 
-enum kl_rc kl_dump__ask(struct kl_cli *cli, const char *sql, struct kl_reply *ret, struct kl_err *err) {
+enum kl_rc kl_dump__query(struct kl_cli *cli, const char *sql, struct kl_reply *ret, struct kl_err *err) {
     KL_TRY(kl_cli__query(cli, kl_slice_str(sql), ret, err));
     return ret->failed ? kl_fail(err, KL_E_EXEC, "%s", ret->message) : KL_OK;
 }
@@ -20,10 +20,10 @@ enum kl_rc kl_dump__flush(struct kl_dump *d, struct kl_err *err) {
     return ok ? KL_OK : kl_fail(err, KL_E_IO, "%s: %s", d->path, strerror(errno));
 }
 
-bool kl_dump__wants(const struct kl_dump *d, const char *space) {
-    bool servers =
+bool kl_dump__includes(const struct kl_dump *d, const char *space) {
+    bool is_system =
         strcmp(space, "system") == 0 || strcmp(space, "information_schema") == 0 || strcmp(space, "dba") == 0;
-    return d->only != NULL ? strcasecmp(space, d->only) == 0 : !servers;
+    return d->only_namespace != NULL ? strcasecmp(space, d->only_namespace) == 0 : !is_system;
 }
 
 void kl_dump__name(const struct kl_dump *d, const char *space, const char *name, struct kl_buf *out) {
@@ -37,9 +37,9 @@ static enum kl_rc put_enums(struct kl_dump *d, struct kl_err *err) {
     struct kl_reply reply = {0};
     size_t i, k;
     json_t *row, *label;
-    enum kl_rc rc = kl_dump__ask(d->cli, "SELECT * FROM system.enums", &reply, err);
+    enum kl_rc rc = kl_dump__query(d->cli, "SELECT * FROM system.enums", &reply, err);
     KL_DUMP_EACH_ROW(&reply, i, row) {
-        if (!kl_dump__wants(d, kl_dump__text(&reply, row, "namespace_id"))) {
+        if (!kl_dump__includes(d, kl_dump__text(&reply, row, "namespace_id"))) {
             continue;
         }
         json_t *labels = json_loads(kl_dump__text(&reply, row, "labels"), 0, NULL);
@@ -61,10 +61,10 @@ enum kl_rc kl_dump__namespaces(struct kl_dump *d, struct kl_err *err) {
     struct kl_reply reply = {0};
     size_t i, n = 0;
     json_t *row;
-    enum kl_rc rc = kl_dump__ask(d->cli, "SELECT name FROM system.namespaces ORDER BY name", &reply, err);
+    enum kl_rc rc = kl_dump__query(d->cli, "SELECT name FROM system.namespaces ORDER BY name", &reply, err);
     KL_DUMP_EACH_ROW(&reply, i, row) {
         const char *name = kl_dump__text(&reply, row, "name");
-        if (!kl_dump__wants(d, name)) {
+        if (!kl_dump__includes(d, name)) {
             continue;
         }
         n++;
@@ -77,8 +77,8 @@ enum kl_rc kl_dump__namespaces(struct kl_dump *d, struct kl_err *err) {
     }
     kl_reply_deinit(&reply);
     rc = rc == KL_OK ? put_enums(d, err) : rc;
-    if (rc == KL_OK && n == 0 && d->only != NULL) {
-        return kl_fail(err, KL_E_NOT_FOUND, "namespace \"%s\" does not exist", d->only);
+    if (rc == KL_OK && n == 0 && d->only_namespace != NULL) {
+        return kl_fail(err, KL_E_NOT_FOUND, "namespace \"%s\" does not exist", d->only_namespace);
     }
     return rc;
 }

@@ -124,14 +124,14 @@ static enum kl_rc put_table(struct kl_dump *d, const json_t *listed, struct kl_b
     kl_autofree char *table = kl_xprintf("\"%s\".\"%s\"", kl_dump__text(&d->tables, listed, "namespace_id"),
         kl_dump__text(&d->tables, listed, "table_name"));
     kl_autofree char *sql = kl_xprintf("SHOW CREATE TABLE %s FOR POSTGRESQL", table);
-    enum kl_rc rc = kl_dump__ask(d->cli, sql, &reply, err);
+    enum kl_rc rc = kl_dump__query(d->cli, sql, &reply, err);
     const json_t *row = json_array_get(json_object_get(kl_dump__result(&reply), "rows"), 0);
     if (rc == KL_OK) {
         const char *definition = kl_dump__text(&reply, row, "definition");
         kl_buf_printf(&d->out, "%s%s", definition[0] != '\0' ? "\n" : "", definition);
         rc = put_copy(d, kl_slice_str(table), listed, err);
         kl_buf_puts(&d->out, kl_dump__text(&reply, row, "indexes"));
-        kl_buf_puts(&d->later, kl_dump__text(&reply, row, "foreign_keys"));
+        kl_buf_puts(&d->deferred, kl_dump__text(&reply, row, "foreign_keys"));
         kl_buf_puts(expressions, kl_dump__text(&reply, row, "expressions"));
     }
     if (rc != KL_OK) {
@@ -147,7 +147,7 @@ static enum kl_rc put_tables(struct kl_dump *d, bool views, struct kl_buf *expre
     json_t *row;
     KL_DUMP_EACH_ROW(&d->tables, i, row) {
         bool is_view = strcmp(kl_dump__text(&d->tables, row, "table_type"), "view") == 0;
-        if (is_view == views && kl_dump__wants(d, kl_dump__text(&d->tables, row, "namespace_id"))) {
+        if (is_view == views && kl_dump__includes(d, kl_dump__text(&d->tables, row, "namespace_id"))) {
             KL_TRY(put_table(d, row, expressions, err));
         }
     }
@@ -176,7 +176,7 @@ static void put_topics(struct kl_dump *d) {
     KL_DUMP_EACH_ROW(&d->topics, i, row) {
         const char *id = kl_dump__text(&d->topics, row, "topic_id");
         kl_autofree char *space = kl_xprintf("%.*s", (int)strcspn(id, "."), id);
-        if (kl_dump__wants(d, space)) {
+        if (kl_dump__includes(d, space)) {
             kl_buf_printf(&d->out, "-- Topic %s has no equivalent in PostgreSQL.\n", id);
         }
     }
@@ -189,12 +189,12 @@ enum kl_rc kl_dump__postgres(struct kl_dump *d, struct kl_err *err) {
     enum kl_rc rc = kl_dump__namespaces(d, err);
     rc = rc == KL_OK ? put_tables(d, false, &expressions, err) : rc;
     rc = rc == KL_OK ? put_tables(d, true, &expressions, err) : rc;
-    kl_buf_printf(&d->out, "\n%.*sCOMMIT;\n", KL_FMT(kl_buf_view(&d->later)));
+    kl_buf_printf(&d->out, "\n%.*sCOMMIT;\n", KL_FMT(kl_buf_view(&d->deferred)));
     if (expressions.len > 0) {
         put_expressions(d, &expressions);
     }
     put_topics(d);
-    d->out.failed |= d->later.failed || expressions.failed;
+    d->out.failed |= d->deferred.failed || expressions.failed;
     kl_buf_deinit(&expressions);
     return rc == KL_OK ? kl_dump__flush(d, err) : rc;
 }

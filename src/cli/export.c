@@ -14,13 +14,13 @@ struct export {
     const struct kl_copy_options *o;
     struct kl_copy_pages pages;
     FILE *file;
-    gzFile packed; /* used instead of `file` if the file name ends with .gz */
+    gzFile gz; /* used instead of `file` if the file name ends with .gz */
     struct kl_buf out;
     struct kl_arena arena;
     int64_t drawn_ms;
 };
 
-static void draw(struct export *x) {
+static void draw_progress(struct export *x) {
     int64_t now = kl_clock_mono_ms();
     if (now - x->drawn_ms >= DRAW_MS && isatty(STDERR_FILENO)) {
         x->drawn_ms = now;
@@ -31,7 +31,7 @@ static void draw(struct export *x) {
 
 static enum kl_rc next_row(struct export *x, const json_t **ret, struct kl_err *err) {
     if (x->pages.n_rows % 1024 == 0) {
-        draw(x);
+        draw_progress(x);
     }
     return kl_copy__next_row(&x->pages, ret, err);
 }
@@ -135,8 +135,8 @@ static enum kl_rc flush(struct export *x, const char *path, struct kl_err *err) 
         return kl_fail(err, KL_E_TOO_LARGE, "row is too large to export");
     }
     size_t written = 0;
-    if (x->out.len > 0 && x->packed != NULL) {
-        written = gzfwrite(x->out.data, 1, x->out.len, x->packed);
+    if (x->out.len > 0 && x->gz != NULL) {
+        written = gzfwrite(x->out.data, 1, x->out.len, x->gz);
     } else if (x->out.len > 0) {
         written = fwrite(x->out.data, 1, x->out.len, x->file);
     }
@@ -146,7 +146,7 @@ static enum kl_rc flush(struct export *x, const char *path, struct kl_err *err) 
 }
 
 /* Writes the header line, if any, and all rows in a text or JSON format. `path` is used only in error messages. */
-static enum kl_rc write_texts(struct export *x, const char *path, struct kl_err *err) {
+static enum kl_rc write_text_rows(struct export *x, const char *path, struct kl_err *err) {
     enum kl_copy_format format = x->o->format;
     bool lines = format != KL_COPY_JSON && format != KL_COPY_JSONL;
     char delimiter = x->o->delimiter;
@@ -220,21 +220,21 @@ static enum kl_rc write_parquet(struct export *x, const char *path, struct kl_er
 /* ---- entry point ---- */
 
 /* Writes the export to a temporary file, compressed with gzip if the name of the target file ends with .gz. */
-static enum kl_rc write_to(struct export *x, const char *beside, struct kl_err *err) {
+static enum kl_rc write_to(struct export *x, const char *temp_path, struct kl_err *err) {
     const char *path = x->o->file, *dot = strrchr(path, '.');
-    bool packs = dot != NULL && strcasecmp(dot, ".gz") == 0;
+    bool compress_output = dot != NULL && strcasecmp(dot, ".gz") == 0;
     if (x->o->format == KL_COPY_PARQUET) {
-        return packs ? kl_fail(err, KL_E_INVALID_INPUT,
-                           "Parquet files are already compressed; remove \".gz\" from the file name")
-                     : write_parquet(x, beside, err);
+        return compress_output ? kl_fail(err, KL_E_INVALID_INPUT,
+                                     "Parquet files are already compressed; remove \".gz\" from the file name")
+                               : write_parquet(x, temp_path, err);
     }
-    x->packed = packs ? gzopen(beside, "wbe") : NULL;
-    x->file = packs ? NULL : fopen(beside, "we");
-    if (x->packed == NULL && x->file == NULL) {
+    x->gz = compress_output ? gzopen(temp_path, "wbe") : NULL;
+    x->file = compress_output ? NULL : fopen(temp_path, "we");
+    if (x->gz == NULL && x->file == NULL) {
         return kl_fail(err, KL_E_IO, "%s: %s", path, strerror(errno));
     }
-    enum kl_rc rc = write_texts(x, path, err);
-    bool closed = packs ? gzclose(x->packed) == Z_OK : fclose(x->file) == 0;
+    enum kl_rc rc = write_text_rows(x, path, err);
+    bool closed = compress_output ? gzclose(x->gz) == Z_OK : fclose(x->file) == 0;
     return rc == KL_OK && !closed ? kl_fail(err, KL_E_IO, "%s: %s", path, strerror(errno)) : rc;
 }
 
@@ -244,18 +244,18 @@ static enum kl_rc write_file(struct export *x, struct kl_err *err) {
     const char *path = x->o->file;
     if (strcmp(path, "-") == 0) {
         x->file = stdout;
-        KL_TRY(write_texts(x, "standard output", err));
+        KL_TRY(write_text_rows(x, "standard output", err));
         return fflush(stdout) == 0 ? KL_OK : kl_fail(err, KL_E_IO, "standard output: %s", strerror(errno));
     }
-    char *beside = kl_xprintf("%s.%d.tmp", path, (int)getpid());
-    enum kl_rc rc = write_to(x, beside, err);
-    if (rc == KL_OK && rename(beside, path) != 0) {
+    char *temp_path = kl_xprintf("%s.%d.tmp", path, (int)getpid());
+    enum kl_rc rc = write_to(x, temp_path, err);
+    if (rc == KL_OK && rename(temp_path, path) != 0) {
         rc = kl_fail(err, KL_E_IO, "%s: %s", path, strerror(errno));
     }
     if (rc != KL_OK) {
-        unlink(beside);
+        unlink(temp_path);
     }
-    free(beside);
+    free(temp_path);
     return rc;
 }
 
@@ -270,12 +270,12 @@ bool kl_cli__export(struct kl_cli *cli, const struct kl_copy_options *o) {
     rc = rc == KL_OK ? write_file(&x, &err) : rc;
     fputs(isatty(STDERR_FILENO) ? "\r\x1b[K" : "", stderr);
     if (rc != KL_OK) {
-        kl_cli__complain(cli, &err);
+        kl_cli__report_error(cli, &err);
     } else if (strcmp(o->file, "-") != 0) {
-        struct kl_buf said = {0};
-        kl_buf_printf(&said, "Exported %llu rows to %s\n", (unsigned long long)x.pages.n_rows, o->file);
-        kl_cli__print(cli, &said);
-        kl_buf_deinit(&said);
+        struct kl_buf summary = {0};
+        kl_buf_printf(&summary, "Exported %llu rows to %s\n", (unsigned long long)x.pages.n_rows, o->file);
+        kl_cli__print(cli, &summary);
+        kl_buf_deinit(&summary);
     }
     kl_copy__close_pages(&x.pages);
     kl_buf_deinit(&x.out);

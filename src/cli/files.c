@@ -46,7 +46,7 @@ static void add_file(struct kl_cli_files *f, const struct kl_slice *t, size_t le
 
 void kl_cli__find_files(struct kl_slice sql, struct kl_cli_files *ret) {
     struct kl_slice t[7] = {0}; /* sliding window: the previous token, then the next six */
-    size_t pos = 0, taken = 0;
+    size_t pos = 0, copied = 0;
     *ret = (struct kl_cli_files){0};
     for (size_t i = 1; i < KL_LEN(t); i++) {
         t[i] = kl_cli__next_token(sql, &pos);
@@ -55,15 +55,15 @@ void kl_cli__find_files(struct kl_slice sql, struct kl_cli_files *ret) {
         size_t len = precedes_table(t[0]) ? 0 : call_length(t + 1);
         if (len > 0) {
             add_file(ret, t + 1, len);
-            kl_buf_append(&ret->sql, sql.ptr + taken, (size_t)(t[1].ptr - sql.ptr) - taken);
+            kl_buf_append(&ret->sql, sql.ptr + copied, (size_t)(t[1].ptr - sql.ptr) - copied);
             kl_buf_printf(&ret->sql, "FILE('%zu')", ret->n);
-            taken = (size_t)(t[len].ptr + 1 - sql.ptr);
+            copied = (size_t)(t[len].ptr + 1 - sql.ptr);
         }
         memmove(t, t + 1, (KL_LEN(t) - 1) * sizeof(*t));
         t[KL_LEN(t) - 1] = kl_cli__next_token(sql, &pos);
     }
     if (ret->n > 0) {
-        kl_buf_slice(&ret->sql, kl_slice_from(sql, taken));
+        kl_buf_slice(&ret->sql, kl_slice_from(sql, copied));
     }
 }
 

@@ -22,8 +22,8 @@
 #define MAX_TEXT ((size_t)1 << 30)
 
 struct column {
-    bool right, exact; /* right: right-aligned; exact: truncating a value would change its meaning */
-    int width, least;  /* current and minimum width, in terminal columns */
+    bool right, exact;    /* right: right-aligned; exact: truncating a value would change its meaning */
+    int width, min_width; /* current and minimum width, in terminal columns */
     struct kl_type type;
     size_t name_at, name_len;
     int name_width;
@@ -58,13 +58,13 @@ static void put_cell(struct grid *g, const json_t *value, struct column *column,
     } else if (looks_null) {
         kl_buf_puts(&g->text, "'NULL'");
     } else {
-        kl_cli__clean(&g->text, kl_buf_view(&raw));
+        kl_cli__sanitize(&g->text, kl_buf_view(&raw));
     }
     kl_buf_deinit(&raw);
     ret->len = (uint32_t)(g->text.len - ret->at);
     ret->width = kl_cli__width(kl_slice(g->text.data + ret->at, ret->len));
     column->width = KL_MAX(column->width, ret->width);
-    column->least = KL_MAX(column->least, column->exact ? ret->width : 0);
+    column->min_width = KL_MAX(column->min_width, column->exact ? ret->width : 0);
 }
 
 static bool is_exact(enum kl_type_id type) {
@@ -85,7 +85,7 @@ static void build(struct grid *g, const json_t *schema, const json_t *rows) {
         column->right = kl_type_is_number(column->type.id);
         column->exact = g->style->expanded != KL_CLI_WIDE && is_exact(column->type.id);
         column->name_at = g->text.len;
-        kl_cli__clean(&g->text, kl_slice(json_string_value(name), json_string_length(name)));
+        kl_cli__sanitize(&g->text, kl_slice(json_string_value(name), json_string_length(name)));
         column->name_len = g->text.len - column->name_at;
         column->name_width = kl_cli__width(kl_slice(g->text.data + column->name_at, column->name_len));
         column->width = column->name_width;
@@ -115,13 +115,15 @@ static long total_width(const struct grid *g) {
 }
 
 /* Returns the width of a column limited to `cap`, but not less than the column's minimum width. */
-static int capped(const struct column *column, int cap) { return KL_MAX(KL_MIN(column->width, cap), column->least); }
+static int capped(const struct column *column, int cap) {
+    return KL_MAX(KL_MIN(column->width, cap), column->min_width);
+}
 
 /* Shrinks the widest columns so that the table fits the terminal, using a binary search for the largest common width
  * limit. Returns false and changes nothing if the limit would be below MIN_COLUMN. */
 static bool shrink(struct grid *g) {
-    long room = g->style->width;
-    if (room <= 0 || total_width(g) <= room) {
+    long max_width = g->style->width;
+    if (max_width <= 0 || total_width(g) <= max_width) {
         return true;
     }
     int low = MIN_COLUMN - 1, high = g->style->width;
@@ -131,7 +133,7 @@ static bool shrink(struct grid *g) {
         for (size_t c = 0; c < g->columns; c++) {
             total += capped(&g->column[c], cap) + 3;
         }
-        if (total <= room) {
+        if (total <= max_width) {
             low = cap;
         } else {
             high = cap;
@@ -140,7 +142,7 @@ static bool shrink(struct grid *g) {
     if (low < MIN_COLUMN) {
         return false;
     }
-    long left = room - 1;
+    long left = max_width - 1;
     for (size_t c = 0; c < g->columns; c++) {
         left -= capped(&g->column[c], low) + 3;
     }
@@ -167,7 +169,7 @@ static void rule(struct grid *g, const char *left, const char *middle, const cha
 static void put_text(struct grid *g, struct kl_slice text, int columns, const char *color) {
     bool on = g->style->color && color != NULL;
     kl_buf_puts(g->out, on ? color : "");
-    kl_cli__cut(g->out, text, columns);
+    kl_cli__truncate(g->out, text, columns);
     kl_buf_puts(g->out, on ? "\x1b[0m" : "");
 }
 
@@ -180,7 +182,7 @@ static void wide_row(struct grid *g, const struct cell *row) {
         /* Truncating before a double-width character can leave the text one column narrower than the limit. */
         if (shown == column->width) {
             struct kl_buf probe = {0};
-            shown = kl_cli__cut(&probe, text, column->width);
+            shown = kl_cli__truncate(&probe, text, column->width);
             kl_buf_deinit(&probe);
         }
         bool right = row != NULL && column->right;
@@ -211,22 +213,22 @@ static void wide(struct grid *g) {
 
 /* Returns the number of bytes to print on one line when wrapping text. Breaks after the last space in the second half
  * of the line, or at the full width if there is no such space. */
-static size_t line_end(struct kl_slice text, int room) {
+static size_t line_end(struct kl_slice text, int max_width) {
     size_t i = 0, space = 0;
     for (int used = 0; i < text.len;) {
         size_t n = kl_utf8_char(kl_slice_from(text, i), NULL);
         used += kl_cli__width(kl_slice(text.ptr + i, n));
-        if (used > room && i > 0) {
+        if (used > max_width && i > 0) {
             return space > 0 ? space : i;
         }
         i += n;
-        space = text.ptr[i - 1] == ' ' && used > room / 2 ? i : space;
+        space = text.ptr[i - 1] == ' ' && used > max_width / 2 ? i : space;
     }
     return text.len;
 }
 
-static void tall_cell(struct grid *g, struct kl_slice text, int names, int room, const char *color) {
-    for (size_t n = line_end(text, room);; n = line_end(text, room)) {
+static void tall_cell(struct grid *g, struct kl_slice text, int names, int max_width, const char *color) {
+    for (size_t n = line_end(text, max_width);; n = line_end(text, max_width)) {
         put_text(g, kl_slice(text.ptr, n), INT32_MAX, color);
         kl_buf_putc(g->out, '\n');
         text = kl_slice_from(text, n);
@@ -247,7 +249,7 @@ static void tall(struct grid *g) {
     if (g->style->width > 0) {
         names = KL_MIN(names, KL_MAX(g->style->width / 2, MIN_COLUMN));
     }
-    int room = g->style->width > 0 ? KL_MAX(g->style->width - names - 3, MIN_COLUMN) : INT32_MAX;
+    int max_width = g->style->width > 0 ? KL_MAX(g->style->width - names - 3, MIN_COLUMN) : INT32_MAX;
     for (size_t r = 0; r < g->rows; r++) {
         size_t start = g->out->len;
         kl_buf_printf(g->out, "─[ row %zu ]", r + 1);
@@ -261,7 +263,7 @@ static void tall(struct grid *g) {
             put_text(g, name_of(g, c), names, "\x1b[1m");
             kl_cli__pad(g->out, names - g->column[c].name_width);
             kl_buf_puts(g->out, " │ ");
-            tall_cell(g, text_of(g, cell), names, room, cell->null ? "\x1b[2m" : NULL);
+            tall_cell(g, text_of(g, cell), names, max_width, cell->null ? "\x1b[2m" : NULL);
         }
     }
 }

@@ -11,7 +11,7 @@
 
 #define SAMPLE_BYTES ((size_t)8 << 20) /* size of the sample from which column types are inferred */
 #define SAMPLE_ROWS 100                /* rows sampled for column names if the table already exists */
-#define REASONS 20                     /* maximum number of rejected rows whose reasons are printed */
+#define MAX_REASONS 20                 /* maximum number of rejected rows whose reasons are printed */
 #define DRAW_MS 100
 #define KEY_EXISTS "Primary key violation" /* prefix of the server's error for a duplicate key */
 
@@ -30,7 +30,7 @@ struct import {
     bool in_memory;     /* true if the target is a STREAM table */
     bool checks_digits; /* rows with a value that would be rounded are rejected */
     char *parquet;      /* local path of the Parquet file, or NULL */
-    int kept;           /* temporary copy of Parquet data from a pipe or URL; -1 if there is none */
+    int spool_fd;       /* temporary copy of Parquet data from a pipe or URL; -1 if there is none */
     char *rejected_path;
     FILE *rejected;
     uint64_t n_read, n_rejected, n_existing; /* n_existing counts the rows rejected for a duplicate key */
@@ -41,7 +41,7 @@ static bool is_json(const struct import *m) { return m->o->format == KL_COPY_JSO
 
 /* ---- mapping to an existing table ---- */
 
-static enum kl_rc no_column(
+static enum kl_rc unknown_column_error(
     struct import *m, const char *name, const struct kl_copy_columns *table, struct kl_err *err) {
     struct kl_buf all = {0};
     for (size_t i = 0; i < table->n; i++) {
@@ -68,7 +68,7 @@ static enum kl_rc match(struct import *m, const struct kl_copy_columns *table, s
         const char *name = m->names.all[i].name;
         size_t at = kl_copy_match_column(table, kl_slice_str(name), i);
         if (at == SIZE_MAX) {
-            rc = no_column(m, name, table, err);
+            rc = unknown_column_error(m, name, table, err);
         } else if (names[at] != NULL) {
             rc = kl_fail(err, KL_E_INVALID_INPUT, "%s has more than one column that matches \"%s\"", m->file.in.name,
                 table->all[at].name);
@@ -116,7 +116,7 @@ static enum kl_rc create_table(struct import *m, struct kl_err *err) {
             &m->columns, kl_slice_str(m->names.all[i].name), type.id == KL_T_NULL ? KL_TYPE(TEXT) : type, false);
         m->columns.all[i].target = kl_copy_column_name(kl_slice_str(m->names.all[i].name), i);
     }
-    struct kl_slice space = kl_copy__new_namespace(m->cli, m->table);
+    struct kl_slice space = kl_copy__missing_namespace(m->cli, m->table);
     if (space.len > 0) {
         kl_buf_printf(&sql, "CREATE NAMESPACE %.*s;\n", KL_FMT(space));
     }
@@ -124,8 +124,8 @@ static enum kl_rc create_table(struct import *m, struct kl_err *err) {
     put_columns(&m->columns, &sql);
     kl_buf_printf(&sql, "\n) WITH (TYPE = '%s')", strcmp(m->o->create, "user") == 0 ? "USER" : "SHARED");
     fprintf(stderr, "%.*s;\n", KL_FMT(kl_buf_view(&sql)));
-    bool can_ask = isatty(STDIN_FILENO) && isatty(STDERR_FILENO);
-    if (!m->o->yes && !can_ask) {
+    bool can_prompt = isatty(STDIN_FILENO) && isatty(STDERR_FILENO);
+    if (!m->o->yes && !can_prompt) {
         kl_buf_deinit(&sql);
         return kl_fail(err, KL_E_INVALID_INPUT,
             "cannot prompt for confirmation without a terminal; use --yes to create the table");
@@ -147,29 +147,29 @@ static enum kl_rc create_table(struct import *m, struct kl_err *err) {
 static enum kl_rc read_sample(struct import *m, struct kl_err *err) {
     struct kl_copy_input *in = &m->file.in;
     bool json = is_json(m);
-    size_t start = in->at, most = m->o->create != NULL ? SIZE_MAX : SAMPLE_ROWS;
+    size_t start = in->at, max_rows = m->o->create != NULL ? SIZE_MAX : SAMPLE_ROWS;
     uint64_t line = in->line;
     enum kl_rc rc = KL_OK;
     in->keep = true;
-    m->reader.learns = json && m->names.n == 0;
-    for (size_t i = 0; rc == KL_OK && i < most && in->at - start < SAMPLE_BYTES; i++) {
+    m->reader.discovers_columns = json && m->names.n == 0;
+    for (size_t i = 0; rc == KL_OK && i < max_rows && in->at - start < SAMPLE_BYTES; i++) {
         struct kl_copy_row row;
         rc = kl_copy_next(&m->reader, &row, err);
         for (size_t c = 0; rc == KL_OK && row.fault == NULL && c < m->names.n; c++) {
-            m->names.all[c].type = kl_copy__guess(m->names.all[c].type, &row.cells[c], json);
+            m->names.all[c].type = kl_copy__guess_type(m->names.all[c].type, &row.cells[c], json);
         }
     }
     in->at = start;
     in->line = line;
-    in->keep = m->reader.learns = false;
+    in->keep = m->reader.discovers_columns = false;
     return rc == KL_E_END ? KL_OK : rc;
 }
 
 /* Sets the column names for a file without a header: the user's column list, or else all columns of the table in order.
  * Also detects the delimiter. */
-static enum kl_rc use_names(struct import *m, const struct kl_copy_columns *table, struct kl_err *err) {
-    bool given = m->names.n > 0;
-    for (size_t i = 0; !given && i < table->n; i++) {
+static enum kl_rc set_names_without_header(struct import *m, const struct kl_copy_columns *table, struct kl_err *err) {
+    bool has_list = m->names.n > 0;
+    for (size_t i = 0; !has_list && i < table->n; i++) {
         kl_copy_add_column(&m->names, kl_slice_str(table->all[i].name), KL_TYPE(NULL), false);
     }
     return m->names.n > 0 ? kl_copy_csv_delimiter(&m->reader, err)
@@ -180,7 +180,7 @@ static enum kl_rc use_names(struct import *m, const struct kl_copy_columns *tabl
 /* Reads the header line, and saves it for the file of rejected rows. A column list from the user replaces the header's
  * names, and must have the same length. */
 static enum kl_rc read_header(struct import *m, struct kl_err *err) {
-    struct kl_copy_columns given = m->names;
+    struct kl_copy_columns column_list = m->names;
     size_t start = m->file.in.at;
     m->names = (struct kl_copy_columns){0};
     m->file.in.keep = true;
@@ -190,12 +190,12 @@ static enum kl_rc read_header(struct import *m, struct kl_err *err) {
     if (m->header.len > 0 && m->file.in.line_end == '\r') { /* rejected rows are written with LF line endings */
         m->header.data[m->header.len - 1] = '\n';
     }
-    if (given.n > 0) {
+    if (column_list.n > 0) {
         struct kl_copy_columns found = m->names;
-        m->names = given;
-        rc = rc == KL_OK && found.n != given.n
+        m->names = column_list;
+        rc = rc == KL_OK && found.n != column_list.n
                  ? kl_fail(err, KL_E_INVALID_INPUT, "%s has %zu columns, but the column list has %zu", m->file.in.name,
-                       found.n, given.n)
+                       found.n, column_list.n)
                  : rc;
         kl_copy_columns_free(&found);
     }
@@ -210,8 +210,8 @@ static enum kl_rc read_parquet_names(struct import *m, struct kl_err *err) {
     if (strcmp(m->o->file, "-") == 0 || kl_url_is_web(m->o->file)) { /* Parquet needs a seekable file */
         free(m->parquet);
         m->parquet = NULL;
-        KL_TRY(kl_copy__keep(m->o->file, &m->kept, err));
-        m->parquet = kl_xprintf("/proc/self/fd/%d", m->kept);
+        KL_TRY(kl_copy__spool(m->o->file, &m->spool_fd, err));
+        m->parquet = kl_xprintf("/proc/self/fd/%d", m->spool_fd);
     }
     m->file = (struct kl_copy_file){.in.name = m->o->file, .fd = -1, .size = -1};
     KL_TRY(kl_copy__parquet_read(m->parquet, &to, err));
@@ -242,13 +242,14 @@ static enum kl_rc read_names(struct import *m, const struct kl_copy_columns *tab
     m->reader.null_text = m->o->null_text != NULL ? m->o->null_text : m->reader.null_text;
     m->reader.names = &m->names;
     if (!is_json(m) && m->o->no_header) {
-        KL_TRY(use_names(m, table, err));
+        KL_TRY(set_names_without_header(m, table, err));
     } else if (!is_json(m)) {
         KL_TRY(read_header(m, err));
     }
     return read_sample(m, err);
 }
 
+/* Matches the file's columns to the table's. If the table was not found, creates it or reports an error. */
 static enum kl_rc find_columns(struct import *m, const struct kl_copy_columns *table, bool found, struct kl_err *err) {
     KL_TRY(read_names(m, table, err));
     if (found) {
@@ -284,13 +285,13 @@ static enum kl_rc prepare(struct import *m, struct kl_err *err) {
 /* ---- rows ---- */
 
 /* Redraws the progress line, at most every DRAW_MS, if standard error is a terminal. */
-static void draw(struct import *m) {
+static void draw_progress(struct import *m) {
     int64_t now = kl_clock_mono_ms();
     if (!m->terminal || now - m->drawn_ms < DRAW_MS) {
         return;
     }
     struct kl_buf out = {0};
-    uint64_t done = kl_load_done(m->load);
+    uint64_t done = kl_load_row_count(m->load);
     m->drawn_ms = now;
     kl_buf_puts(&out, "\r\x1b[K");
     if (kl_copy__percent(&m->file) >= 0) {
@@ -306,7 +307,7 @@ static void draw(struct import *m) {
 
 /* Appends a rejected row to the file of rejected rows, which is created on first use. Prints the reason for the first
  * MAX_REASONS rows. */
-static void reject(void *ctx, uint64_t line, struct kl_slice raw, const char *why) {
+static void reject(void *ctx, uint64_t line, struct kl_slice raw, const char *reason) {
     struct import *m = ctx;
     if (m->n_rejected++ == 0) {
         m->rejected = fopen(m->rejected_path, "we");
@@ -318,11 +319,11 @@ static void reject(void *ctx, uint64_t line, struct kl_slice raw, const char *wh
         fwrite(raw.ptr, 1, raw.len, m->rejected);
         fputc('\n', m->rejected);
     }
-    m->n_existing += strncmp(why, KEY_EXISTS, sizeof(KEY_EXISTS) - 1) == 0;
-    if (m->n_rejected <= REASONS) {
+    m->n_existing += strncmp(reason, KEY_EXISTS, sizeof(KEY_EXISTS) - 1) == 0;
+    if (m->n_rejected <= MAX_REASONS) {
         struct kl_buf text = {0};
         kl_buf_printf(&text, "%s%s:%llu: ", m->terminal ? "\r\x1b[K" : "", m->file.in.name, (unsigned long long)line);
-        kl_cli__clean(&text, kl_slice_str(why));
+        kl_cli__sanitize(&text, kl_slice_str(reason));
         fprintf(stderr, "%.*s\n", KL_FMT(kl_buf_view(&text)));
         kl_buf_deinit(&text);
     }
@@ -352,25 +353,25 @@ static const char *rounded_column(const struct import *m, const struct kl_copy_r
 }
 
 /* Passes a row to the loader, or rejects it if it is malformed or one of its values would be rounded. */
-static enum kl_rc take_row(void *ctx, const struct kl_copy_row *row, struct kl_err *err) {
+static enum kl_rc import_row(void *ctx, const struct kl_copy_row *row, struct kl_err *err) {
     struct import *m = ctx;
     enum kl_rc rc = KL_OK;
     m->n_read++;
     const char *rounded = row->fault == NULL ? rounded_column(m, row) : NULL;
     if (row->fault != NULL) {
-        kl_load_refuse(m->load, row->line, row->raw, row->fault);
+        kl_load_reject(m->load, row->line, row->raw, row->fault);
     } else if (rounded != NULL) {
-        kl_autofree char *why = kl_xprintf("the type of column \"%s\" would round the value", rounded);
-        kl_load_refuse(m->load, row->line, row->raw, why);
+        kl_autofree char *reason = kl_xprintf("the type of column \"%s\" would round the value", rounded);
+        kl_load_reject(m->load, row->line, row->raw, reason);
     } else {
         rc = kl_load_row(m->load, row->raw, row->line, err);
     }
-    draw(m);
+    draw_progress(m);
     return rc;
 }
 
-static enum kl_rc take_rows(struct import *m, struct kl_err *err) {
-    const struct kl_copy_parquet to = {.row = take_row, .ctx = m};
+static enum kl_rc import_rows(struct import *m, struct kl_err *err) {
+    const struct kl_copy_parquet to = {.row = import_row, .ctx = m};
     struct kl_copy_row row;
     enum kl_rc rc = KL_OK;
     if (m->o->format == KL_COPY_PARQUET) {
@@ -378,9 +379,9 @@ static enum kl_rc take_rows(struct import *m, struct kl_err *err) {
     }
     m->reader.names = &m->columns;
     m->checks_digits = checks_digits(m);
-    m->reader.whole = !m->checks_digits;
+    m->reader.raw_only = !m->checks_digits;
     while (rc == KL_OK && (rc = kl_copy_next(&m->reader, &row, err)) == KL_OK) {
-        rc = take_row(m, &row, err);
+        rc = import_row(m, &row, err);
     }
     return rc == KL_E_END ? KL_OK : rc;
 }
@@ -393,7 +394,7 @@ static enum kl_rc on_idle(void *ctx, struct kl_err *err) {
 
 static void put_options(const struct import *m, struct kl_buf *sql) {
     static const char *const names[] = {"csv", "csv", "json", "jsonl", "csv", "text"};
-    kl_buf_printf(sql, " WITH (FORMAT %s, REJECT_LIMIT %d", names[m->o->format], KL_LOAD_REFUSED_MAX);
+    kl_buf_printf(sql, " WITH (FORMAT %s, REJECT_LIMIT %d", names[m->o->format], KL_LOAD_REJECTED_MAX);
     if (!is_json(m)) {
         char delimiter = m->reader.delimiter != '\0' ? m->reader.delimiter : ',';
         kl_buf_puts(sql, ", DELIMITER ");
@@ -432,13 +433,13 @@ static enum kl_rc load(struct import *m, uint64_t *ret_rows, struct kl_err *err)
         .sql = sql.data,
         .file = &m->file,
         .id = m->in_memory ? NULL : m->id,
-        .refused = reject,
+        .on_reject = reject,
         .ctx = m};
     m->load = kl_load_start(&options);
     m->file.idle = on_idle;
     m->file.ctx = m;
     struct kl_err end_err;
-    enum kl_rc rc = take_rows(m, err);
+    enum kl_rc rc = import_rows(m, err);
     enum kl_rc end_rc = kl_load_end(m->load, rc != KL_OK, ret_rows, &end_err);
     if (rc == KL_OK && end_rc != KL_OK) {
         rc = end_rc;
@@ -452,16 +453,16 @@ static enum kl_rc load(struct import *m, uint64_t *ret_rows, struct kl_err *err)
 
 /* Prints the numbers of imported and rejected rows. If the import failed, adds a hint to `err` that reports how many
  * rows were imported and how to resume. */
-static void say_end(struct import *m, uint64_t rows, enum kl_rc rc, struct kl_err *err) {
+static void print_summary(struct import *m, uint64_t rows, enum kl_rc rc, struct kl_err *err) {
     double seconds = (double)(kl_clock_mono_ms() - m->started_ms) / 1000;
     fputs(m->terminal ? "\r\x1b[K" : "", stderr);
-    if (m->n_rejected > REASONS) {
-        fprintf(stderr, "%llu more rows were rejected\n", (unsigned long long)(m->n_rejected - REASONS));
+    if (m->n_rejected > MAX_REASONS) {
+        fprintf(stderr, "%llu more rows were rejected\n", (unsigned long long)(m->n_rejected - MAX_REASONS));
     }
     if (m->n_rejected > 0) {
-        bool kept = m->rejected != NULL && !ferror(m->rejected);
+        bool saved = m->rejected != NULL && !ferror(m->rejected);
         fprintf(stderr,
-            kept ? "%llu rejected rows were saved to %s\n" : "%llu rejected rows were not saved: could not write %s\n",
+            saved ? "%llu rejected rows were saved to %s\n" : "%llu rejected rows were not saved: could not write %s\n",
             (unsigned long long)m->n_rejected, m->rejected_path);
     }
     if (m->n_existing > 0) {
@@ -497,8 +498,8 @@ static void import_deinit(struct import *m) {
     kl_copy_columns_free(&m->names);
     kl_copy_columns_free(&m->columns);
     kl_buf_deinit(&m->header);
-    if (m->kept >= 0) {
-        close(m->kept);
+    if (m->spool_fd >= 0) {
+        close(m->spool_fd);
     }
     free(m->parquet);
     free(m->rejected_path);
@@ -518,7 +519,7 @@ static char *rejected_path(const struct kl_copy_options *o) {
 }
 
 bool kl_cli__import(struct kl_cli *cli, const struct kl_copy_options *o) {
-    struct import m = {.cli = cli, .o = o, .file.fd = -1, .kept = -1, .terminal = isatty(STDERR_FILENO)};
+    struct import m = {.cli = cli, .o = o, .file.fd = -1, .spool_fd = -1, .terminal = isatty(STDERR_FILENO)};
     struct kl_err err = {0};
     uint64_t rows = 0;
     snprintf(m.id, sizeof(m.id), "%s", o->resume != NULL ? o->resume : "");
@@ -531,10 +532,10 @@ bool kl_cli__import(struct kl_cli *cli, const struct kl_copy_options *o) {
     if (rc == KL_OK) {
         m.started_ms = kl_clock_mono_ms();
         rc = load(&m, &rows, &err);
-        say_end(&m, rows, rc, &err);
+        print_summary(&m, rows, rc, &err);
     }
     if (rc != KL_OK) {
-        kl_cli__complain(cli, &err);
+        kl_cli__report_error(cli, &err);
     }
     bool ok = rc == KL_OK && m.n_rejected == 0;
     import_deinit(&m);

@@ -25,14 +25,14 @@ struct kl_types_options {
 };
 
 /* Options of `kalam import`, `kalam export`, \copy and `kalam dump`. */
-enum kl_copy_way { KL_COPY_NOTHING, KL_COPY_IMPORT, KL_COPY_EXPORT, KL_COPY_DUMP };
+enum kl_copy_mode { KL_COPY_NOTHING, KL_COPY_IMPORT, KL_COPY_EXPORT, KL_COPY_DUMP };
 struct kl_copy_options {
-    enum kl_copy_way way;
+    enum kl_copy_mode mode;
     /* `file` is "-" for standard input or output. `table` may be a query for an export; for a dump it is a namespace or
      * NULL. */
     const char *file, *table;
     enum kl_copy_format format;
-    bool format_given;
+    bool has_format;
     char delimiter;        /* field delimiter; 0 to detect it or to use the format's default */
     const char *null_text; /* string that represents NULL; NULL for the format's default */
     const char *encoding;  /* name of the file's encoding; NULL means UTF-8 */
@@ -74,7 +74,7 @@ struct kl_cli_options {
         bool is_file;
     } runs[64];
     size_t n_runs;
-    const char **object; /* during parsing, the field that receives the next positional argument, or NULL */
+    const char **pending_argument; /* during parsing, the field that receives the next positional argument, or NULL */
     const char *subscribe;
     const char *consume, *group, *from; /* `from` is "earliest", "latest", an offset, or NULL */
     int64_t consume_limit;              /* maximum number of messages; 0 for no limit */
@@ -149,11 +149,11 @@ enum kl_rc kl_cli__split_options(
 /* Returns the display width of a string in terminal columns. LC_CTYPE must be a UTF-8 locale. */
 int kl_cli__width(struct kl_slice text);
 /* Appends a string, escaping control characters and bidirectional marks so that it is safe to print on a terminal. */
-void kl_cli__clean(struct kl_buf *out, struct kl_slice text);
-/* Appends a string like kl_cli__clean, but keeps its line breaks and writes `indent` after each of them. */
-void kl_cli__clean_lines(struct kl_buf *out, struct kl_slice text, const char *indent);
+void kl_cli__sanitize(struct kl_buf *out, struct kl_slice text);
+/* Appends a string like kl_cli__sanitize, but keeps its line breaks and writes `indent` after each of them. */
+void kl_cli__sanitize_lines(struct kl_buf *out, struct kl_slice text, const char *indent);
 /* Appends a string, truncated with an ellipsis if it is wider than `columns`. Returns the number of columns written. */
-int kl_cli__cut(struct kl_buf *out, struct kl_slice text, int columns);
+int kl_cli__truncate(struct kl_buf *out, struct kl_slice text, int columns);
 /* Appends `columns` spaces. */
 void kl_cli__pad(struct kl_buf *out, int columns);
 
@@ -179,7 +179,7 @@ void kl_cli__grid(const json_t *schema, const json_t *rows, const struct kl_grid
 /* ---- watch_order.c ---- */
 /* Sorts the row objects of a live query by `order`, the sort keys from the subscription's acknowledgment. Returns a new
  * array, which the caller owns. */
-json_t *kl_cli__in_order(const json_t *rows, const json_t *schema, const json_t *order);
+json_t *kl_cli__sort_rows(const json_t *rows, const json_t *schema, const json_t *order);
 
 /* ---- csv.c ---- */
 /* Appends one field of comma-separated CSV, quoted if necessary. An empty string is quoted to distinguish it from
@@ -199,14 +199,14 @@ void kl_cli__json_rows(const json_t *schema, const json_t *rows, bool lines, str
 struct kl_cli_failure {
     const char *code; /* error code; may be NULL */
     const char *message, *hint;
-    struct kl_slice all; /* SQL text that `offset` refers to; if empty, no position is shown */
-    size_t place;        /* byte offset of the error in `source`; SIZE_MAX if unknown */
-    const char *name;    /* name of the script file, or NULL */
-    int width;           /* terminal width in columns; 0 if unknown */
+    struct kl_slice source; /* SQL text that `offset` refers to; if empty, no position is shown */
+    size_t offset;          /* byte offset of the error in `source`; SIZE_MAX if unknown */
+    const char *name;       /* name of the script file, or NULL */
+    int width;              /* terminal width in columns; 0 if unknown */
     bool color;
 };
 /* Formats an error: the message, the source line with a caret under the error position, and the hint. */
-void kl_cli__failure(const struct kl_cli_failure *failure, struct kl_buf *out);
+void kl_cli__format_failure(const struct kl_cli_failure *failure, struct kl_buf *out);
 
 /* ---- the session ---- */
 /* The input that a statement came from, used to show the position of an error. */
@@ -243,22 +243,22 @@ struct kl_cli {
  * root token. Also installs the signal handlers. */
 enum kl_rc kl_cli__connect(struct kl_cli *cli, struct kl_err *err);
 /* Wipes and frees the session's copy of the local root token. */
-void kl_cli__forget_secret(struct kl_cli *cli);
+void kl_cli__clear_secret(struct kl_cli *cli);
 /* Fetches cli->user, email, role and version from the server. A field that the server does not provide is left
  * unchanged. */
-void kl_cli__describe(struct kl_cli *cli);
+void kl_cli__fetch_session_info(struct kl_cli *cli);
 /* Sends one request in the session's namespace, outside any open transaction. Retries for up to 30 seconds while the
  * server reports a rate limit. A failed statement returns KL_OK with ret->failed set. The caller frees *ret with
  * kl_reply_deinit. */
 enum kl_rc kl_cli__query(struct kl_cli *cli, struct kl_slice sql, struct kl_reply *ret, struct kl_err *err);
 /* Sends SQL from the prompt or a script, like kl_cli__query. The SQL runs in the session's open transaction, and may
  * begin or end one. */
-enum kl_rc kl_cli__query_typed(struct kl_cli *cli, struct kl_slice sql, struct kl_reply *ret, struct kl_err *err);
+enum kl_rc kl_cli__query_in_session(struct kl_cli *cli, struct kl_slice sql, struct kl_reply *ret, struct kl_err *err);
 #define KL_CLI_ROLLED_BACK "The transaction was rolled back.\n"
 /* Rolls back the open transaction, if any. Returns false after reporting an error if a script ended without COMMIT. */
 bool kl_cli__end_transaction(struct kl_cli *cli);
 /* Sleeps for `ms` milliseconds. Returns false if interrupted by Ctrl+C. */
-bool kl_cli__rest(int ms);
+bool kl_cli__sleep(int ms);
 /* Returns the paths at which the local root token for a port may be stored: two for a server run by the current user,
  * and one for the system service. A path that cannot be determined is empty. */
 void kl_cli__token_paths(int port, char ret[3][4096]);
@@ -273,7 +273,7 @@ void kl_cli__show_result(struct kl_cli *cli, const json_t *result, double elapse
 bool kl_cli__fetch(struct kl_cli *cli, const char *sql, struct kl_reply *ret);
 /* Runs a statement like kl_cli__fetch, but in the open transaction, so that it sees tables created there. If that
  * transaction has failed, the statement runs outside it. */
-bool kl_cli__fetch_inside(struct kl_cli *cli, const char *sql, struct kl_reply *ret);
+bool kl_cli__fetch_in_transaction(struct kl_cli *cli, const char *sql, struct kl_reply *ret);
 /* Returns the cell of `row` in the named column of `result`, or NULL if there is no such column. */
 const json_t *kl_cli__cell_of(const json_t *result, const json_t *row, const char *name);
 /* Returns the cell in the named column of the first row, or NULL if there is none. */
@@ -284,10 +284,10 @@ bool kl_cli__is_hidden(const json_t *column, struct kl_slice sql);
 /* Removes the columns for which kl_cli__is_hidden is true from every result of the reply. */
 void kl_cli__hide_columns(const struct kl_reply *reply, struct kl_slice sql);
 /* Prints the error that the server returned for a statement. `offset` is the statement's byte offset in `source`. */
-void kl_cli__show_refusal(
+void kl_cli__show_server_error(
     struct kl_cli *cli, const struct kl_reply *reply, const struct kl_cli_source *source, size_t offset);
 /* Prints the error of a request that got no reply. Adds a hint to `err` if the statement may have taken effect. */
-void kl_cli__show_no_answer(struct kl_cli *cli, enum kl_rc rc, struct kl_err *err, struct kl_slice sql,
+void kl_cli__show_request_error(struct kl_cli *cli, enum kl_rc rc, struct kl_err *err, struct kl_slice sql,
     const struct kl_cli_source *source, size_t offset);
 
 /* run.c. These functions return false after reporting an error. */
@@ -301,7 +301,7 @@ bool kl_cli__run_file(struct kl_cli *cli, const char *path);
 
 /* output.c */
 /* Prints an error and its hint to standard error. */
-void kl_cli__complain(struct kl_cli *cli, const struct kl_err *err);
+void kl_cli__report_error(struct kl_cli *cli, const struct kl_err *err);
 /* Sets the color and width in `failure` for the terminal, and prints the error to standard error. */
 void kl_cli__print_failure(struct kl_cli *cli, struct kl_cli_failure *failure);
 /* Writes `out` to standard output and clears it. Ctrl+C stops the output. */
@@ -311,7 +311,7 @@ void kl_cli__print_result(struct kl_cli *cli, struct kl_buf *out);
 /* Returns the terminal width in columns, or 0 if standard output is not a terminal or is narrower than 20 columns. */
 int kl_cli__terminal_width(struct kl_cli *cli);
 /* Prompts for confirmation and returns true for yes. An empty line selects `default_yes`. */
-bool kl_cli__confirm(const char *question, bool usual);
+bool kl_cli__confirm(const char *prompt, bool default_yes);
 
 /* command.c */
 /* Runs a backslash command. Returns false after reporting an error. */
@@ -340,7 +340,7 @@ bool kl_cli__flush(struct kl_cli *cli, struct kl_slice rest);
  * false if a job failed or the wait was interrupted. */
 bool kl_cli__show_and_follow(struct kl_cli *cli, const struct kl_reply *reply);
 /* Returns true if the reply reports that a BACKUP or RESTORE job has started. */
-bool kl_cli__is_awaited(const struct kl_reply *reply);
+bool kl_cli__is_backup_or_restore(const struct kl_reply *reply);
 /* Returns a running job's message without its progress suffix, such as "(62 %)". Stores the percentage in *ret_percent,
  * or 0 if the message has none. */
 struct kl_slice kl_cli__progress(struct kl_slice message, int *ret_percent);
@@ -388,7 +388,7 @@ bool kl_cli__export(struct kl_cli *cli, const struct kl_copy_options *o);
 int kl_cli__listen(int port);
 /* Opens `address` in a browser if the user has a local desktop. Returns when the browser has fetched the address or
  * failed to start, when `done_fd` becomes readable (pass -1 for none), on Ctrl+C, or after a minute. */
-void kl_cli__open_browser(const char *address, int over_fd);
+void kl_cli__open_browser(const char *address, int done_fd);
 
 /* provider.c */
 /* default redirect port; it is fixed because most providers require the exact redirect URI to be registered */
@@ -411,7 +411,7 @@ bool kl_cli__token(struct kl_cli *cli);
 bool kl_cli__users(struct kl_cli *cli);
 /* Returns the id of the account that has this id or email address. The caller frees the result. An unknown name is
  * returned unchanged, for the server to reject. Returns NULL after reporting an error, such as an ambiguous address. */
-char *kl_cli__user_id(struct kl_cli *cli, const char *given);
+char *kl_cli__user_id(struct kl_cli *cli, const char *id_or_email);
 /* Returns the email address of an account with a generated id. Otherwise returns `id`, which may be NULL. The result is
  * valid until the next call. */
 const char *kl_cli__user_name(struct kl_cli *cli, const char *id);
@@ -431,7 +431,7 @@ int kl_cli__prompt(struct kl_cli *cli);
 /* Frees a list of completion words. Accepts NULL. */
 void kl_words_free(struct kl_words *words);
 /* Discards the cached completion words, so that the next completion fetches them from the server again. */
-void kl_cli__words_forget(struct kl_cli *cli);
+void kl_cli__words_invalidate(struct kl_cli *cli);
 /* Stores the sorted, distinct completions of `word` in *ret and returns their number. Fetches names from the server if
  * they are not cached. The caller frees the array and each string. */
 size_t kl_cli__complete(struct kl_cli *cli, struct kl_slice word, char ***ret);

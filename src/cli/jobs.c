@@ -16,8 +16,8 @@
 
 #define BAR_COLUMNS 20
 #define BARS_MAX 8
-#define LOOK_MS 100       /* polling interval when progress bars are shown */
-#define QUIET_LOOK_MS 250 /* polling interval without progress bars */
+#define POLL_MS 100       /* polling interval when progress bars are shown */
+#define QUIET_POLL_MS 250 /* polling interval without progress bars */
 
 /* ---- progress of a running job ---- */
 
@@ -55,8 +55,8 @@ static const char *text_at(const json_t *row, size_t column) {
 
 /* The queries of \jobs, which list unfinished jobs first. The table format has fewer columns, to leave space for the
  * message. */
-#define FOR_PEOPLE "SELECT job_id, status, date_trunc('second', created_at) AS created_at, "
-#define FOR_PROGRAMS "SELECT job_id, job_type, status, created_at, finished_at, "
+#define SELECT_BRIEF "SELECT job_id, status, date_trunc('second', created_at) AS created_at, "
+#define SELECT_FULL "SELECT job_id, job_type, status, created_at, finished_at, "
 #define RECENT                                                                                                         \
     "COALESCE(message, exception_trace) AS message FROM system.jobs "                                                  \
     "ORDER BY finished_at IS NOT NULL, created_at DESC LIMIT 20"
@@ -71,9 +71,9 @@ static void draw_bars(struct kl_reply *reply) {
         if (strcmp(text_at(row, 1), "running") != 0) {
             continue;
         }
-        struct kl_slice said = kl_cli__progress(kl_slice_str(text_at(row, 3)), &percent);
+        struct kl_slice description = kl_cli__progress(kl_slice_str(text_at(row, 3)), &percent);
         kl_cli__bar(&text, percent);
-        kl_buf_printf(&text, "  %.*s", KL_FMT(said));
+        kl_buf_printf(&text, "  %.*s", KL_FMT(description));
         json_array_set_new(row, 3, json_stringn(text.data, text.len));
         kl_buf_deinit(&text);
     }
@@ -84,7 +84,7 @@ bool kl_cli__jobs(struct kl_cli *cli, struct kl_slice rest) {
     int64_t start = kl_clock_mono_ns();
     (void)rest;
     bool table = cli->format == KL_CLI_TABLE;
-    bool ok = kl_cli__fetch(cli, table ? FOR_PEOPLE RECENT : FOR_PROGRAMS RECENT, &reply);
+    bool ok = kl_cli__fetch(cli, table ? SELECT_BRIEF RECENT : SELECT_FULL RECENT, &reply);
     if (ok) {
         if (table) {
             draw_bars(&reply);
@@ -101,7 +101,7 @@ struct follow {
     struct kl_cli *cli;
     struct kl_buf ids; /* ids of the unfinished jobs, as an SQL list: 'FL-…', 'FL-…' */
     size_t left;       /* number of unfinished jobs */
-    bool lines, bars, all_well;
+    bool lines, bars, all_succeeded;
     int drawn; /* number of progress lines currently on the screen */
     size_t waiting, running;
     struct kl_buf ended, live; /* output lines for the jobs that just finished, and for the running jobs */
@@ -114,7 +114,7 @@ static void add_id(struct follow *f, struct kl_slice id) {
 }
 
 /* Adds the job ids in a message of the form "… Job IDs: [FL-1, FL-2]" or "… Job ID: BK-1" to f->ids. */
-static void take_ids(struct follow *f, const char *message) {
+static void parse_job_ids(struct follow *f, const char *message) {
     const char *at = strstr(message, "Job ID");
     at = at != NULL ? at + strcspn(at, ":") : "";
     at += strspn(at, ": [");
@@ -132,52 +132,52 @@ static void take_ids(struct follow *f, const char *message) {
 static void put_table(const json_t *row, struct kl_buf *out) {
     json_t *parameters = json_loads(text_at(row, PARAMETERS), 0, NULL);
     const char *table = json_string_value(json_object_get(parameters, "table_id"));
-    kl_cli__clean(out, kl_slice_str(table != NULL ? table : text_at(row, ID)));
+    kl_cli__sanitize(out, kl_slice_str(table != NULL ? table : text_at(row, ID)));
     json_decref(parameters);
 }
 
 /* Records whether a finished job succeeded, and in the table format appends a line with its outcome to f->ended. */
 static void end_line(struct follow *f, const json_t *row) {
     const char *status = text_at(row, STATUS), *error = text_at(row, ERROR);
-    bool well = strcmp(status, "completed") == 0 || strcmp(status, "skipped") == 0;
+    bool succeeded = strcmp(status, "completed") == 0 || strcmp(status, "skipped") == 0;
     json_int_t us =
         json_integer_value(json_array_get(row, FINISHED)) - json_integer_value(json_array_get(row, STARTED));
-    f->all_well = f->all_well && well;
+    f->all_succeeded = f->all_succeeded && succeeded;
     if (!f->lines) {
         return;
     }
-    if (well && text_at(row, MESSAGE)[0] != '\0') {
-        kl_cli__clean(&f->ended, kl_slice_str(text_at(row, MESSAGE)));
+    if (succeeded && text_at(row, MESSAGE)[0] != '\0') {
+        kl_cli__sanitize(&f->ended, kl_slice_str(text_at(row, MESSAGE)));
         kl_buf_printf(&f->ended, ", %.1f s\n", (double)us / 1e6);
         return;
     }
     put_table(row, &f->ended);
     kl_buf_printf(&f->ended, ": %s%s", status, error[0] != '\0' ? ", " : "");
-    kl_cli__clean(&f->ended, kl_slice_str(error));
+    kl_cli__sanitize(&f->ended, kl_slice_str(error));
     kl_buf_putc(&f->ended, '\n');
 }
 
 /* Appends the progress bar and message of a running job to f->live, truncated to the terminal width. */
 static void bar_line(struct follow *f, const json_t *row) {
     struct kl_buf text = {0};
-    int percent, room = kl_cli__terminal_width(f->cli) - 1;
-    struct kl_slice said = kl_cli__progress(kl_slice_str(text_at(row, MESSAGE)), &percent);
+    int percent, max_width = kl_cli__terminal_width(f->cli) - 1;
+    struct kl_slice description = kl_cli__progress(kl_slice_str(text_at(row, MESSAGE)), &percent);
     kl_cli__bar(&text, percent);
     kl_buf_puts(&text, "  ");
-    if (said.len > 0) {
-        kl_cli__clean(&text, said);
+    if (description.len > 0) {
+        kl_cli__sanitize(&text, description);
     } else {
         put_table(row, &text);
         kl_buf_printf(&text, "%s", text_at(row, ERROR)[0] != '\0' ? ": " : "");
-        kl_cli__clean(&text, kl_slice_str(text_at(row, ERROR)));
+        kl_cli__sanitize(&text, kl_slice_str(text_at(row, ERROR)));
     }
-    kl_cli__cut(&f->live, kl_buf_view(&text), room);
+    kl_cli__truncate(&f->live, kl_buf_view(&text), max_width);
     kl_buf_putc(&f->live, '\n');
     kl_buf_deinit(&text);
 }
 
 /* Processes one row of system.jobs. Reports the job if it has finished, and otherwise keeps it for the next poll. */
-static void take_job(struct follow *f, const json_t *row) {
+static void handle_job(struct follow *f, const json_t *row) {
     const char *status = text_at(row, STATUS);
     if (!json_is_null(json_array_get(row, FINISHED))) {
         end_line(f, row);
@@ -218,7 +218,7 @@ static void draw(struct follow *f) {
 
 /* Fetches the status of the unfinished jobs and updates the display. Returns KL_E_PERMISSION_DENIED if the server
  * rejects the query, because a user who may start jobs is not necessarily allowed to read system.jobs. */
-static enum kl_rc look(struct follow *f, struct kl_err *err) {
+static enum kl_rc poll_jobs(struct follow *f, struct kl_err *err) {
     struct kl_reply reply = {0};
     struct kl_buf sql = {0};
     size_t i;
@@ -236,7 +236,7 @@ static enum kl_rc look(struct follow *f, struct kl_err *err) {
         kl_buf_clear(&f->ended);
         kl_buf_clear(&f->live);
         f->left = f->waiting = f->running = 0;
-        json_array_foreach(json_object_get(json_array_get(reply.results, 0), "rows"), i, row) { take_job(f, row); }
+        json_array_foreach(json_object_get(json_array_get(reply.results, 0), "rows"), i, row) { handle_job(f, row); }
         draw(f);
     }
     kl_reply_deinit(&reply);
@@ -244,7 +244,7 @@ static enum kl_rc look(struct follow *f, struct kl_err *err) {
     return rc;
 }
 
-static void say_left(struct follow *f) {
+static void print_remaining(struct follow *f) {
     struct kl_buf out = {0};
     if (f->lines) {
         kl_buf_printf(&out, "%s%zu job%s still running in the background; see \\jobs\n", f->bars ? "\r" : "", f->left,
@@ -259,8 +259,8 @@ static enum kl_rc follow(struct follow *f, struct kl_err *err) {
     enum kl_rc rc = KL_OK;
     bool more = true;
     while (rc == KL_OK && more && !f->cli->out_failed) {
-        rc = look(f, err);
-        more = f->left > 0 && kl_cli__rest(f->bars ? LOOK_MS : QUIET_LOOK_MS);
+        rc = poll_jobs(f, err);
+        more = f->left > 0 && kl_cli__sleep(f->bars ? POLL_MS : QUIET_POLL_MS);
     }
     return kl_cli__interrupted() ? KL_E_CANCELLED : rc;
 }
@@ -268,8 +268,8 @@ static enum kl_rc follow(struct follow *f, struct kl_err *err) {
 /* Prints the final state of the jobs as a result. Used for JSON and CSV output, after the statement's own result. */
 static bool show_ended(struct kl_cli *cli, const char *ids) {
     struct kl_reply reply = {0};
-    char *sql = kl_xprintf(FOR_PROGRAMS "COALESCE(message, exception_trace) AS message FROM system.jobs "
-                                        "WHERE job_id IN (%s) ORDER BY created_at, job_id",
+    char *sql = kl_xprintf(SELECT_FULL "COALESCE(message, exception_trace) AS message FROM system.jobs "
+                                       "WHERE job_id IN (%s) ORDER BY created_at, job_id",
         ids);
     bool ok = kl_cli__fetch(cli, sql, &reply) && kl_cli__show(cli, &reply, reply.took_ms);
     kl_reply_deinit(&reply);
@@ -285,16 +285,16 @@ static bool follow_started(struct follow *f, const struct kl_reply *started) {
     bool ok = f->lines || kl_cli__show(f->cli, started, started->took_ms);
     enum kl_rc rc = ok ? follow(f, &err) : KL_E_IO;
     if (rc == KL_E_CANCELLED) {
-        say_left(f);
+        print_remaining(f);
     } else if (rc == KL_E_PERMISSION_DENIED) {
         ok = !f->lines || kl_cli__show(f->cli, started, started->took_ms);
     } else if (ok && rc != KL_OK) {
-        kl_cli__complain(f->cli, &err);
+        kl_cli__report_error(f->cli, &err);
     } else if (ok && !f->lines) {
         ok = show_ended(f->cli, all);
     }
     free(all);
-    return ok && f->all_well && (rc == KL_OK || rc == KL_E_PERMISSION_DENIED);
+    return ok && f->all_succeeded && (rc == KL_OK || rc == KL_E_PERMISSION_DENIED);
 }
 
 static bool can_redraw(struct kl_cli *cli) {
@@ -309,8 +309,8 @@ static const char *message_of(const struct kl_reply *reply) {
 }
 
 bool kl_cli__show_and_follow(struct kl_cli *cli, const struct kl_reply *reply) {
-    struct follow f = {.cli = cli, .lines = cli->format == KL_CLI_TABLE, .all_well = true};
-    take_ids(&f, message_of(reply));
+    struct follow f = {.cli = cli, .lines = cli->format == KL_CLI_TABLE, .all_succeeded = true};
+    parse_job_ids(&f, message_of(reply));
     f.bars = f.lines && can_redraw(cli);
     bool ok = f.left > 0 ? follow_started(&f, reply) : kl_cli__show(cli, reply, reply->took_ms);
     kl_buf_deinit(&f.ids);
@@ -319,7 +319,7 @@ bool kl_cli__show_and_follow(struct kl_cli *cli, const struct kl_reply *reply) {
     return ok;
 }
 
-bool kl_cli__is_awaited(const struct kl_reply *reply) {
+bool kl_cli__is_backup_or_restore(const struct kl_reply *reply) {
     const char *message = message_of(reply);
     return strncmp(message, "Database backup started", 23) == 0 || strncmp(message, "User backup started", 19) == 0 ||
            strncmp(message, "Database restore started", 24) == 0 ||

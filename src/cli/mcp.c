@@ -17,7 +17,7 @@
 
 #define CALLS_MAX 32
 #define LINE_BYTES ((size_t)16 << 20)
-#define LAST_ANSWERS_S 5 /* time to wait for pending responses after the input ends */
+#define DRAIN_TIMEOUT_S 5 /* time to wait for pending responses after the input ends */
 #define VERSION_KEY "io.modelcontextprotocol/protocolVersion"
 
 enum { PARSE_ERROR = -32700, INVALID_REQUEST = -32600, INTERNAL_ERROR = -32603 }; /* JSON-RPC error codes */
@@ -29,7 +29,7 @@ struct call {
     pthread_t thread;
     struct kl_buf message, headers;
     struct kl_slice id;   /* request id as JSON, pointing into `message`; ptr is NULL for a notification */
-    bool answered;        /* true if the response has already been written as an event */
+    bool responded;       /* true if the response has already been written as an event */
     bool busy, cancelled; /* protected by the bridge's lock */
 };
 
@@ -67,7 +67,7 @@ static void put_error(struct kl_buf *out, struct kl_slice id, int code, struct k
     kl_buf_puts(out, "}}");
 }
 
-static void refuse_line(struct bridge *b, struct kl_slice id, int code, const char *message) {
+static void write_error(struct bridge *b, struct kl_slice id, int code, const char *message) {
     struct kl_buf out = {0};
     put_error(&out, id, code, kl_slice_str(message));
     pthread_mutex_lock(&b->lock);
@@ -78,10 +78,10 @@ static void refuse_line(struct bridge *b, struct kl_slice id, int code, const ch
 
 /* Appends the JSON-RPC response for an HTTP response. An error from the HTTP layer, such as a rejected token, has no
  * request id, so the id is added here. Otherwise the client would wait forever. */
-static void put_answer(struct kl_buf *out, struct kl_slice id, const struct kl_client_response *response) {
+static void put_response(struct kl_buf *out, struct kl_slice id, const struct kl_client_response *response) {
     struct kl_slice body = kl_json_valid(response->body) ? response->body : KL_S("{}"), error = member(body, "error");
-    enum kl_json_kind answered = kl_json_kind(member(body, "id"));
-    if (answered == KL_JSON_NUMBER || answered == KL_JSON_STRING) {
+    enum kl_json_kind id_kind = kl_json_kind(member(body, "id"));
+    if (id_kind == KL_JSON_NUMBER || id_kind == KL_JSON_STRING) {
         kl_buf_slice(out, body);
         return;
     }
@@ -91,18 +91,18 @@ static void put_answer(struct kl_buf *out, struct kl_slice id, const struct kl_c
     }
     struct kl_arena arena;
     kl_arena_init(&arena, 0);
-    struct kl_slice said = kl_json_text(kl_json_kind(error) == KL_JSON_OBJECT ? error : body, "message", &arena);
+    struct kl_slice detail = kl_json_text(kl_json_kind(error) == KL_JSON_OBJECT ? error : body, "message", &arena);
     kl_autofree char *text =
-        kl_xprintf("KalamDB returned HTTP status %d%s%.*s", response->status, said.len ? ": " : "", KL_FMT(said));
+        kl_xprintf("KalamDB returned HTTP status %d%s%.*s", response->status, detail.len ? ": " : "", KL_FMT(detail));
     put_error(out, id, INTERNAL_ERROR, kl_slice_str(text));
     kl_arena_deinit(&arena);
 }
 
-static void take_event(void *ctx, struct kl_slice data) {
+static void on_event(void *ctx, struct kl_slice data) {
     struct call *c = ctx;
     pthread_mutex_lock(&c->bridge->lock);
     if (!c->cancelled && kl_json_valid(data)) {
-        c->answered = c->answered || member(data, "id").ptr != NULL;
+        c->responded = c->responded || member(data, "id").ptr != NULL;
         write_line(data);
     }
     pthread_mutex_unlock(&c->bridge->lock);
@@ -116,20 +116,21 @@ static void *run_call(void *arg) {
     struct kl_client_response response;
     struct kl_buf out = {0};
     struct kl_err err = {0};
-    const struct kl_client_extras extras = {c->headers.data, take_event, c};
+    const struct kl_client_extras extras = {c->headers.data, on_event, c};
     enum kl_rc rc = kl_client_post_with(c->client, "/mcp", &extras, kl_buf_view(&c->message), &response, &err);
     if (c->id.ptr != NULL && rc == KL_OK) {
-        put_answer(&out, c->id, &response);
+        put_response(&out, c->id, &response);
     } else if (c->id.ptr != NULL) {
         put_error(&out, c->id, INTERNAL_ERROR, kl_slice_str(err.msg));
     }
-    bool begins = kl_json_string_is(member(kl_buf_view(&c->message), "method"), KL_S("initialize"));
-    struct kl_slice version = begins ? member(member(kl_buf_view(&out), "result"), "protocolVersion") : KL_SLICE_NONE;
+    bool is_initialize = kl_json_string_is(member(kl_buf_view(&c->message), "method"), KL_S("initialize"));
+    struct kl_slice version =
+        is_initialize ? member(member(kl_buf_view(&out), "result"), "protocolVersion") : KL_SLICE_NONE;
     pthread_mutex_lock(&b->lock);
     if (version.len > 0 && version.len < sizeof(b->version)) {
         snprintf(b->version, sizeof(b->version), "%.*s", KL_FMT(version));
     }
-    if (out.len > 0 && !c->cancelled && !c->answered) {
+    if (out.len > 0 && !c->cancelled && !c->responded) {
         write_line(kl_buf_view(&out));
     }
     c->busy = false;
@@ -158,7 +159,7 @@ static void put_header(struct kl_buf *out, const char *name, struct kl_slice quo
 }
 
 /* Builds the HTTP headers of a call from its message. The caller holds the lock. */
-static void make_headers(struct call *c) {
+static void build_headers(struct call *c) {
     struct kl_slice message = kl_buf_view(&c->message), params = member(message, "params");
     struct kl_slice version = member(member(params, "_meta"), VERSION_KEY), name = member(params, "name");
     struct kl_arena arena;
@@ -195,7 +196,7 @@ static bool start_call(struct bridge *b, struct kl_slice message) {
     }
     if (c->client == NULL) {
         c->bridge = b;
-        c->client = kl_client_beside(b->cli->client, NULL, NULL);
+        c->client = kl_client_clone(b->cli->client, NULL, NULL);
         kl_client_set_cancel(c->client, c->cancel_fd);
     } else {
         pthread_join(c->thread, NULL);
@@ -204,23 +205,23 @@ static bool start_call(struct bridge *b, struct kl_slice message) {
     kl_buf_clear(&c->message);
     kl_buf_slice(&c->message, message);
     c->id = member(kl_buf_view(&c->message), "id");
-    make_headers(c);
+    build_headers(c);
     c->busy = true;
-    c->cancelled = c->answered = false;
+    c->cancelled = c->responded = false;
     KL_ASSERT(!c->message.failed && !c->headers.failed && pthread_create(&c->thread, NULL, run_call, c) == 0);
     return true;
 }
 
 /* Handles one line of input by starting a call or canceling one. Responds with a JSON-RPC error if the line is
  * invalid. */
-static void take_line(struct bridge *b, struct kl_slice line) {
+static void handle_line(struct bridge *b, struct kl_slice line) {
     if (!kl_json_valid(line)) {
-        refuse_line(b, KL_SLICE_NONE, PARSE_ERROR, "line is not valid JSON");
+        write_error(b, KL_SLICE_NONE, PARSE_ERROR, "line is not valid JSON");
         return;
     }
     struct kl_slice id = member(line, "id"), method = member(line, "method");
     if (kl_json_kind(method) != KL_JSON_STRING) {
-        refuse_line(b, id, INVALID_REQUEST, "each line must be a JSON object with a \"method\"");
+        write_error(b, id, INVALID_REQUEST, "each line must be a JSON object with a \"method\"");
         return;
     }
     struct kl_slice cancelled = member(member(line, "params"), "requestId");
@@ -233,7 +234,7 @@ static void take_line(struct bridge *b, struct kl_slice line) {
     }
     pthread_mutex_unlock(&b->lock);
     if (!started && id.ptr != NULL) {
-        refuse_line(
+        write_error(
             b, id, INTERNAL_ERROR, "too many calls in progress (maximum 32); wait for one to finish or cancel it");
     }
 }
@@ -241,9 +242,9 @@ static void take_line(struct bridge *b, struct kl_slice line) {
 static void end_line(struct bridge *b) {
     struct kl_slice line = kl_slice_trim(kl_buf_view(&b->line));
     if (b->line.failed) {
-        refuse_line(b, KL_SLICE_NONE, INVALID_REQUEST, "line is longer than 16 MiB");
+        write_error(b, KL_SLICE_NONE, INVALID_REQUEST, "line is longer than 16 MiB");
     } else if (line.len > 0) {
-        take_line(b, line);
+        handle_line(b, line);
     }
     kl_buf_clear(&b->line);
 }
@@ -272,7 +273,7 @@ static void read_input(struct bridge *b) {
 static void end_calls(struct bridge *b) {
     struct timespec until;
     clock_gettime(CLOCK_REALTIME, &until);
-    until.tv_sec += kl_cli__interrupted() ? 0 : LAST_ANSWERS_S;
+    until.tv_sec += kl_cli__interrupted() ? 0 : DRAIN_TIMEOUT_S;
     pthread_mutex_lock(&b->lock);
     for (struct call *c = b->calls; c < b->calls + CALLS_MAX; c++) {
         while (c->busy && pthread_cond_timedwait(&b->ended, &b->lock, &until) == 0) {

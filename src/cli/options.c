@@ -251,9 +251,9 @@ static enum kl_rc parse_port(const char *name, int *ret, struct kl_err *err) {
     return KL_OK;
 }
 
-static enum kl_rc parse_limit(const char *name, const char *of, int64_t *ret, struct kl_err *err) {
+static enum kl_rc parse_limit(const char *name, const char *unit, int64_t *ret, struct kl_err *err) {
     if (!kl_parse_i64(kl_slice_str(optarg), ret) || *ret <= 0) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "%s requires a positive number of %s, not \"%s\"", name, of, optarg);
+        return kl_fail(err, KL_E_INVALID_INPUT, "%s requires a positive number of %s, not \"%s\"", name, unit, optarg);
     }
     return KL_OK;
 }
@@ -290,11 +290,11 @@ static bool find_name(const char *const *names, const char *name, int *ret) {
 
 bool kl_cli__copy_format(const char *name, enum kl_copy_format *ret) {
     static const char *const names[] = {"csv", "tsv", "json", "jsonl", "parquet", "text", "ndjson", NULL};
-    static const char *const endings[] = {".rejected", ".gz"};
+    static const char *const suffixes[] = {".rejected", ".gz"};
     struct kl_slice text = kl_slice(name, kl_url_is_web(name) ? strcspn(name, "?#") : strlen(name));
-    for (size_t i = 0; i < KL_LEN(endings); i++) {
-        size_t n = strlen(endings[i]);
-        text.len -= text.len > n && kl_slice_ieq_str(kl_slice_from(text, text.len - n), endings[i]) ? n : 0;
+    for (size_t i = 0; i < KL_LEN(suffixes); i++) {
+        size_t n = strlen(suffixes[i]);
+        text.len -= text.len > n && kl_slice_ieq_str(kl_slice_from(text, text.len - n), suffixes[i]) ? n : 0;
     }
     const char *dot = memrchr(text.ptr, '.', text.len);
     text = dot != NULL ? kl_slice_from(text, (size_t)(dot - text.ptr) + 1) : text;
@@ -308,7 +308,7 @@ bool kl_cli__copy_format(const char *name, enum kl_copy_format *ret) {
 }
 
 static enum kl_rc parse_copy_format(struct kl_copy_options *c, struct kl_err *err) {
-    c->format_given = true;
+    c->has_format = true;
     if (!kl_cli__copy_format(optarg, &c->format) || strchr(optarg, '.') != NULL) {
         return kl_fail(
             err, KL_E_INVALID_INPUT, "--format must be csv, tsv, json, jsonl, parquet or text, not \"%s\"", optarg);
@@ -337,7 +337,7 @@ static enum kl_rc parse_delimiter(char *ret, struct kl_err *err) {
 }
 
 /* Applies an option that is specific to import and export. */
-static enum kl_rc take_copy_option(struct kl_copy_options *c, int which, struct kl_err *err) {
+static enum kl_rc apply_copy_option(struct kl_copy_options *c, int which, struct kl_err *err) {
     switch (which) {
     case OPT_CREATE:
         return parse_create(&c->create, err);
@@ -377,7 +377,7 @@ static enum kl_rc take_copy_option(struct kl_copy_options *c, int which, struct 
 static enum kl_rc parse_format(struct kl_cli_options *o, struct kl_err *err) {
     static const char *const types[] = {"ts", "drizzle", "json-schema", NULL};
     int at = 0;
-    if (o->copy.way != KL_COPY_NOTHING) {
+    if (o->copy.mode != KL_COPY_NOTHING) {
         return parse_copy_format(&o->copy, err);
     }
     if (o->types.wanted) {
@@ -413,7 +413,7 @@ static enum kl_rc add_queries(struct kl_types_options *t, struct kl_err *err) {
 }
 
 /* Applies one option returned by getopt_long. Its value, if any, is in optarg. */
-static enum kl_rc take_option(struct kl_cli_options *o, int which, struct kl_err *err) {
+static enum kl_rc apply_option(struct kl_cli_options *o, int which, struct kl_err *err) {
     switch (which) {
     case 'u':
         o->url = optarg;
@@ -511,23 +511,23 @@ static enum kl_rc take_option(struct kl_cli_options *o, int which, struct kl_err
         o->types.watch = true;
         return KL_OK;
     default:
-        return take_copy_option(&o->copy, which, err);
+        return apply_copy_option(&o->copy, which, err);
     }
 }
 
 /* Returns an error if general options conflict with each other or with the subcommand. */
-static enum kl_rc check_together(const struct kl_cli_options *o, struct kl_err *err) {
+static enum kl_rc check_conflicts(const struct kl_cli_options *o, struct kl_err *err) {
     const char *text = NULL;
     const struct kl_types_options *t = &o->types;
     size_t runs = (o->n_runs > 0) + (o->subscribe != NULL) + (o->consume != NULL);
-    if ((t->wanted || o->ui || o->n_cluster > 0 || o->copy.way != KL_COPY_NOTHING) && runs > 0) {
+    if ((t->wanted || o->ui || o->n_cluster > 0 || o->copy.mode != KL_COPY_NOTHING) && runs > 0) {
         text = "types, ui, cluster, import, export and dump do not accept statements";
     } else if (o->ui && (o->user || o->token || o->provider)) {
         text = "ui only logs in as root on the server's machine; to log in as another user, open /ui on the server";
-    } else if (!t->wanted && ((t->output && o->copy.way != KL_COPY_DUMP) || (t->namespace_id && !o->agent.wanted) ||
+    } else if (!t->wanted && ((t->output && o->copy.mode != KL_COPY_DUMP) || (t->namespace_id && !o->agent.wanted) ||
                                  t->bigint || t->n_queries > 0 || t->watch)) {
         text = "--output, --namespace, --bigint, --queries and --watch are options of kalam types";
-    } else if (o->copy.postgres && o->copy.way != KL_COPY_DUMP) {
+    } else if (o->copy.postgres && o->copy.mode != KL_COPY_DUMP) {
         text = "--postgres is an option of kalam dump";
     } else if (t->wanted && t->format != KL_TYPES_TS && t->n_queries > 0) {
         text = "--queries requires --format ts";
@@ -589,33 +589,33 @@ static enum kl_rc check_users(const struct kl_cli_options *o, struct kl_err *err
 /* Validates the options and arguments of import and export. If --format is absent, derives the format from the file
  * name. */
 static enum kl_rc check_copy(struct kl_copy_options *c, struct kl_err *err) {
-    bool words = c->create || c->yes || c->owner || c->skip_existing || c->resume || c->delimiter || c->null_text ||
-                 c->encoding || c->no_header;
-    if (c->way == KL_COPY_NOTHING || c->way == KL_COPY_DUMP) {
-        if (words) {
+    bool has_copy_options = c->create || c->yes || c->owner || c->skip_existing || c->resume || c->delimiter ||
+                            c->null_text || c->encoding || c->no_header;
+    if (c->mode == KL_COPY_NOTHING || c->mode == KL_COPY_DUMP) {
+        if (has_copy_options) {
             return kl_fail(err, KL_E_INVALID_INPUT,
                 "--create, --yes, --as, --skip-existing, --continue, --delimiter, --encoding, "
                 "--null and --no-header are options of kalam import and export");
         }
         return KL_OK;
     }
-    if (c->way == KL_COPY_EXPORT && (c->create || c->yes || c->skip_existing || c->resume || c->encoding)) {
+    if (c->mode == KL_COPY_EXPORT && (c->create || c->yes || c->skip_existing || c->resume || c->encoding)) {
         return kl_fail(err, KL_E_INVALID_INPUT,
             "--create, --yes, --skip-existing, --continue and --encoding are options of kalam import");
     }
     if (c->table == NULL || c->file == NULL) {
         return kl_fail(err, KL_E_INVALID_INPUT,
-            c->way == KL_COPY_IMPORT ? "import requires a file and a table"
-                                     : "export requires a table or query, and a file");
+            c->mode == KL_COPY_IMPORT ? "import requires a file and a table"
+                                      : "export requires a table or query, and a file");
     }
-    bool known = c->format_given || kl_cli__copy_format(c->file, &c->format);
+    bool known = c->has_format || kl_cli__copy_format(c->file, &c->format);
     c->no_header = c->no_header || c->format == KL_COPY_TEXT;
     if (known) {
         return KL_OK;
     }
     const char *name = c->file;
     if (strcmp(name, "-") == 0) {
-        name = c->way == KL_COPY_IMPORT ? "standard input" : "standard output";
+        name = c->mode == KL_COPY_IMPORT ? "standard input" : "standard output";
     }
     return kl_fail(err, KL_E_INVALID_INPUT,
         "%s: unknown file format; use a file extension or --format csv, tsv, json, jsonl, parquet or text", name);
@@ -623,23 +623,23 @@ static enum kl_rc check_copy(struct kl_copy_options *c, struct kl_err *err) {
 
 /* Handles `kalam query SQL`, `kalam subscribe SQL` and `kalam connect [URL]`, which are aliases for --command,
  * --subscribe and --url. Returns true if `word` is one of these subcommands or its argument. */
-static bool take_verb(struct kl_cli_options *o, const char *word) {
-    if (o->object != NULL) {
-        *o->object = word;
-        o->object = NULL;
+static bool parse_alias(struct kl_cli_options *o, const char *word) {
+    if (o->pending_argument != NULL) {
+        *o->pending_argument = word;
+        o->pending_argument = NULL;
         return true;
     }
     if (strcmp(word, "query") == 0 && o->n_runs < KL_LEN(o->runs)) {
-        o->object = &o->runs[o->n_runs++].text;
+        o->pending_argument = &o->runs[o->n_runs++].text;
     } else if (strcmp(word, "subscribe") == 0) {
-        o->object = &o->subscribe;
+        o->pending_argument = &o->subscribe;
     } else if (strcmp(word, "connect") == 0) {
-        o->object = &o->url;
+        o->pending_argument = &o->url;
     }
-    return o->object != NULL;
+    return o->pending_argument != NULL;
 }
 
-static bool take_token_word(struct kl_token_options *a, const char *word) {
+static bool parse_token_argument(struct kl_token_options *a, const char *word) {
     static const char *const verbs[] = {"create", "list", "drop", NULL};
     int at;
     if (a->verb == KL_TOKEN_NO_VERB && find_name(verbs, word, &at)) {
@@ -652,7 +652,7 @@ static bool take_token_word(struct kl_token_options *a, const char *word) {
 }
 
 /* Accepts show-users, show-storage or delete-user, and then the user that the last two have as their argument. */
-static bool take_users_word(struct kl_users_options *u, const char *word) {
+static bool parse_users_argument(struct kl_users_options *u, const char *word) {
     static const char *const commands[] = {"show-users", "show-storage", "delete-user", NULL};
     int at;
     if (u->command == KL_USERS_NOTHING && find_name(commands, word, &at)) {
@@ -668,34 +668,34 @@ static bool take_users_word(struct kl_users_options *u, const char *word) {
 
 /* Handles a positional argument, which is a subcommand or one of its operands. Returns false if the argument is
  * unexpected, or if it is NULL, which marks the end of argv. */
-static bool take_word(struct kl_cli_options *o, const char *word) {
+static bool parse_positional(struct kl_cli_options *o, const char *word) {
     struct kl_copy_options *c = &o->copy;
-    if (word != NULL && c->way == KL_COPY_DUMP && c->table == NULL) {
+    if (word != NULL && c->mode == KL_COPY_DUMP && c->table == NULL) {
         c->table = word;
         return true;
     }
-    if (word != NULL && (c->way == KL_COPY_IMPORT || c->way == KL_COPY_EXPORT) && (!c->table || !c->file)) {
-        bool file = c->way == KL_COPY_IMPORT ? c->file == NULL : c->table != NULL;
+    if (word != NULL && (c->mode == KL_COPY_IMPORT || c->mode == KL_COPY_EXPORT) && (!c->table || !c->file)) {
+        bool file = c->mode == KL_COPY_IMPORT ? c->file == NULL : c->table != NULL;
         *(file ? &c->file : &c->table) = word;
         return true;
     }
-    if (!word || o->types.wanted || o->ui || o->mcp || c->way != KL_COPY_NOTHING) {
+    if (!word || o->types.wanted || o->ui || o->mcp || c->mode != KL_COPY_NOTHING) {
         return false;
     }
     if (o->agent.wanted) {
-        return take_token_word(&o->agent, word);
+        return parse_token_argument(&o->agent, word);
     }
     if (o->users.command != KL_USERS_NOTHING) {
-        return take_users_word(&o->users, word);
+        return parse_users_argument(&o->users, word);
     }
-    if (o->n_cluster > 0 || (o->object == NULL && strcmp(word, "cluster") == 0)) {
+    if (o->n_cluster > 0 || (o->pending_argument == NULL && strcmp(word, "cluster") == 0)) {
         bool fits = o->n_cluster < KL_LEN(o->cluster);
         if (fits) {
             o->cluster[o->n_cluster++] = word;
         }
         return fits;
     }
-    if (take_verb(o, word) || take_users_word(&o->users, word)) {
+    if (parse_alias(o, word) || parse_users_argument(&o->users, word)) {
         return true;
     }
     o->types.wanted = strcmp(word, "types") == 0;
@@ -703,13 +703,13 @@ static bool take_word(struct kl_cli_options *o, const char *word) {
     o->mcp = strcmp(word, "mcp") == 0;
     o->agent.wanted = strcmp(word, "token") == 0;
     if (strcmp(word, "import") == 0) {
-        c->way = KL_COPY_IMPORT;
+        c->mode = KL_COPY_IMPORT;
     } else if (strcmp(word, "export") == 0) {
-        c->way = KL_COPY_EXPORT;
+        c->mode = KL_COPY_EXPORT;
     } else if (strcmp(word, "dump") == 0) {
-        c->way = KL_COPY_DUMP;
+        c->mode = KL_COPY_DUMP;
     }
-    return o->types.wanted || o->ui || o->mcp || o->agent.wanted || c->way != KL_COPY_NOTHING;
+    return o->types.wanted || o->ui || o->mcp || o->agent.wanted || c->mode != KL_COPY_NOTHING;
 }
 
 enum kl_rc kl_cli__options_parse(int argc, char **argv, struct kl_cli_options *ret, struct kl_err *err) {
@@ -719,7 +719,7 @@ enum kl_rc kl_cli__options_parse(int argc, char **argv, struct kl_cli_options *r
     for (;;) {
         int at = optind ? optind : 1;
         int which = getopt_long(argc, argv, "+:u:H:p:c:f:o:v", long_options, NULL);
-        if (which == -1 && take_word(&o, argv[optind])) {
+        if (which == -1 && parse_positional(&o, argv[optind])) {
             optind++;
             continue;
         }
@@ -732,7 +732,7 @@ enum kl_rc kl_cli__options_parse(int argc, char **argv, struct kl_cli_options *r
         if (which == '?') {
             return kl_fail(err, KL_E_INVALID_INPUT, "unknown or ambiguous option %s", argv[at]);
         }
-        KL_TRY(take_option(&o, which, err));
+        KL_TRY(apply_option(&o, which, err));
     }
     if (optind < argc && o.agent.wanted && o.agent.verb == KL_TOKEN_NO_VERB) {
         return check_agent(&o, err);
@@ -740,13 +740,13 @@ enum kl_rc kl_cli__options_parse(int argc, char **argv, struct kl_cli_options *r
     if (optind < argc) {
         return kl_fail(err, KL_E_INVALID_INPUT, "unexpected argument \"%s\"", argv[optind]);
     }
-    if (o.object != NULL && o.object != &o.url) {
-        return kl_fail(
-            err, KL_E_INVALID_INPUT, "%s requires a statement", o.object == &o.subscribe ? "subscribe" : "query");
+    if (o.pending_argument != NULL && o.pending_argument != &o.url) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "%s requires a statement",
+            o.pending_argument == &o.subscribe ? "subscribe" : "query");
     }
-    o.object = NULL;
+    o.pending_argument = NULL;
     if (!o.help && !o.version) {
-        KL_TRY(check_together(&o, err));
+        KL_TRY(check_conflicts(&o, err));
         KL_TRY(check_agent(&o, err));
         KL_TRY(check_users(&o, err));
         KL_TRY(check_copy(&o.copy, err));

@@ -12,7 +12,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#define PIECE 16384
+#define CHUNK_BYTES 16384
 #define NOT_FOUND 127 /* exit code of the shell for "command not found" */
 
 static struct winsize terminal_size(void) {
@@ -23,12 +23,12 @@ static struct winsize terminal_size(void) {
     return size;
 }
 
-bool kl_cli__confirm(const char *question, bool usual) {
-    char answer[16] = "";
-    fprintf(stderr, "%s %s ", question, usual ? "[Y/n]" : "[y/N]");
+bool kl_cli__confirm(const char *prompt, bool default_yes) {
+    char input[16] = "";
+    fprintf(stderr, "%s %s ", prompt, default_yes ? "[Y/n]" : "[y/N]");
     fflush(stderr);
-    bool answered = fgets(answer, sizeof(answer), stdin) != NULL;
-    return answered && (answer[0] == 'y' || answer[0] == 'Y' || (answer[0] == '\n' && usual));
+    bool has_input = fgets(input, sizeof(input), stdin) != NULL;
+    return has_input && (input[0] == 'y' || input[0] == 'Y' || (input[0] == '\n' && default_yes));
 }
 
 int kl_cli__terminal_width(struct kl_cli *cli) {
@@ -40,14 +40,14 @@ void kl_cli__print_failure(struct kl_cli *cli, struct kl_cli_failure *failure) {
     struct kl_buf out = {0};
     failure->color = cli->color && isatty(STDERR_FILENO);
     failure->width = kl_cli__terminal_width(cli);
-    kl_cli__failure(failure, &out);
+    kl_cli__format_failure(failure, &out);
     fwrite(out.data ? out.data : "", 1, out.len, stderr);
     fflush(stderr);
     kl_buf_deinit(&out);
 }
 
-void kl_cli__complain(struct kl_cli *cli, const struct kl_err *err) {
-    struct kl_cli_failure failure = {.message = err->msg, .hint = err->hint, .place = SIZE_MAX};
+void kl_cli__report_error(struct kl_cli *cli, const struct kl_err *err) {
+    struct kl_cli_failure failure = {.message = err->msg, .hint = err->hint, .offset = SIZE_MAX};
     kl_cli__print_failure(cli, &failure);
 }
 
@@ -58,7 +58,7 @@ static int write_all(int fd, struct kl_slice text) {
         if (kl_cli__interrupted() && !before) {
             return EINTR;
         }
-        ssize_t n = write(fd, text.ptr, KL_MIN(text.len, (size_t)PIECE));
+        ssize_t n = write(fd, text.ptr, KL_MIN(text.len, (size_t)CHUNK_BYTES));
         if (n < 0 && errno != EINTR) {
             return errno;
         }
@@ -83,7 +83,7 @@ void kl_cli__print(struct kl_cli *cli, struct kl_buf *out) {
     if (out->failed) {
         struct kl_err err;
         kl_fail(&err, KL_E_TOO_LARGE, "the result is too large to display in this format");
-        kl_cli__complain(cli, &err);
+        kl_cli__report_error(cli, &err);
     } else if (!cli->out_failed) {
         put(cli, kl_buf_view(out));
     }

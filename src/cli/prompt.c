@@ -17,7 +17,7 @@
 
 #define HISTORY_LINES 5000
 #define MAX_STATEMENT ((size_t)64 << 20)
-#define MANY 100
+#define MAX_CANDIDATES 100
 
 struct prompt {
     struct kl_cli *cli;
@@ -73,7 +73,7 @@ static bool can_join(struct kl_slice text) {
     return lines == 0 || memmem(text.ptr, text.len, "--", 2) == NULL;
 }
 
-static void remember(struct prompt *p, struct kl_slice text) {
+static void add_to_history(struct prompt *p, struct kl_slice text) {
     HistEvent event;
     text = kl_slice_trim(text);
     if (text.len == 0 || text.len > 64 * 1024 || has_secret(text) || !can_join(text)) {
@@ -131,15 +131,15 @@ static size_t common_prefix(char **list, size_t n) {
 /* Prints up to MAX_CANDIDATES completions in columns. */
 static void show_candidates(struct prompt *p, char **list, size_t n) {
     struct kl_buf out = {0};
-    int widest = 0, room = KL_MAX(kl_cli__terminal_width(p->cli), 40), used = 0;
-    for (size_t i = 0; i < n && i < MANY; i++) {
+    int widest = 0, max_width = KL_MAX(kl_cli__terminal_width(p->cli), 40), used = 0;
+    for (size_t i = 0; i < n && i < MAX_CANDIDATES; i++) {
         widest = KL_MAX(widest, kl_cli__width(kl_slice_str(list[i])));
     }
     kl_buf_putc(&out, '\n');
-    for (size_t i = 0; i < n && i < MANY; i++) {
+    for (size_t i = 0; i < n && i < MAX_CANDIDATES; i++) {
         kl_buf_puts(&out, list[i]);
         used += widest + 2;
-        if (used + widest + 2 > room) {
+        if (used + widest + 2 > max_width) {
             kl_buf_putc(&out, '\n');
             used = 0;
         } else {
@@ -147,8 +147,8 @@ static void show_candidates(struct prompt *p, char **list, size_t n) {
         }
     }
     kl_buf_puts(&out, used > 0 ? "\n" : "");
-    if (n > MANY) {
-        kl_buf_printf(&out, "and %zu more\n", n - MANY);
+    if (n > MAX_CANDIDATES) {
+        kl_buf_printf(&out, "and %zu more\n", n - MAX_CANDIDATES);
     }
     kl_cli__print(p->cli, &out);
     kl_buf_deinit(&out);
@@ -279,7 +279,7 @@ static void run_typed(struct prompt *p) {
             break;
         }
         done = pos;
-        remember(p, part.text);
+        add_to_history(p, part.text);
         if (part.kind == KL_SPLIT_COMMAND) {
             kl_cli__run_command(p->cli, part.text);
         } else {

@@ -14,7 +14,7 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-#define PATIENCE_MS 300000
+#define LOGIN_TIMEOUT_MS 300000
 #define REQUEST_MS 1000
 #define REQUEST_MAX 16384
 #define RANDOM_TEXT 48 /* buffer size for 32 bytes in base64url */
@@ -30,7 +30,7 @@ static void encode_32(const unsigned char bytes[32], char ret[RANDOM_TEXT]) {
     ret[text.len] = '\0';
 }
 
-static void make_secrets(struct login *l) {
+static void generate_secrets(struct login *l) {
     unsigned char bytes[32];
     kl_random_bytes(bytes, sizeof bytes);
     encode_32(bytes, l->state);
@@ -53,7 +53,7 @@ static bool is_plain_address(const char *url) {
 }
 
 /* Requests the authorization URL from the server, prints it, and opens it in a browser if possible. */
-static enum kl_rc send_browser(struct kl_cli *cli, const struct login *l, int listener, struct kl_err *err) {
+static enum kl_rc start_authorization(struct kl_cli *cli, const struct login *l, int listener, struct kl_err *err) {
     struct kl_client_response response;
     struct kl_buf body = {0};
     kl_msg_put_authorize_request(&body, &(struct kl_msg_authorize_request){.provider = kl_slice_str(cli->o.provider),
@@ -64,9 +64,9 @@ static enum kl_rc send_browser(struct kl_cli *cli, const struct login *l, int li
         kl_client_request(cli->client, "POST", "/v1/api/auth/authorize", kl_buf_view(&body), &response, err);
     kl_buf_deinit(&body);
     KL_TRY(rc);
-    json_t *answer = json_loadb(response.body.ptr ? response.body.ptr : "", response.body.len, 0, NULL);
-    const char *url = json_string_value(json_object_get(answer, "url"));
-    const char *message = json_string_value(json_object_get(answer, "message"));
+    json_t *root = json_loadb(response.body.ptr ? response.body.ptr : "", response.body.len, 0, NULL);
+    const char *url = json_string_value(json_object_get(root, "url"));
+    const char *message = json_string_value(json_object_get(root, "message"));
     if (url && is_plain_address(url)) {
         fprintf(stderr, "To log in, open this URL in a browser on this machine:\n%s\n", url);
         kl_cli__open_browser(url, listener);
@@ -74,14 +74,14 @@ static enum kl_rc send_browser(struct kl_cli *cli, const struct login *l, int li
         rc = kl_fail(err, KL_E_INVALID_CREDENTIALS, "login failed: %.300s",
             message ? message : "the server returned no authorization URL");
     }
-    json_decref(answer);
+    json_decref(root);
     return rc;
 }
 
 /* ---- redirect from the provider ---- */
 
 /* Appends the URL-decoded value of the named query parameter, or nothing if it is absent. */
-static void take_parameter(struct kl_slice query, const char *name, struct kl_buf *out) {
+static void get_parameter(struct kl_slice query, const char *name, struct kl_buf *out) {
     while (query.len > 0) {
         const char *end = memchr(query.ptr, '&', query.len);
         struct kl_slice pair = kl_slice(query.ptr, end ? (size_t)(end - query.ptr) : query.len);
@@ -120,7 +120,7 @@ static struct kl_slice read_query(int fd, char request[REQUEST_MAX]) {
 
 /* Accepts one connection and responds to it. If the request has the expected state, stores its parameters in `l` and
  * returns true. */
-static bool answer_browser(int listener, struct login *l) {
+static bool handle_callback(int listener, struct login *l) {
     char request[REQUEST_MAX];
     struct kl_buf state = {0};
     int fd = accept4(listener, NULL, NULL, SOCK_CLOEXEC);
@@ -128,34 +128,34 @@ static bool answer_browser(int listener, struct login *l) {
         return false;
     }
     struct kl_slice query = read_query(fd, request);
-    take_parameter(query, "state", &state);
-    bool is_ours = state.len == strlen(l->state) && CRYPTO_memcmp(state.data, l->state, state.len) == 0;
-    if (is_ours) {
-        take_parameter(query, "code", &l->code);
-        take_parameter(query, "iss", &l->issuer);
-        take_parameter(query, "error_description", &l->error);
+    get_parameter(query, "state", &state);
+    bool state_matches = state.len == strlen(l->state) && CRYPTO_memcmp(state.data, l->state, state.len) == 0;
+    if (state_matches) {
+        get_parameter(query, "code", &l->code);
+        get_parameter(query, "iss", &l->issuer);
+        get_parameter(query, "error_description", &l->error);
     }
-    if (is_ours && l->error.len == 0) {
-        take_parameter(query, "error", &l->error);
+    if (state_matches && l->error.len == 0) {
+        get_parameter(query, "error", &l->error);
     }
     dprintf(fd, "HTTP/1.1 %s\r\nContent-Type: text/plain\r\nCache-Control: no-store\r\nConnection: close\r\n\r\n%s\n",
-        is_ours ? "200 OK" : "404 Not Found",
-        is_ours ? "You can close this page and return to kalam."
-                : "This request does not match the login that kalam is waiting for.");
+        state_matches ? "200 OK" : "404 Not Found",
+        state_matches ? "You can close this page and return to kalam."
+                      : "This request does not match the login that kalam is waiting for.");
     close(fd);
     kl_buf_deinit(&state);
-    return is_ours;
+    return state_matches;
 }
 
 /* Waits for the provider's redirect. Fails if the provider returns no code, on Ctrl+C, or after five minutes. */
 static enum kl_rc await_code(int listener, struct login *l, struct kl_err *err) {
     struct pollfd wait[] = {{.fd = listener, .events = POLLIN}, {.fd = kl_cli__interrupt_fd(), .events = POLLIN}};
-    for (int64_t end = kl_clock_mono_ms() + PATIENCE_MS, left = PATIENCE_MS; left > 0;
+    for (int64_t end = kl_clock_mono_ms() + LOGIN_TIMEOUT_MS, left = LOGIN_TIMEOUT_MS; left > 0;
          left = end - kl_clock_mono_ms()) {
         if (kl_cli__interrupted()) {
             return kl_fail(err, KL_E_CANCELLED, "login canceled");
         }
-        if (poll(wait, KL_LEN(wait), (int)left) > 0 && wait[0].revents && answer_browser(listener, l)) {
+        if (poll(wait, KL_LEN(wait), (int)left) > 0 && wait[0].revents && handle_callback(listener, l)) {
             if (l->code.len > 0) {
                 return KL_OK;
             }
@@ -189,9 +189,9 @@ enum kl_rc kl_cli__provider_login(struct kl_cli *cli, struct kl_err *err) {
         kl_err_hint(err, "Use --callback-port to choose another port that the provider allows.");
         return KL_E_IO;
     }
-    make_secrets(&l);
+    generate_secrets(&l);
     snprintf(l.redirect_uri, sizeof l.redirect_uri, "http://127.0.0.1:%d/callback", port);
-    enum kl_rc rc = send_browser(cli, &l, listener, err);
+    enum kl_rc rc = start_authorization(cli, &l, listener, err);
     rc = rc == KL_OK ? await_code(listener, &l, err) : rc;
     close(listener);
     rc = rc == KL_OK ? exchange_code(cli, &l, err) : rc;

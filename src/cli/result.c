@@ -10,7 +10,7 @@ static void put_timing(struct kl_cli *cli, const json_t *result, double elapsed_
     }
     if (as != NULL && cli->user != NULL && strcmp(as, cli->user) != 0) {
         kl_buf_puts(out, ", as ");
-        kl_cli__clean(out, kl_slice_str(kl_cli__user_name(cli, as)));
+        kl_cli__sanitize(out, kl_slice_str(kl_cli__user_name(cli, as)));
     }
 }
 
@@ -23,7 +23,7 @@ static bool put_definition(const json_t *schema, const json_t *rows, struct kl_b
     if (name == NULL || strcmp(name, "create_statement") != 0 || json_array_size(rows) != 1 || !json_is_string(text)) {
         return false;
     }
-    kl_cli__clean_lines(out, kl_slice(json_string_value(text), json_string_length(text)), "");
+    kl_cli__sanitize_lines(out, kl_slice(json_string_value(text), json_string_length(text)), "");
     kl_buf_puts(out, ";\n");
     return true;
 }
@@ -72,7 +72,7 @@ static void table_result(struct kl_cli *cli, const json_t *result, double elapse
         return;
     }
     const char *message = json_string_value(json_object_get(result, "message"));
-    kl_cli__clean(out, kl_slice_str(message ? message : "Done"));
+    kl_cli__sanitize(out, kl_slice_str(message ? message : "Done"));
     struct kl_buf extra = {0};
     put_timing(cli, result, elapsed_ms, &extra);
     if (extra.len > 2) {
@@ -136,8 +136,8 @@ static bool mentions(struct kl_slice sql, const char *name) {
  * mentions them. A live query also has hidden columns that are used only for sorting. */
 bool kl_cli__is_hidden(const json_t *column, struct kl_slice sql) {
     const char *name = json_string_value(json_object_get(column, "name"));
-    bool of_server = strcmp(name, "_seq") == 0 || strcmp(name, "_deleted") == 0;
-    return json_is_true(json_object_get(column, "hidden")) || (of_server && !mentions(sql, name));
+    bool is_system = strcmp(name, "_seq") == 0 || strcmp(name, "_deleted") == 0;
+    return json_is_true(json_object_get(column, "hidden")) || (is_system && !mentions(sql, name));
 }
 
 void kl_cli__hide_columns(const struct kl_reply *reply, struct kl_slice sql) {
@@ -158,22 +158,22 @@ void kl_cli__hide_columns(const struct kl_reply *reply, struct kl_slice sql) {
 
 /* Removes the prefix "Statement N failed: " from *message and returns N, or returns 0 if there is no such prefix. The
  * server counts from the start of the request; the caller shows the failing statement instead of its number. */
-static size_t take_number(const char **message) {
-    static const char before[] = "Statement ", behind[] = " failed: ";
+static size_t strip_statement_number(const char **message) {
+    static const char prefix[] = "Statement ", suffix[] = " failed: ";
     char *end = NULL;
     unsigned long long number =
-        strncmp(*message, before, sizeof(before) - 1) == 0 ? strtoull(*message + sizeof(before) - 1, &end, 10) : 0;
-    if (number == 0 || strncmp(end, behind, sizeof(behind) - 1) != 0) {
+        strncmp(*message, prefix, sizeof(prefix) - 1) == 0 ? strtoull(*message + sizeof(prefix) - 1, &end, 10) : 0;
+    if (number == 0 || strncmp(end, suffix, sizeof(suffix) - 1) != 0) {
         return 0;
     }
-    *message = end + sizeof(behind) - 1;
+    *message = end + sizeof(suffix) - 1;
     return (size_t)number;
 }
 
-void kl_cli__show_refusal(
+void kl_cli__show_server_error(
     struct kl_cli *cli, const struct kl_reply *reply, const struct kl_cli_source *source, size_t offset) {
     struct kl_cli_failure failure = {
-        .code = reply->code, .message = reply->message, .hint = reply->hint, .place = SIZE_MAX, .name = source->name};
+        .code = reply->code, .message = reply->message, .hint = reply->hint, .offset = SIZE_MAX, .name = source->name};
     if (reply->http_status == 401 && failure.hint == NULL) {
         if (cli->local_token) {
             failure.hint = "The local token file does not belong to this server. Log in with --user NAME.";
@@ -184,14 +184,14 @@ void kl_cli__show_refusal(
         }
     }
     if (source->all.len > 0) {
-        size_t number = take_number(&failure.message);
-        failure.all = source->all;
+        size_t number = strip_statement_number(&failure.message);
+        failure.source = source->all;
         if (reply->position > 0) {
-            failure.place = offset + (size_t)reply->position - 1;
+            failure.offset = offset + (size_t)reply->position - 1;
         } else if (number > 0) {
-            failure.place = kl_cli__statement_at(source->all, offset, number);
+            failure.offset = kl_cli__statement_at(source->all, offset, number);
         } else if (source->name != NULL) {
-            failure.place = offset;
+            failure.offset = offset;
         }
     }
     kl_cli__print_failure(cli, &failure);
@@ -210,9 +210,9 @@ static size_t first_invalid(struct kl_slice text) {
     return i;
 }
 
-void kl_cli__show_no_answer(struct kl_cli *cli, enum kl_rc rc, struct kl_err *err, struct kl_slice sql,
+void kl_cli__show_request_error(struct kl_cli *cli, enum kl_rc rc, struct kl_err *err, struct kl_slice sql,
     const struct kl_cli_source *source, size_t offset) {
-    struct kl_cli_failure failure = {.message = err->msg, .place = SIZE_MAX, .name = source->name};
+    struct kl_cli_failure failure = {.message = err->msg, .offset = SIZE_MAX, .name = source->name};
     size_t invalid = first_invalid(sql);
     bool unsent = strncmp(err->msg, "cannot connect", 14) == 0;
     if (rc == KL_E_CANCELLED) {
@@ -224,8 +224,8 @@ void kl_cli__show_no_answer(struct kl_cli *cli, enum kl_rc rc, struct kl_err *er
     }
     failure.hint = err->hint;
     if (invalid < sql.len || source->name != NULL) {
-        failure.all = source->all;
-        failure.place = offset + (invalid < sql.len ? invalid : 0);
+        failure.source = source->all;
+        failure.offset = offset + (invalid < sql.len ? invalid : 0);
     }
     kl_cli__print_failure(cli, &failure);
 }
@@ -247,26 +247,26 @@ const json_t *kl_cli__cell(const json_t *result, const char *name) {
 
 /* Runs one statement, optionally in the open transaction, without printing its result. Returns false after reporting an
  * error. */
-static bool fetch(struct kl_cli *cli, const char *sql, bool inside, struct kl_reply *ret) {
+static bool fetch(struct kl_cli *cli, const char *sql, bool in_transaction, struct kl_reply *ret) {
     struct kl_err err = {0};
     struct kl_slice text = kl_slice_str(sql);
     struct kl_cli_source source = {.all = text};
     enum kl_rc rc;
-    if (inside) {
-        rc = kl_cli__query_typed(cli, text, ret, &err);
+    if (in_transaction) {
+        rc = kl_cli__query_in_session(cli, text, ret, &err);
     } else {
         rc = kl_cli__query(cli, text, ret, &err);
     }
     if (rc != KL_OK) {
-        kl_cli__show_no_answer(cli, rc, &err, text, &source, 0);
+        kl_cli__show_request_error(cli, rc, &err, text, &source, 0);
     } else if (ret->failed) {
-        kl_cli__show_refusal(cli, ret, &source, 0);
+        kl_cli__show_server_error(cli, ret, &source, 0);
     }
     return rc == KL_OK && !ret->failed;
 }
 
 bool kl_cli__fetch(struct kl_cli *cli, const char *sql, struct kl_reply *ret) { return fetch(cli, sql, false, ret); }
 
-bool kl_cli__fetch_inside(struct kl_cli *cli, const char *sql, struct kl_reply *ret) {
+bool kl_cli__fetch_in_transaction(struct kl_cli *cli, const char *sql, struct kl_reply *ret) {
     return fetch(cli, sql, cli->transaction != NULL && !cli->transaction_failed, ret);
 }

@@ -26,7 +26,7 @@ static bool follow_subscription(struct kl_cli *cli, const json_t *result) {
     if (sql == NULL) {
         struct kl_err err;
         kl_fail(&err, KL_E_CORRUPT, "the server's response to SUBSCRIBE TO contains no query");
-        kl_cli__complain(cli, &err);
+        kl_cli__report_error(cli, &err);
     } else {
         json_t *options = json_object_get(subscription, "options");
         ok = kl_cli__watch(
@@ -38,7 +38,7 @@ static bool follow_subscription(struct kl_cli *cli, const json_t *result) {
 
 /* Records the new namespace if the result comes from USE NAMESPACE. Requests are stateless, so the client sends the
  * namespace with every later statement. */
-static void note_namespace(struct kl_cli *cli, const json_t *result) {
+static void track_namespace(struct kl_cli *cli, const json_t *result) {
     static const char prefix[] = "Namespace switched to '";
     const char *message = json_string_value(json_object_get(result, "message"));
     if (message == NULL || strncmp(message, prefix, sizeof(prefix) - 1) != 0) {
@@ -65,7 +65,7 @@ static bool show_and_subscribe(struct kl_cli *cli, const struct kl_reply *reply,
             continue;
         }
         kl_cli__show_result(cli, result, elapsed_ms);
-        note_namespace(cli, result);
+        track_namespace(cli, result);
     }
     return !cli->out_failed;
 }
@@ -83,7 +83,7 @@ static bool is_schema_change(struct kl_slice sql) {
     return false;
 }
 
-static bool takes_word(struct kl_slice *rest, const char *word) {
+static bool consume_word(struct kl_slice *rest, const char *word) {
     size_t n = strlen(word);
     bool is = rest->len >= n && kl_slice_ieq_str(kl_slice(rest->ptr, n), word) &&
               (rest->len == n || strchr(" \t\r\n;", rest->ptr[n]) != NULL);
@@ -95,10 +95,10 @@ static bool takes_word(struct kl_slice *rest, const char *word) {
  * then runs \d, because the server's result is meant for programs. */
 static bool describes_table(const struct kl_cli *cli, struct kl_slice sql, struct kl_slice *ret_name) {
     struct kl_slice rest = kl_slice_trim(sql);
-    if (cli->format != KL_CLI_TABLE || !(takes_word(&rest, "describe") || takes_word(&rest, "desc"))) {
+    if (cli->format != KL_CLI_TABLE || !(consume_word(&rest, "describe") || consume_word(&rest, "desc"))) {
         return false;
     }
-    takes_word(&rest, "table");
+    consume_word(&rest, "table");
     while (rest.len > 0 && strchr("; \t\r\n", rest.ptr[rest.len - 1]) != NULL) {
         rest.len--;
     }
@@ -111,10 +111,10 @@ static bool describes_table(const struct kl_cli *cli, struct kl_slice sql, struc
  * *ret_pattern, which may be set even if the result is false. */
 static bool lists_tables(const struct kl_cli *cli, struct kl_slice sql, char **ret_pattern) {
     struct kl_slice rest = kl_slice_trim(sql);
-    if (cli->format != KL_CLI_TABLE || !takes_word(&rest, "show") || !takes_word(&rest, "tables")) {
+    if (cli->format != KL_CLI_TABLE || !consume_word(&rest, "show") || !consume_word(&rest, "tables")) {
         return false;
     }
-    bool in = takes_word(&rest, "in");
+    bool in = consume_word(&rest, "in");
     while (rest.len > 0 && strchr("; \t\r\n", rest.ptr[rest.len - 1]) != NULL) {
         rest.len--;
     }
@@ -126,11 +126,11 @@ static bool lists_tables(const struct kl_cli *cli, struct kl_slice sql, char **r
  * other statements, and if CASCADE shows that the user intends to drop the contents. */
 static struct kl_slice dropped_namespace(struct kl_slice sql) {
     struct kl_slice rest = kl_slice_trim(sql);
-    if (!takes_word(&rest, "drop") || !takes_word(&rest, "namespace")) {
+    if (!consume_word(&rest, "drop") || !consume_word(&rest, "namespace")) {
         return KL_SLICE_NONE;
     }
-    if (takes_word(&rest, "if")) {
-        takes_word(&rest, "exists");
+    if (consume_word(&rest, "if")) {
+        consume_word(&rest, "exists");
     }
     size_t n = 0;
     while (n < rest.len && strchr(" \t\r\n;", rest.ptr[n]) == NULL) {
@@ -143,12 +143,12 @@ static struct kl_slice dropped_namespace(struct kl_slice sql) {
 
 /* Prompts for confirmation before an interactive DROP NAMESPACE of a namespace that has tables, because it deletes the
  * rows of every user. Returns false if the user declines. */
-static bool agrees_to_drop(struct kl_cli *cli, struct kl_slice sql) {
+static bool confirm_drop(struct kl_cli *cli, struct kl_slice sql) {
     struct kl_slice name = cli->interactive ? dropped_namespace(sql) : KL_SLICE_NONE;
     struct kl_buf text = {0};
     struct kl_reply reply = {0};
     struct kl_err err;
-    bool agrees = true;
+    bool confirmed = true;
     if (name.len == 0) {
         return true;
     }
@@ -161,21 +161,21 @@ static bool agrees_to_drop(struct kl_cli *cli, struct kl_slice sql) {
         const char *tables = json_string_value(kl_cli__cell(result, "tables"));
         const char *rows = json_string_value(kl_cli__cell(result, "rows"));
         if (tables != NULL && rows != NULL && strcmp(tables, "0") != 0) {
-            char *question =
+            char *prompt =
                 kl_xprintf("Namespace %.*s contains %s table%s with about %s row%s across all users. Drop everything?",
                     KL_FMT(name), tables, strcmp(tables, "1") == 0 ? "" : "s", rows, strcmp(rows, "1") == 0 ? "" : "s");
-            agrees = kl_cli__confirm(question, false);
-            free(question);
+            confirmed = kl_cli__confirm(prompt, false);
+            free(prompt);
         }
     }
     kl_buf_deinit(&text);
     kl_reply_deinit(&reply);
-    return agrees;
+    return confirmed;
 }
 
 /* Reports that a transaction sent in one request was rolled back. Otherwise the results of the statements before the
  * failure would suggest that their changes were committed. */
-static void tell_rollback(const struct kl_cli *cli, struct kl_slice sql, const struct kl_reply *reply) {
+static void report_rollback(const struct kl_cli *cli, struct kl_slice sql, const struct kl_reply *reply) {
     const char *state = json_string_value(json_object_get(json_object_get(reply->root, "error"), "sqlstate"));
     bool unknown = state != NULL && strcmp(state, "40003") == 0;
     bool whole = strncmp(reply->message, "Statement ", 10) == 0 && kl_cli__begins_transaction(sql);
@@ -185,7 +185,7 @@ static void tell_rollback(const struct kl_cli *cli, struct kl_slice sql, const s
 }
 
 bool kl_cli__run_sql(struct kl_cli *cli, struct kl_slice sql, const struct kl_cli_source *source, size_t offset) {
-    if (!agrees_to_drop(cli, sql)) {
+    if (!confirm_drop(cli, sql)) {
         fprintf(stderr, "Nothing was dropped.\n");
         return false;
     }
@@ -206,24 +206,24 @@ bool kl_cli__run_sql(struct kl_cli *cli, struct kl_slice sql, const struct kl_cl
     if (source->is_command) {
         rc = kl_cli__query(cli, sql, &reply, &err);
     } else {
-        rc = kl_cli__query_typed(cli, sql, &reply, &err);
+        rc = kl_cli__query_in_session(cli, sql, &reply, &err);
     }
     double elapsed_ms = (double)(kl_clock_mono_ns() - start) / 1e6;
     if (rc != KL_OK) {
-        kl_cli__show_no_answer(cli, rc, &err, sql, source, offset);
+        kl_cli__show_request_error(cli, rc, &err, sql, source, offset);
         return false;
     }
     kl_cli__hide_columns(&reply, sql);
     /* A failed request may carry the results of the statements before the one that failed. */
-    bool ok = !reply.failed && kl_cli__is_awaited(&reply)
+    bool ok = !reply.failed && kl_cli__is_backup_or_restore(&reply)
                   ? kl_cli__show_and_follow(cli, &reply)
                   : show_and_subscribe(cli, &reply, elapsed_ms) && !reply.failed;
     if (reply.failed) {
-        kl_cli__show_refusal(cli, &reply, source, offset);
-        tell_rollback(cli, sql, &reply);
+        kl_cli__show_server_error(cli, &reply, source, offset);
+        report_rollback(cli, sql, &reply);
     }
     if (is_schema_change(sql)) {
-        kl_cli__words_forget(cli);
+        kl_cli__words_invalidate(cli);
     }
     kl_reply_deinit(&reply);
     return ok;
@@ -275,20 +275,20 @@ bool kl_cli__run_file(struct kl_cli *cli, const char *path) {
     struct kl_err err;
     if (cli->include_depth == MAX_INCLUDE) {
         kl_fail(&err, KL_E_INVALID_INPUT, "%s: scripts are nested more than %d levels deep", path, MAX_INCLUDE);
-        kl_cli__complain(cli, &err);
+        kl_cli__report_error(cli, &err);
         return false;
     }
-    bool standard = strcmp(path, "-") == 0;
-    int fd = standard ? STDIN_FILENO : open(path, O_RDONLY | O_CLOEXEC);
+    bool is_stdin = strcmp(path, "-") == 0;
+    int fd = is_stdin ? STDIN_FILENO : open(path, O_RDONLY | O_CLOEXEC);
     struct kl_buf text;
     kl_buf_init(&text, MAX_SCRIPT);
     enum kl_rc rc;
     if (fd < 0) {
         rc = kl_fail(&err, KL_E_IO, "%s: %s", path, strerror(errno));
     } else {
-        rc = read_all(fd, standard ? "standard input" : path, &text, &err);
+        rc = read_all(fd, is_stdin ? "standard input" : path, &text, &err);
     }
-    if (fd >= 0 && !standard) {
+    if (fd >= 0 && !is_stdin) {
         close(fd);
     }
     bool ok = rc == KL_OK;
@@ -298,10 +298,10 @@ bool kl_cli__run_file(struct kl_cli *cli, const char *path) {
             body = kl_slice_from(body, 3);
         }
         cli->include_depth++;
-        ok = kl_cli__run_text(cli, body, standard ? "stdin" : path);
+        ok = kl_cli__run_text(cli, body, is_stdin ? "stdin" : path);
         cli->include_depth--;
     } else {
-        kl_cli__complain(cli, &err);
+        kl_cli__report_error(cli, &err);
     }
     kl_buf_deinit(&text);
     return ok;

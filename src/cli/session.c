@@ -15,9 +15,9 @@
 #include <openssl/crypto.h>
 #include <unistd.h>
 
-#define RATE_LIMIT_PATIENCE_MS 30000
+#define RATE_LIMIT_TIMEOUT_MS 30000
 
-static bool home_folder(char *ret, size_t size) {
+static bool home_directory(char *ret, size_t size) {
     const char *home = getenv("HOME");
     if (home == NULL || home[0] != '/') {
         struct passwd *entry = getpwuid(geteuid());
@@ -34,7 +34,7 @@ void kl_cli__token_paths(int port, char ret[3][4096]) {
     if (runtime && runtime[0] == '/' && snprintf(ret[0], 4096, "%s/kalamdb/%d.token", runtime, port) >= 4096) {
         ret[0][0] = '\0';
     }
-    if (home_folder(home, sizeof(home)) && snprintf(ret[1], 4096, "%s/.kalam/run/%d.token", home, port) >= 4096) {
+    if (home_directory(home, sizeof(home)) && snprintf(ret[1], 4096, "%s/.kalam/run/%d.token", home, port) >= 4096) {
         ret[1][0] = '\0';
     }
 }
@@ -70,7 +70,7 @@ static bool find_local_token(struct kl_cli *cli) {
                 (cli->local_secret == NULL || strcmp(cli->local_secret, token) != 0);
     }
     if (found) {
-        kl_cli__forget_secret(cli);
+        kl_cli__clear_secret(cli);
         cli->local_secret = kl_xstrdup(token);
         kl_client_set_token(cli->client, token);
     }
@@ -78,7 +78,7 @@ static bool find_local_token(struct kl_cli *cli) {
     return found;
 }
 
-void kl_cli__forget_secret(struct kl_cli *cli) {
+void kl_cli__clear_secret(struct kl_cli *cli) {
     if (cli->local_secret != NULL) {
         OPENSSL_cleanse(cli->local_secret, strlen(cli->local_secret));
         free(cli->local_secret);
@@ -86,7 +86,7 @@ void kl_cli__forget_secret(struct kl_cli *cli) {
     }
 }
 
-static enum kl_rc not_running(struct kl_cli *cli, struct kl_err *err) {
+static enum kl_rc connect_with_hint(struct kl_cli *cli, struct kl_err *err) {
     enum kl_rc rc = kl_client_connect(cli->client, err);
     const struct kl_url *url = kl_client_url(cli->client);
     if (rc == KL_E_IO && url->tls) {
@@ -113,7 +113,7 @@ static enum kl_rc use_local_token(struct kl_cli *cli, struct kl_err *err) {
             err, "Use --user NAME or --token TOKEN. Only the owner of a local server can connect without credentials.");
         return KL_E_INVALID_CREDENTIALS;
     }
-    KL_TRY(not_running(cli, err)); /* connect first: a stopped server is the likely cause of a missing token */
+    KL_TRY(connect_with_hint(cli, err)); /* connect first: a stopped server is the likely cause of a missing token */
     if (find_local_token(cli)) {
         cli->local_token = true;
         return KL_OK;
@@ -131,7 +131,7 @@ static enum kl_rc use_local_token(struct kl_cli *cli, struct kl_err *err) {
 
 /* Prompts for a secret on the terminal, with echo disabled. Returns false if there is no terminal or no complete line
  * was read. */
-static bool ask_secret(const char *question, char *ret, size_t size) {
+static bool prompt_secret(const char *prompt, char *ret, size_t size) {
     int fd = open("/dev/tty", O_RDWR | O_CLOEXEC | O_NOCTTY);
     struct termios old, quiet;
     if (fd < 0 || tcgetattr(fd, &old) != 0) {
@@ -144,7 +144,7 @@ static bool ask_secret(const char *question, char *ret, size_t size) {
     quiet.c_lflag &= ~(tcflag_t)ECHO;
     tcsetattr(fd, TCSAFLUSH, &quiet);
     size_t n = 0;
-    bool done = write(fd, question, strlen(question)) < 0, ok = false;
+    bool done = write(fd, prompt, strlen(prompt)) < 0, ok = false;
     while (!done) {
         char c;
         ssize_t got = read(fd, &c, 1);
@@ -165,13 +165,13 @@ static bool ask_secret(const char *question, char *ret, size_t size) {
 
 /* Logs in with the password from --password, KALAMDB_PASSWORD or a prompt, in that order. */
 static enum kl_rc login(struct kl_cli *cli, struct kl_err *err) {
-    KL_TRY(not_running(cli, err)); /* report a connection failure before prompting for a password */
+    KL_TRY(connect_with_hint(cli, err)); /* report a connection failure before prompting for a password */
     const char *password = cli->o.password ? cli->o.password : getenv("KALAMDB_PASSWORD");
     char typed[1024];
     if (password == NULL) {
-        char question[200];
-        snprintf(question, sizeof(question), "Password for %.100s: ", cli->o.user);
-        if (!ask_secret(question, typed, sizeof(typed))) {
+        char prompt[200];
+        snprintf(prompt, sizeof(prompt), "Password for %.100s: ", cli->o.user);
+        if (!prompt_secret(prompt, typed, sizeof(typed))) {
             kl_fail(err, KL_E_INVALID_CREDENTIALS, "no password supplied for user \"%s\"", cli->o.user);
             kl_err_hint(err, "If there is no terminal for a prompt, set KALAMDB_PASSWORD or use --password.");
             return KL_E_INVALID_CREDENTIALS;
@@ -209,7 +209,7 @@ enum kl_rc kl_cli__connect(struct kl_cli *cli, struct kl_err *err) {
         .renew_ctx = cli};
     cli->client = kl_client_new(&options);
     if (cli->o.provider != NULL) {
-        KL_TRY(not_running(cli, err));
+        KL_TRY(connect_with_hint(cli, err));
         return kl_cli__provider_login(cli, err);
     }
     const char *token = cli->o.token;
@@ -218,7 +218,7 @@ enum kl_rc kl_cli__connect(struct kl_cli *cli, struct kl_err *err) {
     }
     if (token != NULL && token[0] != '\0') {
         kl_client_set_token(cli->client, token);
-        return not_running(cli, err);
+        return connect_with_hint(cli, err);
     }
     if (cli->o.mcp) {
         kl_fail(err, KL_E_INVALID_CREDENTIALS, "kalam mcp requires an agent token in KALAMDB_TOKEN");
@@ -240,12 +240,12 @@ static json_t *get_json(struct kl_cli *cli, const char *path) {
     return json_loadb(response.body.ptr ? response.body.ptr : "", response.body.len, 0, NULL);
 }
 
-static void take_text(char **to, const json_t *object, const char *key) {
+static void copy_field(char **to, const json_t *object, const char *key) {
     const char *text = json_string_value(json_object_get(object, key));
     if (text != NULL) {
         struct kl_buf clean;
         kl_buf_init(&clean, 4096);
-        kl_cli__clean(&clean, kl_slice_str(text));
+        kl_cli__sanitize(&clean, kl_slice_str(text));
         kl_buf_putc(&clean, '\0');
         free(*to);
         *to = clean.failed ? NULL : kl_xstrdup(clean.data);
@@ -253,17 +253,17 @@ static void take_text(char **to, const json_t *object, const char *key) {
     }
 }
 
-void kl_cli__describe(struct kl_cli *cli) {
+void kl_cli__fetch_session_info(struct kl_cli *cli) {
     json_t *me = get_json(cli, "/v1/api/auth/me"), *health = get_json(cli, "/v1/api/healthcheck");
-    take_text(&cli->user, json_object_get(me, "user"), "id");
-    take_text(&cli->email, json_object_get(me, "user"), "email");
-    take_text(&cli->role, json_object_get(me, "user"), "role");
-    take_text(&cli->version, health, "version");
+    copy_field(&cli->user, json_object_get(me, "user"), "id");
+    copy_field(&cli->email, json_object_get(me, "user"), "email");
+    copy_field(&cli->role, json_object_get(me, "user"), "role");
+    copy_field(&cli->version, health, "version");
     json_decref(me);
     json_decref(health);
 }
 
-bool kl_cli__rest(int ms) {
+bool kl_cli__sleep(int ms) {
     struct pollfd wake = {.fd = kl_cli__interrupt_fd(), .events = POLLIN};
     return poll(&wake, 1, ms) == 0;
 }
@@ -272,7 +272,7 @@ bool kl_cli__rest(int ms) {
  * exceed. Retrying is safe, because a rate-limited statement has not run. */
 static enum kl_rc send_query(struct kl_cli *cli, struct kl_query query, const struct kl_cli_files *files,
     struct kl_reply *ret, struct kl_err *err) {
-    int64_t give_up = kl_clock_mono_ms() + RATE_LIMIT_PATIENCE_MS;
+    int64_t deadline = kl_clock_mono_ms() + RATE_LIMIT_TIMEOUT_MS;
     for (int wait = 50;; wait = KL_MIN(wait * 2, 1000)) {
         if (files->n > 0) {
             KL_TRY(kl_client_query_files(cli->client, &query, files->list, files->n, ret, err));
@@ -280,7 +280,7 @@ static enum kl_rc send_query(struct kl_cli *cli, struct kl_query query, const st
             KL_TRY(kl_client_query(cli->client, &query, ret, err));
         }
         bool limited = ret->failed && strcmp(ret->code, "RATE_LIMIT_EXCEEDED") == 0;
-        if (!limited || kl_clock_mono_ms() >= give_up || !kl_cli__rest(wait)) {
+        if (!limited || kl_clock_mono_ms() >= deadline || !kl_cli__sleep(wait)) {
             return KL_OK;
         }
         kl_reply_deinit(ret);
@@ -288,7 +288,7 @@ static enum kl_rc send_query(struct kl_cli *cli, struct kl_query query, const st
 }
 
 /* Returns true if the SQL is a single SELECT, SHOW, DESCRIBE or VALUES statement, which is assumed to be read-only. */
-static bool reads(struct kl_slice sql) {
+static bool is_read_only(struct kl_slice sql) {
     static const char *const words[] = {"select", "show", "describe", "values"};
     const char *end = sql.len > 0 ? memchr(sql.ptr, ';', sql.len) : NULL;
     for (size_t i = 0; i < KL_LEN(words); i++) {
@@ -300,14 +300,16 @@ static bool reads(struct kl_slice sql) {
     return false;
 }
 
-static enum kl_rc query(struct kl_cli *cli, struct kl_slice sql, bool typed, struct kl_reply *ret, struct kl_err *err) {
+/* Sends one request and uploads the local files that it references. `in_session` continues the open transaction. */
+static enum kl_rc query(
+    struct kl_cli *cli, struct kl_slice sql, bool in_session, struct kl_reply *ret, struct kl_err *err) {
     struct kl_cli_files files;
     kl_cli__find_files(sql, &files);
     struct kl_query q = {.sql = files.n > 0 ? kl_buf_view(&files.sql) : sql,
         .namespace_id = cli->namespace_id,
-        .reads = cli->transaction == NULL && reads(sql),
-        .keep_transaction = typed,
-        .transaction_id = typed ? cli->transaction : NULL};
+        .read_only = cli->transaction == NULL && is_read_only(sql),
+        .keep_transaction = in_session,
+        .transaction_id = in_session ? cli->transaction : NULL};
     enum kl_rc rc =
         files.n > 0 && q.transaction_id != NULL
             ? kl_fail(err, KL_E_UNSUPPORTED, "a statement that uploads files cannot run inside a transaction block")
@@ -324,7 +326,7 @@ enum kl_rc kl_cli__query(struct kl_cli *cli, struct kl_slice sql, struct kl_repl
 
 /* Updates the transaction state from a reply, which carries the transaction id for as long as the transaction is open.
  * Replies with status 401, 429 or 503 and no id are ignored, because the statement never ran. */
-static void note_transaction(struct kl_cli *cli, const struct kl_reply *reply) {
+static void track_transaction(struct kl_cli *cli, const struct kl_reply *reply) {
     const char *id = json_string_value(json_object_get(reply->root, "transaction_id"));
     int status = reply->http_status;
     if (id == NULL && reply->failed && (status == 401 || status == 429 || status == 503)) {
@@ -336,10 +338,10 @@ static void note_transaction(struct kl_cli *cli, const struct kl_reply *reply) {
     cli->transaction_failed = now != NULL && reply->failed;
 }
 
-enum kl_rc kl_cli__query_typed(struct kl_cli *cli, struct kl_slice sql, struct kl_reply *ret, struct kl_err *err) {
+enum kl_rc kl_cli__query_in_session(struct kl_cli *cli, struct kl_slice sql, struct kl_reply *ret, struct kl_err *err) {
     enum kl_rc rc = query(cli, sql, true, ret, err);
     if (rc == KL_OK) {
-        note_transaction(cli, ret);
+        track_transaction(cli, ret);
     } else if (rc != KL_E_UNSUPPORTED) { /* the connection was lost, so the server aborts the transaction */
         cli->transaction_failed = cli->transaction != NULL;
     }
@@ -352,12 +354,12 @@ bool kl_cli__end_transaction(struct kl_cli *cli) {
     bool open = cli->transaction != NULL && !cli->interactive;
     bool failed = open && cli->transaction_failed, forgotten = open && !failed;
     if (cli->transaction != NULL) {
-        kl_cli__query_typed(cli, KL_S("ROLLBACK"), &reply, &err); /* on failure, the server rolls back later */
+        kl_cli__query_in_session(cli, KL_S("ROLLBACK"), &reply, &err); /* on failure, the server rolls back later */
         kl_reply_deinit(&reply);
     }
     if (forgotten) {
         kl_fail(&err, KL_E_EXEC, "the last transaction was rolled back because it has no COMMIT");
-        kl_cli__complain(cli, &err);
+        kl_cli__report_error(cli, &err);
     }
     if (failed) {
         fputs(KL_CLI_ROLLED_BACK, stderr);

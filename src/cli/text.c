@@ -17,11 +17,11 @@ int kl_cli__width(struct kl_slice text) {
 
 /* Returns true for bidirectional control characters, which can reorder the surrounding text and disguise its
  * content. */
-static bool turns_direction(uint32_t code) {
+static bool is_bidi_control(uint32_t code) {
     return (code >= 0x202A && code <= 0x202E) || (code >= 0x2066 && code <= 0x2069) || code == 0x200E || code == 0x200F;
 }
 
-void kl_cli__clean(struct kl_buf *out, struct kl_slice text) {
+void kl_cli__sanitize(struct kl_buf *out, struct kl_slice text) {
     for (size_t i = 0; i < text.len;) {
         uint32_t code = 0;
         size_t n = kl_utf8_char(kl_slice_from(text, i), &code);
@@ -33,7 +33,7 @@ void kl_cli__clean(struct kl_buf *out, struct kl_slice text) {
             kl_buf_puts(out, "\\r");
         } else if (code < 0x20 || code == 0x7F) {
             kl_buf_printf(out, "\\x%02x", code);
-        } else if ((code >= 0x80 && code < 0xA0) || turns_direction(code) || code == 0x2028 || code == 0x2029) {
+        } else if ((code >= 0x80 && code < 0xA0) || is_bidi_control(code) || code == 0x2028 || code == 0x2029) {
             kl_buf_printf(out, "\\u%04x", code);
         } else if (n == 1 && code == 0xFFFD) {
             kl_utf8_put(out, code);
@@ -44,11 +44,11 @@ void kl_cli__clean(struct kl_buf *out, struct kl_slice text) {
     }
 }
 
-void kl_cli__clean_lines(struct kl_buf *out, struct kl_slice text, const char *indent) {
+void kl_cli__sanitize_lines(struct kl_buf *out, struct kl_slice text, const char *indent) {
     while (text.len > 0) {
         const char *lf = memchr(text.ptr, '\n', text.len);
         size_t n = lf ? (size_t)(lf - text.ptr) : text.len;
-        kl_cli__clean(out, kl_slice(text.ptr, n));
+        kl_cli__sanitize(out, kl_slice(text.ptr, n));
         text = kl_slice_from(text, lf ? n + 1 : n);
         if (lf && text.len > 0) {
             kl_buf_printf(out, "\n%s", indent);
@@ -56,7 +56,7 @@ void kl_cli__clean_lines(struct kl_buf *out, struct kl_slice text, const char *i
     }
 }
 
-int kl_cli__cut(struct kl_buf *out, struct kl_slice text, int columns) {
+int kl_cli__truncate(struct kl_buf *out, struct kl_slice text, int columns) {
     int whole = kl_cli__width(text);
     if (whole <= columns) {
         kl_buf_slice(out, text);

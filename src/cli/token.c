@@ -5,7 +5,7 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-#define USUAL_NAME "assistant"
+#define DEFAULT_NAME "assistant"
 #define LIST                                                                                                           \
     "SELECT name, user_id, scope, expires_at::DATE AS expires, date_trunc('second', used_at) AS used_at, max_reads, "  \
     "max_writes FROM system.tokens"
@@ -19,7 +19,7 @@ static void put_literal(struct kl_buf *sql, const char *before, const char *text
 
 /* Expands a duration such as 30d or 12h to "30 days" or "12 hours". Any other string is copied unchanged, for the
  * server to parse. The caller frees the result. */
-static char *spell_duration(const char *text) {
+static char *expand_duration(const char *text) {
     static const char *const units[] = {"minutes", "hours", "days", "weeks"};
     size_t digits = strspn(text, "0123456789");
     for (size_t i = 0; digits > 0 && strlen(text) == digits + 1 && i < KL_LEN(units); i++) {
@@ -32,9 +32,9 @@ static char *spell_duration(const char *text) {
 
 /* Appends the CREATE TOKEN statement for the command-line options. */
 static void put_create(struct kl_buf *sql, const struct kl_token_options *o, const char *namespace_id) {
-    kl_autofree char *expires = o->expires != NULL ? spell_duration(o->expires) : NULL;
+    kl_autofree char *expires = o->expires != NULL ? expand_duration(o->expires) : NULL;
     struct kl_buf with = {0};
-    put_literal(sql, "CREATE TOKEN ", o->name != NULL ? o->name : USUAL_NAME);
+    put_literal(sql, "CREATE TOKEN ", o->name != NULL ? o->name : DEFAULT_NAME);
     put_literal(sql, " FOR USER ", o->user);
     put_literal(&with, ", SCOPE = ", o->scope);
     put_literal(&with, ", EXPIRES = ", expires);
@@ -55,7 +55,7 @@ static void put_create(struct kl_buf *sql, const struct kl_token_options *o, con
 
 static void put_cell(struct kl_buf *out, const char *before, const json_t *result, const char *name) {
     kl_buf_puts(out, before);
-    kl_cli__clean(out, kl_slice_str(json_string_value(kl_cli__cell(result, name))));
+    kl_cli__sanitize(out, kl_slice_str(json_string_value(kl_cli__cell(result, name))));
 }
 
 static void put_title(struct kl_buf *out, const char *title, bool color) {
@@ -63,7 +63,7 @@ static void put_title(struct kl_buf *out, const char *title, bool color) {
 }
 
 /* Appends ready-to-use configuration for common MCP clients, and a curl command that tests the token. */
-static void put_recipes(struct kl_buf *out, const char *server, const char *secret, bool color) {
+static void put_client_examples(struct kl_buf *out, const char *server, const char *secret, bool color) {
     put_title(out, "Claude Code", color);
     kl_buf_printf(out,
         "  claude mcp add --transport http kalam %s/mcp \\\n"
@@ -98,7 +98,7 @@ static bool show_token(struct kl_cli *cli, const json_t *result) {
     struct kl_err err = {0};
     if (secret == NULL || strspn(secret, letters) != strlen(secret)) {
         kl_fail(&err, KL_E_CORRUPT, "the server's response contains no valid token");
-        kl_cli__complain(cli, &err);
+        kl_cli__report_error(cli, &err);
         return false;
     }
     kl_cli__cell_text(kl_cli__cell(result, "expires_at"), KL_TYPE(TIMESTAMP), &until);
@@ -106,10 +106,10 @@ static bool show_token(struct kl_cli *cli, const json_t *result) {
     put_cell(&out, "' acts for ", result, "user_id");
     put_cell(&out, ", with the scope ", result, "scope");
     kl_buf_puts(&out, until.len > 0 ? ", until " : ", until it is dropped");
-    kl_cli__clean(&out, kl_slice_head(kl_buf_view(&until), sizeof("2026-01-01 10:00") - 1));
+    kl_cli__sanitize(&out, kl_slice_head(kl_buf_view(&until), sizeof("2026-01-01 10:00") - 1));
     kl_buf_printf(&out, "%s.\nThe secret is shown only once:\n\n  %s\n", until.len > 0 ? " UTC" : "", secret);
     kl_autofree char *server = kl_xprintf("%s://%s", url->tls ? "https" : "http", url->authority);
-    put_recipes(&out, server, secret, cli->color);
+    put_client_examples(&out, server, secret, cli->color);
     if (!isatty(STDOUT_FILENO)) {
         kl_buf_clear(&out);
         kl_buf_printf(&out, "%s\n", secret);

@@ -10,21 +10,21 @@
 #include <stdlib.h>
 #include <time.h>
 
-#define WAIT_S 20       /* maximum long-poll time of one request */
-#define BATCH 100       /* maximum number of messages per request */
-#define SHOWN_FIRST 10  /* number of existing messages that \tail shows first */
-#define AGAIN_MS 1000   /* delay before reconnecting */
-#define LOOK_MS 200     /* minimum polling interval when long polling is not possible */
-#define LOOK_EACH_MS 20 /* polling interval per partition, used if the total exceeds POLL_MS */
+#define WAIT_S 20                /* maximum long-poll time of one request */
+#define BATCH 100                /* maximum number of messages per request */
+#define TAIL_MESSAGES 10         /* number of existing messages that \tail shows first */
+#define RECONNECT_MS 1000        /* delay before reconnecting */
+#define POLL_MS 200              /* minimum polling interval when long polling is not possible */
+#define POLL_PER_PARTITION_MS 20 /* polling interval per partition, used if the total exceeds POLL_MS */
 
 struct feed {
     struct kl_cli *cli;
     const char *topic, *group, *from;
     char consumer[17];
     int64_t limit, shown, end_ms;
-    bool answered;    /* true after the first successful response; only then is a lost connection retried */
-    uint64_t *next;   /* next offset to read in each partition; used only without a group */
-    int n_partitions; /* number of partitions; 0 when consuming with a group */
+    bool was_connected; /* true after the first successful response; only then is a lost connection retried */
+    uint64_t *next;     /* next offset to read in each partition; used only without a group */
+    int n_partitions;   /* number of partitions; 0 when consuming with a group */
     struct kl_buf out;
 };
 
@@ -49,15 +49,15 @@ static void put_line(struct feed *f, const json_t *m, struct kl_slice payload) {
     }
     if (user != NULL) {
         kl_buf_puts(out, "  user=");
-        kl_cli__clean(out, kl_slice_str(kl_cli__user_name(f->cli, user)));
+        kl_cli__sanitize(out, kl_slice_str(kl_cli__user_name(f->cli, user)));
     }
     if (key != NULL && op != NULL && strcmp(op, "Publish") == 0) {
         /* the payload of a row change already contains the key */
         kl_buf_puts(out, "  key=");
-        kl_cli__clean(out, kl_slice_str(key));
+        kl_cli__sanitize(out, kl_slice_str(key));
     }
     kl_buf_puts(out, "  ");
-    kl_cli__clean(out, payload);
+    kl_cli__sanitize(out, payload);
     kl_buf_putc(out, '\n');
 }
 
@@ -109,7 +109,7 @@ static void show_message(struct feed *f, json_t *m) {
 /* ---- requests ---- */
 
 /* Converts an error response to an error. The body is {"error": text, "code": ...} or {"error": {"message": text}}. */
-static enum kl_rc take_refusal(const json_t *root, int status, struct kl_err *err) {
+static enum kl_rc response_error(const json_t *root, int status, struct kl_err *err) {
     const json_t *error = json_object_get(root, "error");
     const char *text = json_string_value(json_is_object(error) ? json_object_get(error, "message") : error);
     if (text != NULL) {
@@ -127,12 +127,12 @@ static enum kl_rc post(struct feed *f, const char *path, struct kl_buf *body, js
     KL_TRY(rc);
     json_t *root = json_loadb(response.body.ptr ? response.body.ptr : "", response.body.len, 0, NULL);
     if (response.status != 200 || root == NULL) {
-        rc = take_refusal(root, response.status, err);
+        rc = response_error(root, response.status, err);
         rc = response.status == 503 ? KL_E_IO : rc;
         json_decref(root);
         return rc;
     }
-    f->answered = true;
+    f->was_connected = true;
     *ret = root;
     return KL_OK;
 }
@@ -143,8 +143,8 @@ static int64_t wait_seconds(const struct feed *f) {
         return 0;
     }
     int64_t left_ms = f->end_ms - kl_clock_mono_ms(), timeout_ms = f->cli->o.timeout_ms;
-    int64_t most = timeout_ms > 0 ? KL_MIN(timeout_ms / 2000, WAIT_S) : WAIT_S;
-    return KL_MAX(KL_MIN(left_ms / 1000, most), 0);
+    int64_t max_wait_s = timeout_ms > 0 ? KL_MIN(timeout_ms / 2000, WAIT_S) : WAIT_S;
+    return KL_MAX(KL_MIN(left_ms / 1000, max_wait_s), 0);
 }
 
 /* Requests up to `limit` messages from a partition, or from any partition if `partition` is -1. `start` is the starting
@@ -156,26 +156,26 @@ static enum kl_rc consume(
                                           .group_id = kl_slice_str(f->group),
                                           .consumer_id = kl_slice_str(f->consumer),
                                           .start = kl_slice_str(start),
-                                          .partition_id = {.given = partition >= 0, .value = partition},
-                                          .limit = {.given = true, .value = limit},
-                                          .timeout_seconds = {.given = true, .value = wait_s}});
+                                          .partition_id = {.present = partition >= 0, .value = partition},
+                                          .limit = {.present = true, .value = limit},
+                                          .timeout_seconds = {.present = true, .value = wait_s}});
     return post(f, "/v1/api/topics/consume", &body, ret, err);
 }
 
-static int64_t room(const struct feed *f) { return f->limit > 0 ? KL_MIN(f->limit - f->shown, BATCH) : BATCH; }
+static int64_t batch_limit(const struct feed *f) { return f->limit > 0 ? KL_MIN(f->limit - f->shown, BATCH) : BATCH; }
 
-static void show_messages(struct feed *f, const json_t *answer) {
+static void show_messages(struct feed *f, const json_t *result) {
     size_t i;
     json_t *m;
-    json_array_foreach(json_object_get(answer, "messages"), i, m) { show_message(f, m); }
+    json_array_foreach(json_object_get(result, "messages"), i, m) { show_message(f, m); }
     kl_cli__print(f->cli, &f->out);
 }
 
 /* ---- with a consumer group ---- */
 
 /* Acknowledges the messages of a response, with one request for each run of messages from the same partition. */
-static enum kl_rc acknowledge(struct feed *f, const json_t *answer, struct kl_err *err) {
-    const json_t *messages = json_object_get(answer, "messages");
+static enum kl_rc acknowledge(struct feed *f, const json_t *result, struct kl_err *err) {
+    const json_t *messages = json_object_get(result, "messages");
     for (size_t i = 0, n = json_array_size(messages); i < n; i++) {
         const json_t *m = json_array_get(messages, i), *next = json_array_get(messages, i + 1);
         int64_t partition = json_integer_value(json_object_get(m, "partition_id"));
@@ -188,20 +188,20 @@ static enum kl_rc acknowledge(struct feed *f, const json_t *answer, struct kl_er
         kl_msg_put_topic_ack_request(&body, &(struct kl_msg_topic_ack_request){.topic_id = kl_slice_str(f->topic),
                                                 .group_id = kl_slice_str(f->group),
                                                 .consumer_id = kl_slice_str(f->consumer),
-                                                .partition_id = {.given = true, .value = partition},
-                                                .upto_offset = {.given = true, .value = offset}});
+                                                .partition_id = {.present = true, .value = partition},
+                                                .upto_offset = {.present = true, .value = offset}});
         KL_TRY(post(f, "/v1/api/topics/ack", &body, &done, err));
         json_decref(done);
     }
     return KL_OK;
 }
 
-static enum kl_rc work(struct feed *f, struct kl_err *err) {
-    json_t *answer = NULL;
-    KL_TRY(consume(f, -1, f->from, room(f), wait_seconds(f), &answer, err));
-    show_messages(f, answer);
-    enum kl_rc rc = f->cli->out_failed ? KL_OK : acknowledge(f, answer, err);
-    json_decref(answer);
+static enum kl_rc consume_in_group(struct feed *f, struct kl_err *err) {
+    json_t *result = NULL;
+    KL_TRY(consume(f, -1, f->from, batch_limit(f), wait_seconds(f), &result, err));
+    show_messages(f, result);
+    enum kl_rc rc = f->cli->out_failed ? KL_OK : acknowledge(f, result, err);
+    json_decref(result);
     return rc;
 }
 
@@ -226,7 +226,7 @@ static bool find_topic(struct feed *f, char **ret_name) {
 
 /* Sets the first offset to read in a partition, from --from or else a few messages before the end. */
 static enum kl_rc find_start(struct feed *f, int partition, struct kl_err *err) {
-    json_t *answer = NULL;
+    json_t *result = NULL;
     if (f->from != NULL && f->from[0] == '{') {
         if (!kl_parse_u64(kl_slice(f->from + 10, strlen(f->from) - 11), &f->next[partition])) {
             return kl_fail(err, KL_E_INVALID_INPUT, "--from is out of range");
@@ -236,23 +236,23 @@ static enum kl_rc find_start(struct feed *f, int partition, struct kl_err *err) 
     if (f->from != NULL && strcmp(f->from, "\"Earliest\"") == 0) {
         return KL_OK;
     }
-    KL_TRY(consume(f, partition, "\"Latest\"", 1, 0, &answer, err));
-    uint64_t end = (uint64_t)json_integer_value(json_object_get(answer, "next_offset"));
-    uint64_t before = f->from != NULL ? 0 : (uint64_t)KL_MAX(SHOWN_FIRST / f->n_partitions, 1);
+    KL_TRY(consume(f, partition, "\"Latest\"", 1, 0, &result, err));
+    uint64_t end = (uint64_t)json_integer_value(json_object_get(result, "next_offset"));
+    uint64_t before = f->from != NULL ? 0 : (uint64_t)KL_MAX(TAIL_MESSAGES / f->n_partitions, 1);
     f->next[partition] = end > before ? end - before : 0;
-    json_decref(answer);
+    json_decref(result);
     return KL_OK;
 }
 
-static enum kl_rc look(struct feed *f, struct kl_err *err) {
-    for (int i = 0; i < f->n_partitions && room(f) > 0; i++) {
+static enum kl_rc poll_partitions(struct feed *f, struct kl_err *err) {
+    for (int i = 0; i < f->n_partitions && batch_limit(f) > 0; i++) {
         char start[48];
-        json_t *answer = NULL;
+        json_t *result = NULL;
         snprintf(start, sizeof(start), "{\"Offset\":%llu}", (unsigned long long)f->next[i]);
-        KL_TRY(consume(f, i, start, room(f), wait_seconds(f), &answer, err));
-        show_messages(f, answer);
-        f->next[i] = (uint64_t)json_integer_value(json_object_get(answer, "next_offset"));
-        json_decref(answer);
+        KL_TRY(consume(f, i, start, batch_limit(f), wait_seconds(f), &result, err));
+        show_messages(f, result);
+        f->next[i] = (uint64_t)json_integer_value(json_object_get(result, "next_offset"));
+        json_decref(result);
     }
     return KL_OK;
 }
@@ -266,15 +266,15 @@ static enum kl_rc follow(struct feed *f, struct kl_err *err) {
     for (int i = 0; rc == KL_OK && i < f->n_partitions; i++) {
         rc = find_start(f, i, err);
     }
-    while (rc == KL_OK && !f->cli->out_failed && room(f) > 0 && kl_clock_mono_ms() < f->end_ms) {
+    while (rc == KL_OK && !f->cli->out_failed && batch_limit(f) > 0 && kl_clock_mono_ms() < f->end_ms) {
         int64_t before = f->shown;
-        rc = f->group != NULL ? work(f, err) : look(f, err);
+        rc = f->group != NULL ? consume_in_group(f, err) : poll_partitions(f, err);
         if (rc == KL_OK && f->shown == before && wait_seconds(f) == 0) {
-            rc = kl_cli__rest(KL_MAX(LOOK_MS, LOOK_EACH_MS * f->n_partitions)) ? KL_OK : KL_E_CANCELLED;
+            rc = kl_cli__sleep(KL_MAX(POLL_MS, POLL_PER_PARTITION_MS * f->n_partitions)) ? KL_OK : KL_E_CANCELLED;
         }
-        if (rc == KL_E_IO && f->answered) {
+        if (rc == KL_E_IO && f->was_connected) {
             fprintf(stderr, "kalam: %s; reconnecting\n", err->msg);
-            rc = kl_cli__rest(AGAIN_MS) ? KL_OK : KL_E_CANCELLED;
+            rc = kl_cli__sleep(RECONNECT_MS) ? KL_OK : KL_E_CANCELLED;
         }
     }
     return rc;
@@ -302,7 +302,7 @@ static bool run_feed(struct feed *f) {
             fputc('\n', stdout);
         }
     } else if (rc != KL_OK) {
-        kl_cli__complain(f->cli, &err);
+        kl_cli__report_error(f->cli, &err);
     }
     free(f->next);
     free(name);
@@ -313,7 +313,7 @@ bool kl_cli__tail(struct kl_cli *cli, struct kl_slice topic) {
     if (topic.len == 0) {
         struct kl_err err;
         kl_fail(&err, KL_E_INVALID_INPUT, "\\tail requires a topic name");
-        kl_cli__complain(cli, &err);
+        kl_cli__report_error(cli, &err);
         return false;
     }
     char *name = kl_xprintf("%.*s", KL_FMT(topic));

@@ -39,10 +39,10 @@ static json_t *read_columns(const json_t *text) {
 }
 
 static bool is_wanted(const struct kl_cli *cli, const char *ns) {
-    static const char *const servers[] = {"system", "information_schema", "dba"};
+    static const char *const system_namespaces[] = {"system", "information_schema", "dba"};
     const char *only = cli->o.types.namespace_id;
-    for (size_t i = 0; i < KL_LEN(servers); i++) {
-        if (strcmp(ns, servers[i]) == 0) {
+    for (size_t i = 0; i < KL_LEN(system_namespaces); i++) {
+        if (strcmp(ns, system_namespaces[i]) == 0) {
             return false;
         }
     }
@@ -63,7 +63,7 @@ static int by_name(const void *a, const void *b) {
     return strcmp(((const struct kl_types_table *)a)->qualified, ((const struct kl_types_table *)b)->qualified);
 }
 
-static char *lengthen(char *name) {
+static char *append_underscore(char *name) {
     char *longer = kl_xprintf("%s_", name);
     free(name);
     return longer;
@@ -75,7 +75,7 @@ static char *name_new_type(const struct kl_types *t, const char *type) {
     char *name = kl_xprintf("%sNew", type);
     for (size_t i = 0; i < t->n_tables; i++) {
         if (strcmp(t->tables[i].type, name) == 0) {
-            name = lengthen(name);
+            name = append_underscore(name);
             i = (size_t)-1; /* restart the search */
         }
     }
@@ -89,7 +89,7 @@ static void name_tables(struct kl_types *t) {
         char *name = kl_types__variable(t->tables[i].qualified);
         for (size_t k = 0; k < i; k++) {
             if (strcmp(t->tables[k].variable, name) == 0) {
-                name = lengthen(name);
+                name = append_underscore(name);
                 k = (size_t)-1; /* restart the search */
             }
         }
@@ -140,13 +140,13 @@ static enum kl_rc read_tables(struct work *w, struct kl_err *err) {
 
 /* ---- queries ---- */
 
-static void take_query(void *ctx, struct kl_slice sql, struct kl_slice type, unsigned line) {
+static void add_query(void *ctx, struct kl_slice sql, struct kl_slice type, unsigned line) {
     struct work *w = ctx;
     struct kl_types *t = &w->types;
     t->queries = kl_xrealloc(t->queries, (t->n_queries + 1) * sizeof(*t->queries));
     t->queries[t->n_queries++] = (struct kl_types_query){.sql = kl_xprintf("%.*s", KL_FMT(sql)),
         .type = type.len > 0 ? kl_xprintf("%.*s", KL_FMT(type)) : NULL,
-        .place = kl_xprintf("%s:%u", w->file, line)};
+        .location = kl_xprintf("%s:%u", w->file, line)};
 }
 
 /* Reads a source file and collects the queries in it. */
@@ -172,7 +172,7 @@ static enum kl_rc read_file(void *ctx, const char *path, struct kl_err *err) {
     fclose(f);
     if (rc == KL_OK) {
         w->file = path;
-        kl_types__find(kl_buf_view(&text), take_query, w);
+        kl_types__find(kl_buf_view(&text), add_query, w);
     }
     kl_buf_deinit(&text);
     return rc;
@@ -180,7 +180,7 @@ static enum kl_rc read_file(void *ctx, const char *path, struct kl_err *err) {
 
 /* Sets q->schema by running the query's probe on the server. All parameters are NULL, except that a LIMIT parameter is
  * 0. */
-static enum kl_rc ask_schema(struct kl_cli *cli, struct kl_types_query *q, struct kl_err *err) {
+static enum kl_rc fetch_schema(struct kl_cli *cli, struct kl_types_query *q, struct kl_err *err) {
     struct kl_types_probe probe;
     struct kl_reply reply = {0};
     struct kl_buf params = {0};
@@ -197,7 +197,7 @@ static enum kl_rc ask_schema(struct kl_cli *cli, struct kl_types_query *q, struc
         const struct kl_query query = {.sql = kl_buf_view(&probe.sql), .params_json = kl_buf_view(&params)};
         rc = kl_client_query(cli->client, &query, &reply, err);
         if (rc == KL_OK && reply.failed) {
-            rc = kl_fail(err, KL_E_INVALID_SQL, "%s: %s", q->place, reply.message);
+            rc = kl_fail(err, KL_E_INVALID_SQL, "%s: %s", q->location, reply.message);
         }
         q->schema = json_incref(json_object_get(json_array_get(reply.results, 0), "schema"));
     }
@@ -210,7 +210,7 @@ static enum kl_rc ask_schema(struct kl_cli *cli, struct kl_types_query *q, struc
 static void free_query(struct kl_types_query *q) {
     free(q->sql);
     free(q->type);
-    free(q->place);
+    free(q->location);
     json_decref(q->schema);
 }
 
@@ -238,7 +238,7 @@ static void drop_known_types(struct kl_types *t) {
 
 /* Sorts the queries and removes duplicates that have the same text and type name. Fails if two different queries use
  * the same type name. */
-static enum kl_rc tidy_queries(struct kl_types *t, struct kl_err *err) {
+static enum kl_rc dedupe_queries(struct kl_types *t, struct kl_err *err) {
     size_t n = 0;
     drop_known_types(t);
     if (t->n_queries > 0) {
@@ -256,7 +256,7 @@ static enum kl_rc tidy_queries(struct kl_types *t, struct kl_err *err) {
         for (size_t k = 0; k < i && t->queries[i].type != NULL; k++) {
             if (t->queries[k].type != NULL && strcmp(t->queries[k].type, t->queries[i].type) == 0) {
                 return kl_fail(err, KL_E_INVALID_INPUT, "%s: type name \"%s\" is already used by another query at %s",
-                    t->queries[i].place, t->queries[i].type, t->queries[k].place);
+                    t->queries[i].location, t->queries[i].type, t->queries[k].location);
             }
         }
     }
@@ -267,12 +267,12 @@ static enum kl_rc find_queries(struct work *w, struct kl_err *err) {
     for (size_t i = 0; i < w->cli->o.types.n_queries; i++) {
         KL_TRY(kl_types__each_file(w->cli->o.types.queries[i], read_file, w, err));
     }
-    return tidy_queries(&w->types, err);
+    return dedupe_queries(&w->types, err);
 }
 
-static enum kl_rc ask_schemas(struct work *w, struct kl_err *err) {
+static enum kl_rc fetch_schemas(struct work *w, struct kl_err *err) {
     for (size_t i = 0; i < w->types.n_queries; i++) {
-        KL_TRY(ask_schema(w->cli, &w->types.queries[i], err));
+        KL_TRY(fetch_schema(w->cli, &w->types.queries[i], err));
     }
     return KL_OK;
 }
@@ -300,15 +300,15 @@ static enum kl_rc write_file(const char *path, struct kl_slice text, struct kl_e
     if (has_text(path, text)) {
         return KL_OK;
     }
-    char *beside = kl_xprintf("%s.%d.tmp", path, (int)getpid());
-    FILE *f = fopen(beside, "we");
+    char *temp_path = kl_xprintf("%s.%d.tmp", path, (int)getpid());
+    FILE *f = fopen(temp_path, "we");
     bool ok = f != NULL && fwrite(text.ptr, 1, text.len, f) == text.len;
-    ok = (f == NULL || fclose(f) == 0) && ok && rename(beside, path) == 0;
+    ok = (f == NULL || fclose(f) == 0) && ok && rename(temp_path, path) == 0;
     enum kl_rc rc = ok ? KL_OK : kl_fail(err, KL_E_IO, "%s: %s", path, strerror(errno));
     if (!ok) {
-        unlink(beside);
+        unlink(temp_path);
     }
-    free(beside);
+    free(temp_path);
     return rc;
 }
 
@@ -328,7 +328,7 @@ static void print_types(const struct kl_cli *cli, const struct kl_types *t, stru
 
 /* Returns true if the tables and query texts have the same hash as in the previous run, in which case the output would
  * not change. Updates *seen. */
-static bool is_same(const struct work *w, uint64_t *seen) {
+static bool is_unchanged(const struct work *w, uint64_t *seen) {
     struct kl_buf out = {0};
     kl_types__typescript(&w->types, &out);
     uint64_t now = kl_slice_hash(kl_buf_view(&out)), last = *seen;
@@ -343,10 +343,10 @@ static enum kl_rc write_types(struct work *w, uint64_t *seen, struct kl_err *err
     struct kl_buf out = {0};
     KL_TRY(read_tables(w, err));
     KL_TRY(find_queries(w, err));
-    if (is_same(w, seen)) {
+    if (is_unchanged(w, seen)) {
         return KL_OK;
     }
-    KL_TRY(ask_schemas(w, err));
+    KL_TRY(fetch_schemas(w, err));
     print_types(w->cli, &w->types, &out);
     enum kl_rc rc = KL_OK;
     if (out.failed) {
@@ -378,16 +378,16 @@ static enum kl_rc write_once(struct kl_cli *cli, uint64_t *seen, struct kl_err *
 }
 
 bool kl_cli__types(struct kl_cli *cli) {
-    struct kl_err err, said = {0};
+    struct kl_err err, previous = {0};
     uint64_t seen = 0;
     enum kl_rc rc;
     do {
         rc = write_once(cli, &seen, &err);
         seen = rc == KL_OK ? seen : 0;
-        if (rc != KL_OK && strcmp(err.msg, said.msg) != 0) { /* do not repeat the previous error */
-            kl_cli__complain(cli, &err);
+        if (rc != KL_OK && strcmp(err.msg, previous.msg) != 0) { /* do not repeat the previous error */
+            kl_cli__report_error(cli, &err);
         }
-        said = err;
-    } while (cli->o.types.watch && kl_cli__rest(WATCH_MS));
+        previous = err;
+    } while (cli->o.types.watch && kl_cli__sleep(WATCH_MS));
     return rc == KL_OK;
 }

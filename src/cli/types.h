@@ -21,7 +21,7 @@ static inline bool kl_types__is_view(const struct kl_types_table *t) { return st
 struct kl_types_query {
     char *sql;      /* query text, with $1, $2, ... for interpolated values */
     char *type;     /* the Name in client.sql<Name>; NULL if the query has no type name */
-    char *place;    /* source location, as file:line */
+    char *location; /* source location, as file:line */
     json_t *schema; /* result schema; NULL if the query returns no rows or its columns are unknown */
     bool unknown;   /* true if the result columns cannot be determined without side effects */
 };
@@ -54,9 +54,9 @@ void kl_types__comment(struct kl_buf *out, const char *indent, const char *text)
 /* ---- queries in source files (types_find.c) ---- */
 /* Callback for each query found in a source file. `type` is the Name in sql<Name>, or empty. The slices are valid only
  * during the call. */
-typedef void kl_types_take(void *ctx, struct kl_slice sql, struct kl_slice type, unsigned line);
+typedef void kl_types_query_fn(void *ctx, struct kl_slice sql, struct kl_slice type, unsigned line);
 /* Calls `on_query` for each query in a source file, such as x.sql`...` or x.sql<Name>`...`. Performs no I/O. */
-void kl_types__find(struct kl_slice source, kl_types_take *take, void *ctx);
+void kl_types__find(struct kl_slice source, kl_types_query_fn *on_query, void *ctx);
 /* Returns true if a path matches a glob pattern. * matches within one directory, ** matches any number of directories,
  * and ? matches one character. */
 bool kl_types__matches(const char *pattern, const char *path);

@@ -142,7 +142,7 @@ static const char *find_call(const char *at, const char *end) {
     return NULL;
 }
 
-void kl_types__find(struct kl_slice source, kl_types_take *take, void *ctx) {
+void kl_types__find(struct kl_slice source, kl_types_query_fn *on_query, void *ctx) {
     const char *at = source.ptr, *end = source.ptr + source.len;
     const char *counted = at;
     unsigned line = 1, n;
@@ -159,7 +159,7 @@ void kl_types__find(struct kl_slice source, kl_types_take *take, void *ctx) {
             line += *counted == '\n';
         }
         if (sql.len > 0) {
-            take(ctx, kl_slice_trim(kl_buf_view(&sql)), type, line);
+            on_query(ctx, kl_slice_trim(kl_buf_view(&sql)), type, line);
         }
     }
     kl_buf_deinit(&sql);
@@ -183,8 +183,8 @@ bool kl_types__matches(const char *pattern, const char *path) {
             return *pattern == '\0';
         }
         if (*pattern == '*') {
-            size_t most = strcspn(path, "/");
-            for (size_t n = 0; n <= most; n++) {
+            size_t max_len = strcspn(path, "/");
+            for (size_t n = 0; n <= max_len; n++) {
                 if (kl_types__matches(pattern + 1, path + n)) {
                     return true;
                 }
@@ -204,7 +204,7 @@ struct walk {
     void *ctx;
 };
 
-static enum kl_rc walk_folder(const struct walk *w, const char *folder, int depth, struct kl_err *err);
+static enum kl_rc walk_directory(const struct walk *w, const char *dir, int depth, struct kl_err *err);
 
 static enum kl_rc walk_entry(const struct walk *w, const char *path, int depth, struct kl_err *err) {
     struct stat st;
@@ -212,16 +212,16 @@ static enum kl_rc walk_entry(const struct walk *w, const char *path, int depth, 
         return KL_OK; /* the file was deleted during the scan */
     }
     if (S_ISDIR(st.st_mode)) {
-        return walk_folder(w, path, depth + 1, err);
+        return walk_directory(w, path, depth + 1, err);
     }
     return kl_types__matches(w->pattern, path) ? w->visit(w->ctx, path, err) : KL_OK;
 }
 
 /* Visits the matching files in a directory and its subdirectories, in alphabetical order and up to DEPTH_MAX levels
  * deep. */
-static enum kl_rc walk_folder(const struct walk *w, const char *folder, int depth, struct kl_err *err) {
+static enum kl_rc walk_directory(const struct walk *w, const char *dir, int depth, struct kl_err *err) {
     struct dirent **entries;
-    const char *dir_name = folder[0] ? folder : ".";
+    const char *dir_name = dir[0] ? dir : ".";
     if (depth >= DEPTH_MAX) {
         return KL_OK;
     }
@@ -233,8 +233,8 @@ static enum kl_rc walk_folder(const struct walk *w, const char *folder, int dept
     for (int i = 0; i < n; i++) {
         const char *name = entries[i]->d_name;
         if (rc == KL_OK && name[0] != '.' && strcmp(name, "node_modules") != 0) {
-            bool slash = folder[0] && folder[strlen(folder) - 1] != '/';
-            char *path = kl_xprintf("%s%s%s", folder, slash ? "/" : "", name);
+            bool slash = dir[0] && dir[strlen(dir) - 1] != '/';
+            char *path = kl_xprintf("%s%s%s", dir, slash ? "/" : "", name);
             rc = walk_entry(w, path, depth, err);
             free(path);
         }
@@ -251,8 +251,8 @@ enum kl_rc kl_types__each_file(const char *pattern,
     while (n > 0 && pattern[n - 1] != '/') { /* start at the deepest directory that has no wildcard */
         n--;
     }
-    char *folder = kl_xprintf("%.*s", (int)n, pattern);
-    enum kl_rc rc = walk_folder(&w, folder, 0, err);
-    free(folder);
+    char *dir = kl_xprintf("%.*s", (int)n, pattern);
+    enum kl_rc rc = walk_directory(&w, dir, 0, err);
+    free(dir);
     return rc;
 }

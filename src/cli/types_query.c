@@ -107,11 +107,11 @@ static unsigned read_param(struct kl_slice s) {
 }
 
 static unsigned count_params(struct kl_slice sql) {
-    unsigned most = 0;
+    unsigned highest = 0;
     for (size_t i = 0; i < sql.len; i++) {
-        most = KL_MAX(most, read_param(kl_slice_from(sql, i)));
+        highest = KL_MAX(highest, read_param(kl_slice_from(sql, i)));
     }
-    return most;
+    return highest;
 }
 
 static void probe_select(struct kl_slice sql, struct kl_types_probe *ret) {

@@ -1,5 +1,5 @@
 /* Generates a JSON Schema for each table. It describes rows in the JSON form that the server sends (see Types in
- * docs/sql.md). `required` lists the columns that an INSERT must provide. */
+ * docs/reference/types.md). `required` lists the columns that an INSERT must provide. */
 #include "cli/types.h"
 
 /* Appends the JSON Schema keywords that describe a column type. */

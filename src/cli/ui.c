@@ -8,7 +8,7 @@
 
 /* ---- one-time login code ---- */
 
-static enum kl_rc refused(const struct kl_client_response *response, struct kl_err *err) {
+static enum kl_rc response_error(const struct kl_client_response *response, struct kl_err *err) {
     json_t *body = json_loadb(response->body.ptr ? response->body.ptr : "", response->body.len, 0, NULL);
     const char *message = json_string_value(json_object_get(body, "message"));
     kl_fail(
@@ -18,15 +18,15 @@ static enum kl_rc refused(const struct kl_client_response *response, struct kl_e
 }
 
 /* Checks that the server has a console, requests a login code, and writes the console URL with that code to `ret`. */
-static enum kl_rc get_address(struct kl_cli *cli, char *ret, size_t size, struct kl_err *err) {
+static enum kl_rc get_login_url(struct kl_cli *cli, char *ret, size_t size, struct kl_err *err) {
     struct kl_client_response response;
     KL_TRY(kl_client_request(cli->client, "GET", "/ui/", KL_SLICE_NONE, &response, err));
     if (response.status != 200) {
-        return refused(&response, err);
+        return response_error(&response, err);
     }
     KL_TRY(kl_client_post(cli->client, "/v1/api/auth/code", KL_S("{}"), &response, err));
     if (response.status != 200) {
-        return refused(&response, err);
+        return response_error(&response, err);
     }
     json_t *body = json_loadb(response.body.ptr, response.body.len, 0, NULL);
     const char *code = json_string_value(json_object_get(body, "code"));
@@ -42,8 +42,8 @@ static enum kl_rc get_address(struct kl_cli *cli, char *ret, size_t size, struct
 bool kl_cli__ui(struct kl_cli *cli) {
     char address[400];
     struct kl_err err = {0};
-    if (get_address(cli, address, sizeof address, &err) != KL_OK) {
-        kl_cli__complain(cli, &err);
+    if (get_login_url(cli, address, sizeof address, &err) != KL_OK) {
+        kl_cli__report_error(cli, &err);
         return false;
     }
     struct kl_buf out = {0};

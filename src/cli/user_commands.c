@@ -23,7 +23,7 @@ static bool check_account(struct kl_cli *cli, const char *id) {
         struct kl_err err = {0};
         kl_fail(&err, KL_E_NOT_FOUND, "user \"%s\" does not exist", id);
         kl_err_hint(&err, "Use \"kalam show-users\" to list the accounts.");
-        kl_cli__complain(cli, &err);
+        kl_cli__report_error(cli, &err);
         ok = false;
     }
     kl_reply_deinit(&reply);

@@ -11,7 +11,7 @@
 /* Fetches the session's own account if necessary, and returns true if it can read system.users. */
 static bool is_admin(struct kl_cli *cli) {
     if (cli->role == NULL) {
-        kl_cli__describe(cli);
+        kl_cli__fetch_session_info(cli);
     }
     return cli->role != NULL && (strcmp(cli->role, "dba") == 0 || strcmp(cli->role, "system") == 0);
 }
@@ -26,17 +26,18 @@ static const char *text_at(const json_t *row, size_t i) { return json_string_val
 
 /* Chooses among the accounts whose id or address is `id_or_email`. An id takes precedence. Addresses are not unique,
  * and guessing could delete the wrong account, so several matches are an error. */
-static enum kl_rc choose_account(const json_t *rows, const char *given, const char **ret, struct kl_err *err) {
+static enum kl_rc choose_account(const json_t *rows, const char *id_or_email, const char **ret, struct kl_err *err) {
     const json_t *row;
     size_t i;
-    *ret = given;
+    *ret = id_or_email;
     json_array_foreach(rows, i, row) {
-        if (text_at(row, 0) == NULL || strcmp(text_at(row, 0), given) == 0) {
+        if (text_at(row, 0) == NULL || strcmp(text_at(row, 0), id_or_email) == 0) {
             return KL_OK;
         }
     }
     if (json_array_size(rows) > 1) {
-        kl_fail(err, KL_E_INVALID_INPUT, "%zu accounts have the email address \"%s\"", json_array_size(rows), given);
+        kl_fail(
+            err, KL_E_INVALID_INPUT, "%zu accounts have the email address \"%s\"", json_array_size(rows), id_or_email);
         kl_err_hint(err, "Specify the user id instead. Use \"kalam show-users\" to list the accounts.");
         return KL_E_INVALID_INPUT;
     }
@@ -46,26 +47,27 @@ static enum kl_rc choose_account(const json_t *rows, const char *given, const ch
     return KL_OK;
 }
 
-char *kl_cli__user_id(struct kl_cli *cli, const char *given) {
+char *kl_cli__user_id(struct kl_cli *cli, const char *id_or_email) {
     struct kl_reply reply = {0};
     struct kl_buf sql = {0};
     struct kl_err err = {0};
     const char *id = NULL;
-    if (strchr(given, '@') == NULL) {
-        return kl_xstrdup(given);
+    if (strchr(id_or_email, '@') == NULL) {
+        return kl_xstrdup(id_or_email);
     }
     if (!is_admin(cli)) {
-        bool is_own = cli->user != NULL && cli->email != NULL && kl_slice_ieq_str(kl_slice_str(given), cli->email);
-        return kl_xstrdup(is_own ? cli->user : given);
+        bool is_own =
+            cli->user != NULL && cli->email != NULL && kl_slice_ieq_str(kl_slice_str(id_or_email), cli->email);
+        return kl_xstrdup(is_own ? cli->user : id_or_email);
     }
     kl_buf_puts(&sql, "SELECT user_id FROM system.users WHERE user_id = ");
-    kl_text_to_sql(kl_slice_str(given), &sql);
+    kl_text_to_sql(kl_slice_str(id_or_email), &sql);
     kl_buf_puts(&sql, " OR lower(email) = lower(");
-    kl_text_to_sql(kl_slice_str(given), &sql);
+    kl_text_to_sql(kl_slice_str(id_or_email), &sql);
     kl_buf_puts(&sql, ")");
     kl_buf_putc(&sql, '\0');
-    if (kl_cli__fetch(cli, sql.data, &reply) && choose_account(rows_of(&reply), given, &id, &err) != KL_OK) {
-        kl_cli__complain(cli, &err);
+    if (kl_cli__fetch(cli, sql.data, &reply) && choose_account(rows_of(&reply), id_or_email, &id, &err) != KL_OK) {
+        kl_cli__report_error(cli, &err);
         id = NULL;
     }
     char *copy = id != NULL ? kl_xstrdup(id) : NULL;

@@ -28,7 +28,7 @@ struct watch {
     json_t *all;    /* all columns from the latest acknowledgment, including hidden ones */
     json_t *order;  /* sort keys of the query; NULL to show rows in arrival order */
     json_t *first;  /* initial rows, buffered until all have arrived and can be sorted */
-    bool csv_header, said_live;
+    bool csv_header, was_live;
     size_t first_rows;
     int used; /* terminal columns used on the current output line */
     struct kl_buf out;
@@ -86,13 +86,13 @@ static void put_member(struct kl_buf *out, const char *key, const json_t *value)
     }
 }
 
-static bool only_sorts(const json_t *column) { return json_is_true(json_object_get(column, "hidden")); }
+static bool is_sort_only(const json_t *column) { return json_is_true(json_object_get(column, "hidden")); }
 
 static void put_columns(struct watch *w, const json_t *schema) {
     size_t c;
     json_t *column, *selected = json_array();
     json_array_foreach(schema, c, column) {
-        if (!only_sorts(column)) {
+        if (!is_sort_only(column)) {
             json_array_append(selected, column);
         }
     }
@@ -104,7 +104,7 @@ static void put_rows(struct watch *w, const char *key, json_t *rows) {
     size_t c, r;
     json_t *column, *row;
     json_array_foreach(w->all, c, column) {
-        if (only_sorts(column)) {
+        if (is_sort_only(column)) {
             json_array_foreach(rows, r, row) {
                 json_object_del(row, json_string_value(json_object_get(column, "name")));
             }
@@ -182,8 +182,8 @@ static int value_limit(struct watch *w) { return kl_cli__terminal_width(w->cli) 
 
 static void put_text(struct watch *w, struct kl_slice text) {
     struct kl_buf clean = {0};
-    kl_cli__clean(&clean, text);
-    kl_cli__cut(&w->out, kl_buf_view(&clean), value_limit(w));
+    kl_cli__sanitize(&clean, text);
+    kl_cli__truncate(&w->out, kl_buf_view(&clean), value_limit(w));
     kl_buf_deinit(&clean);
 }
 
@@ -243,13 +243,13 @@ static void put_stamp(struct watch *w, char sign, const char *color) {
 /* Moves the output from offset `at` to a new, indented line if it does not fit on the current line but fits on a new
  * one. */
 static void fit_line(struct watch *w, size_t at) {
-    int room = kl_cli__terminal_width(w->cli), width = 0;
-    if (w->out.failed || room == 0) {
+    int max_width = kl_cli__terminal_width(w->cli), width = 0;
+    if (w->out.failed || max_width == 0) {
         return;
     }
     width = kl_cli__width(kl_slice(w->out.data + at, w->out.len - at));
     w->used += width;
-    if (w->used > room && width <= room - STAMP_COLUMNS) {
+    if (w->used > max_width && width <= max_width - STAMP_COLUMNS) {
         char *text =
             kl_xprintf("%.*s", (int)(w->out.len - at - 2), w->out.data + at + 2); /* drop the two leading spaces */
         w->out.len = at;
@@ -265,7 +265,7 @@ static void fit_line(struct watch *w, size_t at) {
 static void put_column(struct watch *w, const json_t *column, const json_t *old, const json_t *now) {
     size_t at = w->out.len;
     kl_buf_puts(&w->out, "  ");
-    kl_cli__clean(&w->out, kl_slice_str(json_string_value(json_object_get(column, "name"))));
+    kl_cli__sanitize(&w->out, kl_slice_str(json_string_value(json_object_get(column, "name"))));
     if (old != NULL) {
         struct kl_buf before = {0}, after = {0};
         value_text(old, column, &before);
@@ -333,7 +333,7 @@ static void line_event(struct watch *w, const struct kl_live_event *e) {
 
 /* Returns a new reference to the initial rows that can be shown now. Rows of a sorted query are buffered until the last
  * batch arrives. */
-static json_t *take_rows(struct watch *w, const struct kl_live_event *e) {
+static json_t *rows_to_show(struct watch *w, const struct kl_live_event *e) {
     if (w->order == NULL) {
         return json_incref(e->rows);
     }
@@ -341,14 +341,14 @@ static json_t *take_rows(struct watch *w, const struct kl_live_event *e) {
     if (!e->ready) {
         return json_array();
     }
-    json_t *sorted = kl_cli__in_order(w->first, w->all, w->order);
+    json_t *sorted = kl_cli__sort_rows(w->first, w->all, w->order);
     json_array_clear(w->first);
     return sorted;
 }
 
 /* Appends a batch of initial rows as a table, and the total row count after the last batch. */
 static void rows_event(struct watch *w, const struct kl_live_event *e) {
-    json_t *shown = take_rows(w, e);
+    json_t *shown = rows_to_show(w, e);
     w->first_rows += json_array_size(e->rows);
     if (json_array_size(shown) > 0) {
         json_t *rows = as_arrays(w->schema, shown);
@@ -359,14 +359,14 @@ static void rows_event(struct watch *w, const struct kl_live_event *e) {
     json_decref(shown);
     if (e->ready) {
         kl_buf_printf(&w->out, "(%zu row%s", w->first_rows, w->first_rows == 1 ? "" : "s");
-        if (w->said_live) {
+        if (w->was_live) {
             kl_buf_puts(&w->out, "; live again)\n");
         } else if (w->cli->interactive) {
             kl_buf_puts(&w->out, "; live now, press Ctrl+C to stop)\n");
         } else {
             kl_buf_puts(&w->out, "; live now)\n");
         }
-        w->said_live = true;
+        w->was_live = true;
         w->first_rows = 0;
     }
 }
@@ -415,7 +415,7 @@ static void show_event(struct watch *w, const struct kl_live_event *e) {
 
 /* Discards input that was typed during a live query, and prints a notice. Otherwise Ctrl+C would discard it
  * silently. */
-static void answer_typing(struct watch *w) {
+static void discard_typed_input(struct watch *w) {
     struct pollfd typed = {.fd = STDIN_FILENO, .events = POLLIN};
     char bytes[4096];
     bool any = false;
@@ -435,14 +435,14 @@ static enum kl_rc follow(struct watch *w, struct kl_live *live, struct kl_err *e
     int64_t end = limit > 0 ? kl_clock_mono_ms() + limit : INT64_MAX;
     while (!w->cli->out_failed && kl_clock_mono_ms() < end) {
         struct kl_live_event event;
-        int64_t left = KL_MAX(end - kl_clock_mono_ms(), 0), most = w->cli->interactive ? LISTEN_MS : INT32_MAX;
-        enum kl_rc rc = kl_live_next(live, (int)KL_MIN(left, most), &event, err);
+        int64_t left = KL_MAX(end - kl_clock_mono_ms(), 0), max_wait_ms = w->cli->interactive ? LISTEN_MS : INT32_MAX;
+        enum kl_rc rc = kl_live_next(live, (int)KL_MIN(left, max_wait_ms), &event, err);
         if (rc == KL_OK) {
             show_event(w, &event);
         } else if (rc != KL_E_TIMEOUT) {
             return rc;
         }
-        answer_typing(w);
+        discard_typed_input(w);
     }
     return KL_OK;
 }
@@ -471,7 +471,7 @@ bool kl_cli__watch(struct kl_cli *cli, const char *sql, const char *id, json_t *
         return !cli->out_failed;
     }
     if (rc != KL_OK) {
-        kl_cli__complain(cli, &err);
+        kl_cli__report_error(cli, &err);
     }
     return rc == KL_OK && !cli->out_failed;
 }

@@ -73,7 +73,7 @@ static int compare(const void *x, const void *y, void *ctx) {
     return a->at < b->at ? -1 : a->at > b->at;
 }
 
-json_t *kl_cli__in_order(const json_t *rows, const json_t *schema, const json_t *order) {
+json_t *kl_cli__sort_rows(const json_t *rows, const json_t *schema, const json_t *order) {
     size_t n = json_array_size(rows), i;
     struct keyed_row *list = kl_xcalloc(n + 1, sizeof(*list));
     struct sorting s = {0};

@@ -28,7 +28,7 @@ struct kl_client *kl_client_new(const struct kl_client_options *options) {
     return client;
 }
 
-static void forget(char **secret) {
+static void wipe_secret(char **secret) {
     if (*secret != NULL) {
         OPENSSL_cleanse(*secret, strlen(*secret));
         free(*secret);
@@ -44,15 +44,15 @@ void kl_client_free(struct kl_client *client) {
     kl_http_deinit(&client->http);
     kl_buf_deinit(&client->out);
     SSL_CTX_free(client->tls);
-    forget(&client->token);
-    forget(&client->refresh_token);
+    wipe_secret(&client->token);
+    wipe_secret(&client->refresh_token);
     free(client);
 }
 
 void kl_client_set_token(struct kl_client *client, const char *token) {
     char *copy = token ? kl_xstrdup(token) : NULL;
-    forget(&client->token);
-    forget(&client->refresh_token);
+    wipe_secret(&client->token);
+    wipe_secret(&client->refresh_token);
     client->token = copy;
 }
 
@@ -60,14 +60,14 @@ void kl_client_share_token(const struct kl_client *client, struct kl_client *wit
     kl_client_set_token(with, client->token);
 }
 
-struct kl_client *kl_client_beside(
+struct kl_client *kl_client_clone(
     const struct kl_client *client, bool (*renew)(struct kl_client *client, void *ctx), void *renew_ctx) {
     struct kl_client_options options = client->options;
     options.renew = renew;
     options.renew_ctx = renew_ctx;
-    struct kl_client *beside = kl_client_new(&options);
-    kl_client_share_token(client, beside);
-    return beside;
+    struct kl_client *copy = kl_client_new(&options);
+    kl_client_share_token(client, copy);
+    return copy;
 }
 
 void kl_client_set_cancel(struct kl_client *client, int cancel_fd) { client->options.cancel_fd = cancel_fd; }
@@ -87,7 +87,7 @@ const struct kl_url *kl_client_remote_url(const struct kl_client *client) {
     return url;
 }
 
-void kl_client__leave(struct kl_client *client) {
+void kl_client__fail_over(struct kl_client *client) {
     const size_t n = client->options.n_others;
     if (n > 0) {
         kl_client_disconnect(client);
@@ -110,14 +110,14 @@ static enum kl_rc open_one(struct kl_client *client, struct kl_conn *conn, struc
 enum kl_rc kl_client__open(struct kl_client *client, struct kl_conn *conn, struct kl_err *err) {
     enum kl_rc rc = open_one(client, conn, err);
     for (size_t i = 0; i < client->options.n_others && (rc == KL_E_IO || rc == KL_E_TIMEOUT); i++) {
-        kl_client__leave(client);
+        kl_client__fail_over(client);
         rc = open_one(client, conn, err);
     }
     return rc;
 }
 
 enum kl_rc kl_client_connect(struct kl_client *client, struct kl_err *err) {
-    if (client->conn.fd >= 0 && !kl_conn__has_news(&client->conn)) {
+    if (client->conn.fd >= 0 && !kl_conn__is_readable(&client->conn)) {
         return KL_OK;
     }
     kl_client_disconnect(client);
@@ -175,7 +175,7 @@ static enum kl_rc write_request(struct kl_client *client, const char *method, co
 
 /* If the response is an event stream, passes each complete `data:` line to the callback, and removes all complete lines
  * from the body buffer. */
-static void pass_events(struct kl_http *http, const struct kl_client_extras *extras) {
+static void dispatch_events(struct kl_http *http, const struct kl_client_extras *extras) {
     struct kl_slice rest = kl_buf_view(&http->body);
     if (rest.len == 0 || !kl_slice_starts_with(kl_http_header(http, "content-type"), KL_S("text/event-stream"))) {
         return;
@@ -183,7 +183,7 @@ static void pass_events(struct kl_http *http, const struct kl_client_extras *ext
     for (const char *end; (end = memchr(rest.ptr, '\n', rest.len)) != NULL;) {
         struct kl_slice line = kl_slice(rest.ptr, (size_t)(end - rest.ptr));
         if (kl_slice_starts_with(line, KL_S("data:"))) {
-            extras->take_event(extras->ctx, kl_slice_trim(kl_slice_from(line, 5)));
+            extras->on_event(extras->ctx, kl_slice_trim(kl_slice_from(line, 5)));
         }
         rest = kl_slice_from(rest, line.len + 1);
     }
@@ -207,7 +207,7 @@ static enum kl_rc read_response(
         KL_TRY(rc);
         KL_TRY(kl_http_feed(http, kl_slice(bytes, n), &used, err));
         if (p->extras != NULL) {
-            pass_events(http, p->extras);
+            dispatch_events(http, p->extras);
         }
         if (http->state == KL_HTTP_DONE && used < n) {
             http->keep_alive = false; /* unexpected data follows the response, so do not reuse the connection */
@@ -256,7 +256,7 @@ enum kl_rc kl_client_request(struct kl_client *client, const char *method, const
 
 /* ---- login ---- */
 
-static enum kl_rc take_tokens(struct kl_client *client, struct kl_slice body, struct kl_err *err) {
+static enum kl_rc store_tokens(struct kl_client *client, struct kl_slice body, struct kl_err *err) {
     json_t *root = json_loadb(body.ptr ? body.ptr : "", body.len, 0, NULL);
     const char *access = json_string_value(json_object_get(root, "access_token"));
     const char *refresh = json_string_value(json_object_get(root, "refresh_token"));
@@ -273,7 +273,7 @@ static enum kl_rc take_tokens(struct kl_client *client, struct kl_slice body, st
 
 /* Converts a failed login response to KL_E_INVALID_CREDENTIALS. Uses the message from {"error": code, "message": text},
  * or the HTTP status if the body has another form. */
-static enum kl_rc login_refused(const struct kl_client_response *response, struct kl_err *err) {
+static enum kl_rc login_error(const struct kl_client_response *response, struct kl_err *err) {
     json_t *root = json_loadb(response->body.ptr ? response->body.ptr : "", response->body.len, 0, NULL);
     const char *message = json_string_value(json_object_get(root, "message"));
     if (message != NULL) {
@@ -299,13 +299,13 @@ enum kl_rc kl_client_login(struct kl_client *client, const char *user, const cha
     }
     kl_buf_deinit(&body);
     KL_TRY(rc);
-    return response.status == 200 ? take_tokens(client, response.body, err) : login_refused(&response, err);
+    return response.status == 200 ? store_tokens(client, response.body, err) : login_error(&response, err);
 }
 
 enum kl_rc kl_client_exchange(struct kl_client *client, struct kl_slice json, struct kl_err *err) {
     struct kl_client_response response;
     KL_TRY(request_as(client, "POST", "/v1/api/auth/exchange", NULL, json, &response, err));
-    return response.status == 200 ? take_tokens(client, response.body, err) : login_refused(&response, err);
+    return response.status == 200 ? store_tokens(client, response.body, err) : login_error(&response, err);
 }
 
 bool kl_client_can_refresh(const struct kl_client *client) { return client->refresh_token != NULL; }
@@ -316,7 +316,7 @@ enum kl_rc kl_client_refresh(struct kl_client *client, struct kl_err *err) {
     }
     struct kl_client_response response;
     KL_TRY(request_as(client, "POST", "/v1/api/auth/refresh", client->refresh_token, KL_SLICE_NONE, &response, err));
-    return response.status == 200 ? take_tokens(client, response.body, err) : login_refused(&response, err);
+    return response.status == 200 ? store_tokens(client, response.body, err) : login_error(&response, err);
 }
 
 bool kl_client__renew(struct kl_client *client, bool expired) {
@@ -347,11 +347,11 @@ static enum kl_rc post(struct kl_client *client, const char *path, const struct 
     for (size_t i = 0;; i++) {
         KL_TRY(kl_client_connect(client, err)); /* fails only if no address is reachable */
         enum kl_rc rc = post_once(client, path, p, ret, err);
-        bool is_away = rc == KL_E_IO || (rc == KL_OK && ret->status >= 502 && ret->status <= 504);
-        if (is_away) {
-            kl_client__leave(client);
+        bool unavailable = rc == KL_E_IO || (rc == KL_OK && ret->status >= 502 && ret->status <= 504);
+        if (unavailable) {
+            kl_client__fail_over(client);
         }
-        if (!is_away || !client->repeatable || i == client->options.n_others) {
+        if (!unavailable || !client->repeatable || i == client->options.n_others) {
             return rc;
         }
     }
@@ -393,7 +393,7 @@ enum kl_rc kl_client_query(
     kl_buf_init(&body, MAX_REQUEST);
     enum kl_rc rc = write_query(query, &body, err);
     client->key = query->key;
-    client->repeatable = query->reads || query->key != NULL;
+    client->repeatable = query->read_only || query->key != NULL;
     rc = rc == KL_OK ? kl_client_post(client, "/v1/api/sql", kl_buf_view(&body), &response, err) : rc;
     client->key = NULL;
     client->repeatable = false;

@@ -46,7 +46,7 @@ struct kl_client_options {
 struct kl_client *kl_client_new(const struct kl_client_options *options);
 /* Creates a client with the same options and access token, but with its own connection and its own `renew` callback.
  * The caller frees it with kl_client_free. */
-struct kl_client *kl_client_beside(
+struct kl_client *kl_client_clone(
     const struct kl_client *client, bool (*renew)(struct kl_client *client, void *ctx), void *renew_ctx);
 /* Closes the connection, wipes the tokens and frees the client. Accepts NULL. */
 void kl_client_free(struct kl_client *client);
@@ -83,7 +83,7 @@ struct kl_client_extras {
     const char *headers; /* header lines, each ending with CRLF; must include Accept */
     /* Called with the text of each `data:` line of a server-sent event stream as it arrives. These lines are removed
      * from the response body. */
-    void (*take_event)(void *ctx, struct kl_slice data);
+    void (*on_event)(void *ctx, struct kl_slice data);
     void *ctx;
 };
 /* Sends a POST request like kl_client_post, with extra headers and support for server-sent events. */
@@ -106,7 +106,7 @@ struct kl_query {
     struct kl_slice params_json; /* parameters as a JSON array, or empty */
     const char *namespace_id;    /* default namespace; NULL for the server's default */
     const char *key;             /* Idempotency-Key, which makes the request safe to retry; NULL for none */
-    bool reads;                  /* true if the query is safe to retry at the next address after a failure */
+    bool read_only;              /* true if the query is safe to retry at the next address after a failure */
     bool keep_transaction;       /* keep an unfinished transaction open after the request; not with files */
     const char *transaction_id;  /* id of the open transaction to continue, or NULL */
 };

@@ -47,7 +47,7 @@ static enum kl_rc wait_for(struct kl_conn *c, short events, int64_t deadline_ms,
 
 /* Describes a failed TLS operation in `err`, and returns KL_E_IO. A certificate verification failure takes precedence
  * over other causes. */
-static enum kl_rc tls_error(struct kl_conn *c, const char *what, struct kl_err *err) {
+static enum kl_rc tls_error(struct kl_conn *c, const char *operation, struct kl_err *err) {
     long verify = SSL_get_verify_result(c->ssl);
     if (verify != X509_V_OK) {
         return kl_fail(
@@ -61,12 +61,13 @@ static enum kl_rc tls_error(struct kl_conn *c, const char *what, struct kl_err *
     } else if (errno != 0) {
         snprintf(text, sizeof(text), "%s", strerror(errno));
     }
-    return kl_fail(err, KL_E_IO, "TLS %s: %s", what, text);
+    return kl_fail(err, KL_E_IO, "TLS %s: %s", operation, text);
 }
 
 /* Handles a TLS call that did not complete, by waiting until the socket is readable or writable as OpenSSL requires.
  * Returns KL_E_END if the server closed the TLS stream, and KL_E_IO on other errors. */
-static enum kl_rc tls_wait(struct kl_conn *c, int result, const char *what, int64_t deadline_ms, struct kl_err *err) {
+static enum kl_rc tls_wait(
+    struct kl_conn *c, int result, const char *operation, int64_t deadline_ms, struct kl_err *err) {
     int saved = errno;
     switch (SSL_get_error(c->ssl, result)) {
     case SSL_ERROR_WANT_READ:
@@ -77,7 +78,7 @@ static enum kl_rc tls_wait(struct kl_conn *c, int result, const char *what, int6
         return kl_fail(err, KL_E_END, "the server closed the connection");
     default:
         errno = saved;
-        return tls_error(c, what, err);
+        return tls_error(c, operation, err);
     }
 }
 
@@ -268,7 +269,7 @@ enum kl_rc kl_conn__write(struct kl_conn *c, struct kl_slice bytes, int64_t dead
     return KL_OK;
 }
 
-bool kl_conn__has_news(struct kl_conn *c) {
+bool kl_conn__is_readable(struct kl_conn *c) {
     struct pollfd p = {.fd = c->fd, .events = POLLIN};
     return poll(&p, 1, 0) != 0;
 }

@@ -7,7 +7,7 @@
 
 #define REDIRECTS 5
 #define STALL_MS 30000 /* timeout if no data arrives */
-#define PIECE_BYTES ((size_t)64 << 10)
+#define CHUNK_BYTES ((size_t)64 << 10)
 
 struct kl_fetch {
     struct kl_conn conn;
@@ -55,7 +55,7 @@ static enum kl_rc send_get(struct kl_fetch *f, struct kl_slice path, struct kl_e
 
 /* Reads and parses the next part of the response. Returns KL_E_END if the response is already complete. */
 static enum kl_rc read_some(struct kl_fetch *f, struct kl_err *err) {
-    char bytes[PIECE_BYTES];
+    char bytes[CHUNK_BYTES];
     size_t n = 0, used;
     if (f->http.state == KL_HTTP_DONE) {
         return KL_E_END;
@@ -69,7 +69,7 @@ static enum kl_rc read_some(struct kl_fetch *f, struct kl_err *err) {
 }
 
 /* Opens a new connection for f->url, sends the GET request, and reads the response headers. */
-static enum kl_rc ask(struct kl_fetch *f, struct kl_err *err) {
+static enum kl_rc start_request(struct kl_fetch *f, struct kl_err *err) {
     struct kl_client_options o = {.cancel_fd = f->cancel_fd};
     struct kl_slice path;
     KL_TRY(split_url(f->url, &o.url, &path, err));
@@ -91,7 +91,7 @@ static enum kl_rc ask(struct kl_fetch *f, struct kl_err *err) {
 
 /* Sets f->url to the target of a redirect. The Location header must be an absolute URL or an absolute path on the same
  * server, and must not downgrade from HTTPS to HTTP. */
-static enum kl_rc follow(struct kl_fetch *f, struct kl_err *err) {
+static enum kl_rc follow_redirect(struct kl_fetch *f, struct kl_err *err) {
     struct kl_slice to = kl_http_header(&f->http, "location");
     bool rooted = to.len > 0 && to.ptr[0] == '/' && !kl_slice_starts_with(to, KL_S("//"));
     const char *host = strstr(f->url, "://") + 3;
@@ -110,7 +110,7 @@ static enum kl_rc follow(struct kl_fetch *f, struct kl_err *err) {
 
 static enum kl_rc open_url(struct kl_fetch *f, struct kl_err *err) {
     for (int i = 0; i <= REDIRECTS; i++) {
-        KL_TRY(ask(f, err));
+        KL_TRY(start_request(f, err));
         int status = f->http.status;
         if (status == 200) {
             return KL_OK;
@@ -118,7 +118,7 @@ static enum kl_rc open_url(struct kl_fetch *f, struct kl_err *err) {
         if (status != 301 && status != 302 && status != 303 && status != 307 && status != 308) {
             return kl_fail(err, KL_E_IO, "the server returned HTTP status %d", status);
         }
-        KL_TRY(follow(f, err));
+        KL_TRY(follow_redirect(f, err));
     }
     return kl_fail(err, KL_E_IO, "too many redirects (maximum %d)", REDIRECTS);
 }

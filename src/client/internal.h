@@ -24,7 +24,7 @@ enum kl_rc kl_conn__read(
 enum kl_rc kl_conn__write(struct kl_conn *c, struct kl_slice bytes, int64_t deadline_ms, struct kl_err *err);
 /* Returns true if the socket is readable. On an idle connection, this means that the peer closed it or sent unexpected
  * data. */
-bool kl_conn__has_news(struct kl_conn *c);
+bool kl_conn__is_readable(struct kl_conn *c);
 /* Creates a TLS context that verifies certificates, or returns NULL with `err` set. The caller frees it with
  * SSL_CTX_free. */
 SSL_CTX *kl_conn__tls_new(struct kl_err *err);
@@ -45,7 +45,7 @@ struct kl_client {
 enum kl_rc kl_client__open(struct kl_client *client, struct kl_conn *conn, struct kl_err *err);
 /* Disconnects and switches to the next address, moving the current one to the end of the list. Does nothing if there is
  * only one address. */
-void kl_client__leave(struct kl_client *client);
+void kl_client__fail_over(struct kl_client *client);
 /* A request body that is streamed instead of being held in the request buffer. */
 struct kl_client__body {
     char type[96];   /* value of the Content-Type header */

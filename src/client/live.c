@@ -108,7 +108,7 @@ static int64_t as_seq(const json_t *value) {
     return json_is_integer(value) ? json_integer_value(value) : -1;
 }
 
-static void note_rows(struct kl_live *live, const json_t *rows) {
+static void advance_seen(struct kl_live *live, const json_t *rows) {
     size_t i;
     json_t *row;
     json_array_foreach(rows, i, row) { live->seen = KL_MAX(live->seen, as_seq(json_object_get(row, "_seq"))); }
@@ -138,7 +138,7 @@ static enum kl_rc bad_message(struct kl_err *err) {
 }
 
 /* Converts a subscription_ack message to an event, and resets the reconnection delay. */
-static enum kl_rc take_ack(struct kl_live *live, struct kl_live_event *ret, struct kl_err *err) {
+static enum kl_rc handle_ack(struct kl_live *live, struct kl_live_event *ret, struct kl_err *err) {
     json_t *schema = json_object_get(live->message, "schema"), *column;
     size_t i;
     json_array_foreach(schema, i, column) {
@@ -162,7 +162,7 @@ static enum kl_rc take_ack(struct kl_live *live, struct kl_live_event *ret, stru
 }
 
 /* Converts an initial_data_batch message to an event, and requests the next batch unless this is the last. */
-static enum kl_rc take_batch(struct kl_live *live, struct kl_live_event *ret, struct kl_err *err) {
+static enum kl_rc handle_batch(struct kl_live *live, struct kl_live_event *ret, struct kl_err *err) {
     json_t *control = json_object_get(live->message, "batch_control");
     ret->kind = KL_LIVE_ROWS;
     ret->rows = json_object_get(live->message, "rows");
@@ -170,7 +170,7 @@ static enum kl_rc take_batch(struct kl_live *live, struct kl_live_event *ret, st
         return bad_message(err);
     }
     ret->ready = is_ready(control);
-    note_rows(live, ret->rows);
+    advance_seen(live, ret->rows);
     if (ret->ready) {
         /* Use last_seq_id only from the last batch. In an earlier batch it may already refer to the end of the load. */
         live->seen = KL_MAX(live->seen, as_seq(json_object_get(control, "last_seq_id")));
@@ -186,7 +186,7 @@ static enum kl_rc take_batch(struct kl_live *live, struct kl_live_event *ret, st
 }
 
 /* Converts a change message to an insert, update or delete event, and advances `seen`. */
-static enum kl_rc take_change(struct kl_live *live, struct kl_live_event *ret, struct kl_err *err) {
+static enum kl_rc handle_change(struct kl_live *live, struct kl_live_event *ret, struct kl_err *err) {
     const char *type = json_string_value(json_object_get(live->message, "change_type"));
     ret->rows = json_object_get(live->message, "rows");
     ret->old_values = json_object_get(live->message, "old_values");
@@ -206,12 +206,12 @@ static enum kl_rc take_change(struct kl_live *live, struct kl_live_event *ret, s
     if (!rows_ok(ret->rows, !is_delete) || !rows_ok(ret->old_values, is_delete)) {
         return bad_message(err);
     }
-    note_rows(live, ret->rows);
-    note_rows(live, ret->old_values);
+    advance_seen(live, ret->rows);
+    advance_seen(live, ret->old_values);
     return KL_OK;
 }
 
-static enum kl_rc take_error(struct kl_live *live, struct kl_err *err) {
+static enum kl_rc handle_error(struct kl_live *live, struct kl_err *err) {
     const char *code = json_string_value(json_object_get(live->message, "code"));
     const char *message = json_string_value(json_object_get(live->message, "message"));
     return kl_fail(err, KL_E_EXEC, "%s: %s", code ? code : "error", message ? message : "no reason given");
@@ -219,7 +219,7 @@ static enum kl_rc take_error(struct kl_live *live, struct kl_err *err) {
 
 /* Parses one server message, and sets *ret_event if it produces an event in *ret. Messages of unknown types or for
  * other subscriptions are ignored. */
-static enum kl_rc take_message(
+static enum kl_rc handle_message(
     struct kl_live *live, struct kl_slice text, struct kl_live_event *ret, bool *ret_event, struct kl_err *err) {
     json_decref(live->message);
     live->message = json_loadb(text.ptr ? text.ptr : "", text.len, JSON_ALLOW_NUL, NULL);
@@ -229,7 +229,7 @@ static enum kl_rc take_message(
         return bad_message(err);
     }
     if (strcmp(type, "error") == 0) {
-        return take_error(live, err);
+        return handle_error(live, err);
     }
     if (id == NULL || strcmp(id, live->id) != 0) {
         return KL_OK;
@@ -237,22 +237,22 @@ static enum kl_rc take_message(
     *ret = (struct kl_live_event){0};
     *ret_event = true;
     if (strcmp(type, "subscription_ack") == 0) {
-        return take_ack(live, ret, err);
+        return handle_ack(live, ret, err);
     }
     if (strcmp(type, "initial_data_batch") == 0) {
-        return take_batch(live, ret, err);
+        return handle_batch(live, ret, err);
     }
     if (strcmp(type, "change") == 0) {
-        return take_change(live, ret, err);
+        return handle_change(live, ret, err);
     }
     *ret_event = false; /* ignore message types from newer servers */
     return KL_OK;
 }
 
-static void lose(struct kl_live *live, struct kl_live_event *ret) {
+static void handle_disconnect(struct kl_live *live, struct kl_live_event *ret) {
     kl_ws_free(live->ws);
     live->ws = NULL;
-    kl_client__leave(live->client);
+    kl_client__fail_over(live->client);
     live->retry_at_ms = kl_clock_mono_ms() + live->retry_ms;
     live->retry_ms = KL_MIN(live->retry_ms * 2, RETRY_LAST_MS);
     *ret = (struct kl_live_event){.kind = KL_LIVE_LOST, .message = live->lost.msg};
@@ -273,7 +273,7 @@ static enum kl_rc sleep_until(struct kl_live *live, int64_t until, struct kl_err
     }
 }
 
-static bool is_loss(enum kl_rc rc) { return rc == KL_E_IO || rc == KL_E_END; }
+static bool is_disconnect(enum kl_rc rc) { return rc == KL_E_IO || rc == KL_E_END; }
 
 /* Reconnects and subscribes again, with exponential backoff. Returns KL_E_TIMEOUT if the time `end` is reached
  * first. */
@@ -287,11 +287,11 @@ static enum kl_rc reopen(struct kl_live *live, int64_t end, struct kl_err *err) 
         if (rc == KL_OK) {
             return KL_OK;
         }
-        if (!is_loss(rc) && rc != KL_E_TIMEOUT) {
+        if (!is_disconnect(rc) && rc != KL_E_TIMEOUT) {
             return rc;
         }
         struct kl_live_event unused;
-        lose(live, &unused);
+        handle_disconnect(live, &unused);
     }
     return KL_OK;
 }
@@ -305,8 +305,8 @@ enum kl_rc kl_live_next(struct kl_live *live, int timeout_ms, struct kl_live_eve
         int64_t left = end == INT64_MAX ? -1 : KL_MAX(end - kl_clock_mono_ms(), 0);
         struct kl_slice text;
         enum kl_rc rc = kl_ws_recv(live->ws, left < 0 ? -1 : (int)KL_MIN(left, INT32_MAX), &text, &live->lost);
-        if (is_loss(rc)) {
-            lose(live, ret);
+        if (is_disconnect(rc)) {
+            handle_disconnect(live, ret);
             return KL_OK;
         }
         if (rc != KL_OK) {
@@ -316,7 +316,7 @@ enum kl_rc kl_live_next(struct kl_live *live, int timeout_ms, struct kl_live_eve
             return rc;
         }
         bool event = false;
-        KL_TRY(take_message(live, text, ret, &event, err));
+        KL_TRY(handle_message(live, text, ret, &event, err));
         if (event) {
             return KL_OK;
         }

@@ -51,7 +51,7 @@ static bool results_ok(const json_t *results) {
 
 /* Fills in the error fields and returns true if the response contains an error. Accepts both the error object of SQL
  * responses and the flat form {"error": "CODE", "message": "text"} of the layers in front of SQL. */
-static bool take_error(struct kl_reply *reply) {
+static bool parse_error(struct kl_reply *reply) {
     const json_t *error = json_object_get(reply->root, "error");
     if (error == NULL || json_is_null(error)) {
         return false;
@@ -82,7 +82,7 @@ enum kl_rc kl_reply_parse(struct kl_slice body, int http_status, struct kl_reply
     reply.took_ms = json_number_value(json_object_get(reply.root, "took"));
     reply.results = json_object_get(reply.root, "results");
     const char *status = json_string_value(json_object_get(reply.root, "status"));
-    bool failed = take_error(&reply);
+    bool failed = parse_error(&reply);
     if (reply.results == NULL && failed) {
         json_object_set_new(reply.root, "results", json_array());
         reply.results = json_object_get(reply.root, "results");

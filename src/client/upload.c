@@ -7,7 +7,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#define PIECE_BYTES ((size_t)256 << 10)
+#define CHUNK_BYTES ((size_t)256 << 10)
 
 struct upload {
     struct kl_client__body body;
@@ -80,15 +80,15 @@ static enum kl_rc open_file(struct upload *u, size_t i, struct kl_err *err) {
  * if the file has shrunk. */
 static enum kl_rc send_file(
     const struct upload *u, size_t i, struct kl_conn *conn, int64_t deadline, struct kl_err *err) {
-    kl_autofree char *piece = kl_xmalloc(PIECE_BYTES);
+    kl_autofree char *chunk = kl_xmalloc(CHUNK_BYTES);
     KL_TRY(kl_conn__write(conn, kl_buf_view(&u->heads[i]), deadline, err));
     for (uint64_t at = 0; at < u->sizes[i];) {
-        ssize_t n = pread(u->fds[i], piece, (size_t)KL_MIN(u->sizes[i] - at, (uint64_t)PIECE_BYTES), (off_t)at);
+        ssize_t n = pread(u->fds[i], chunk, (size_t)KL_MIN(u->sizes[i] - at, (uint64_t)CHUNK_BYTES), (off_t)at);
         if (n <= 0) {
             return kl_fail(
                 err, KL_E_CORRUPT, "could not read \"%s\", or it was truncated during the upload", u->files[i].path);
         }
-        KL_TRY(kl_conn__write(conn, kl_slice(piece, (size_t)n), deadline, err));
+        KL_TRY(kl_conn__write(conn, kl_slice(chunk, (size_t)n), deadline, err));
         at += (uint64_t)n;
     }
     return KL_OK;
@@ -107,7 +107,7 @@ static enum kl_rc send_body(
 /* ---- the request ---- */
 
 /* Builds the form fields, opens all files, and computes the content type and length of the body. */
-static enum kl_rc make(struct upload *u, const struct kl_query *q, struct kl_err *err) {
+static enum kl_rc prepare_upload(struct upload *u, const struct kl_query *q, struct kl_err *err) {
     snprintf(u->boundary, sizeof(u->boundary), "kalam-%016llx%016llx", (unsigned long long)kl_random_u64(),
         (unsigned long long)kl_random_u64());
     snprintf(u->body.type, sizeof(u->body.type), "multipart/form-data; boundary=%s", u->boundary);
@@ -133,7 +133,7 @@ enum kl_rc kl_client_query_files(struct kl_client *client, const struct kl_query
         .heads = kl_xcalloc(n + 1, sizeof(struct kl_buf))};
     struct kl_client_response response;
     memset(u.fds, 0xff, n * sizeof(int));
-    enum kl_rc rc = make(&u, query, err);
+    enum kl_rc rc = prepare_upload(&u, query, err);
     rc = rc == KL_OK ? kl_client__post_body(client, "/v1/api/sql", &u.body, &response, err) : rc;
     for (size_t i = 0; i < n; i++) {
         kl_buf_deinit(&u.heads[i]);

@@ -11,7 +11,7 @@
 #define PING_MS 4000
 #define SILENCE_MS 20000
 #define HANDSHAKE_MS 10000
-#define GOODBYE_MS 200
+#define CLOSE_TIMEOUT_MS 200
 #define MESSAGE_MAX ((size_t)64 << 20)
 #define READ_BYTES ((size_t)64 << 10)
 
@@ -49,7 +49,7 @@ void kl_ws_free(struct kl_ws *ws) {
     }
     if (ws->conn.fd >= 0 && !ws->closing) {
         ws->conn.cancel_fd = -1;
-        send_frame(ws, KL_WS_CLOSE, KL_S("\x03\xe8"), GOODBYE_MS, NULL); /* close code 1000: normal closure */
+        send_frame(ws, KL_WS_CLOSE, KL_S("\x03\xe8"), CLOSE_TIMEOUT_MS, NULL); /* close code 1000: normal closure */
     }
     kl_conn__close(&ws->conn);
     kl_buf_deinit(&ws->in);
@@ -191,7 +191,7 @@ static enum kl_rc open_one(struct kl_client *client, struct kl_ws **ret, struct 
 enum kl_rc kl_ws_open(struct kl_client *client, struct kl_ws **ret, struct kl_err *err) {
     enum kl_rc rc = open_one(client, ret, err);
     for (size_t i = 0; i < client->options.n_others && (rc == KL_E_IO || rc == KL_E_END); i++) {
-        kl_client__leave(client);
+        kl_client__fail_over(client);
         rc = open_one(client, ret, err);
     }
     return rc;
@@ -199,9 +199,10 @@ enum kl_rc kl_ws_open(struct kl_client *client, struct kl_ws **ret, struct kl_er
 
 /* ---- messages ---- */
 
-static enum kl_rc unpack_message(struct kl_ws *ws, struct kl_slice packed, struct kl_slice *ret, struct kl_err *err) {
+static enum kl_rc decompress_message(
+    struct kl_ws *ws, struct kl_slice compressed, struct kl_slice *ret, struct kl_err *err) {
     kl_buf_clear(&ws->text);
-    enum kl_rc rc = kl_gunzip(packed, &ws->text);
+    enum kl_rc rc = kl_gunzip(compressed, &ws->text);
     if (rc == KL_E_TOO_LARGE) {
         return kl_fail(err, rc, "the server sent a message that decompresses to more than 64 MiB");
     }
@@ -226,7 +227,7 @@ static enum kl_rc end_connection(struct kl_ws *ws, struct kl_slice payload, stru
 
 /* Parses the buffered frames until a message is complete, which sets *ret_done, or the buffer is exhausted. Replies to
  * ping and close frames. */
-static enum kl_rc take_message(struct kl_ws *ws, bool *ret_done, struct kl_slice *ret, struct kl_err *err) {
+static enum kl_rc parse_frames(struct kl_ws *ws, bool *ret_done, struct kl_slice *ret, struct kl_err *err) {
     for (;;) {
         struct kl_slice in = kl_slice_from(kl_buf_view(&ws->in), ws->used);
         enum kl_ws_event event = kl_ws_feed(&ws->parser, &in);
@@ -241,7 +242,7 @@ static enum kl_rc take_message(struct kl_ws *ws, bool *ret_done, struct kl_slice
             return KL_OK;
         case KL_WS_ON_BINARY:
             *ret_done = true;
-            return unpack_message(ws, payload, ret, err);
+            return decompress_message(ws, payload, ret, err);
         case KL_WS_ON_PING:
             KL_TRY(send_frame(ws, KL_WS_PONG, payload, SILENCE_MS, err));
             break;
@@ -270,7 +271,7 @@ enum kl_rc kl_ws_recv(struct kl_ws *ws, int timeout_ms, struct kl_slice *ret, st
     int64_t end = timeout_ms < 0 ? INT64_MAX : kl_clock_mono_ms() + timeout_ms;
     for (;;) {
         bool done = false;
-        KL_TRY(take_message(ws, &done, ret, err));
+        KL_TRY(parse_frames(ws, &done, ret, err));
         if (done) {
             return KL_OK;
         }

@@ -22,17 +22,18 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#define PIECE_BYTES ((size_t)1 << 20)
+#define CHUNK_BYTES ((size_t)1 << 20)
 #define HEAD_MAX (KL_PEER_NAME_MAX + 64) /* maximum size of a request or response without its body */
-#define PATIENCE_MS 10000
-#define LOST_MS 10000 /* time without progress after which a download is aborted */
-#define GONE_MS 1000  /* shorter limit if the Raft link is down too, since another node may have the file */
-#define AGAIN_MS 200
-#define REST_MAX_MS 2000
+#define TIMEOUT_MS 10000
+#define STALL_TIMEOUT_MS 10000 /* time without progress after which a download is aborted */
+#define DISCONNECTED_TIMEOUT_MS                                                                                        \
+    1000 /* shorter limit if the Raft link is down too, since another node may have the file */
+#define RETRY_MS 200
+#define PAUSE_MAX_MS 2000
 #define SOURCES_MAX 32
 #define CALLS_MAX 256 /* maximum number of incoming calls that wait for a thread */
 #define IDLE_MAX 12   /* maximum number of idle connections kept for reuse; each occupies a thread on the peer */
-#define IDLE_MS (PATIENCE_MS / 2)
+#define IDLE_MS (TIMEOUT_MS / 2)
 
 struct idle {
     struct kl__channel channel;
@@ -40,7 +41,7 @@ struct idle {
     int64_t since_ms;
 };
 
-enum request_kind { FILE_PIECE = 1, QUESTION = 2 };
+enum request_kind { REQUEST_FILE_CHUNK = 1, REQUEST_CALL = 2 };
 
 struct kl__bulk {
     struct kl_cluster *cluster;
@@ -73,7 +74,7 @@ void kl__bulk_stop(struct kl__bulk *b) {
 void kl__bulk_free(struct kl__bulk *b) {
     kl_pool_free(b->pool);
     for (size_t i = 0; i < b->n_idle; i++) {
-        kl__channel_end(&b->idle[i].channel);
+        kl__channel_close(&b->idle[i].channel);
     }
     SSL_CTX_free(b->tls);
     pthread_mutex_destroy(&b->lock);
@@ -138,7 +139,7 @@ static enum kl_rc open_file(struct call *x, const char *name, struct kl_err *err
 }
 
 /* Appends a success response with the file's size and the chunk that starts at `offset`. */
-static enum kl_rc put_piece(struct call *x, const char *name, uint64_t offset, struct kl_buf *out, struct kl_err *err) {
+static enum kl_rc put_chunk(struct call *x, const char *name, uint64_t offset, struct kl_buf *out, struct kl_err *err) {
     struct stat st;
     KL_TRY(open_file(x, name, err));
     if (fstat(x->file, &st) != 0) {
@@ -146,7 +147,7 @@ static enum kl_rc put_piece(struct call *x, const char *name, uint64_t offset, s
     }
     kl_buf_lstr(out, KL_SLICE_NONE);
     kl_buf_le64(out, (uint64_t)st.st_size);
-    size_t wanted = offset < (uint64_t)st.st_size ? KL_MIN((uint64_t)st.st_size - offset, PIECE_BYTES) : 0;
+    size_t wanted = offset < (uint64_t)st.st_size ? KL_MIN((uint64_t)st.st_size - offset, CHUNK_BYTES) : 0;
     if (!kl_buf_reserve(out, wanted)) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
@@ -163,16 +164,16 @@ static enum kl_rc put_piece(struct call *x, const char *name, uint64_t offset, s
     return KL_OK;
 }
 
-static enum kl_rc put_answer(
-    struct call *x, const char *name, struct kl_slice question, struct kl_buf *out, struct kl_err *err) {
+static enum kl_rc put_response(
+    struct call *x, const char *name, struct kl_slice request, struct kl_buf *out, struct kl_err *err) {
     struct kl_peer_source s;
     const char *rest;
     KL_TRY(find_source(x->bulk, name, &s, &rest, err));
-    if (!s.answer) {
+    if (!s.handle) {
         return kl_fail(err, KL_E_NOT_FOUND, "\"%s\" does not accept requests", name);
     }
     kl_buf_lstr(out, KL_SLICE_NONE);
-    KL_TRY(s.answer(s.ctx, x->from, rest, question, out, err));
+    KL_TRY(s.handle(s.ctx, x->from, rest, request, out, err));
     return out->failed ? kl_fail(err, KL_E_TOO_LARGE, "the response is too large") : KL_OK;
 }
 
@@ -187,11 +188,11 @@ static enum kl_rc handle_request(struct call *x, struct kl_slice request, struct
         return kl_fail(err, KL_E_INVALID_INPUT, "malformed request");
     }
     snprintf(name, sizeof name, "%.*s", KL_FMT(text));
-    if (kind == FILE_PIECE) {
-        return put_piece(x, name, kl_read_le64(&r), out, err);
+    if (kind == REQUEST_FILE_CHUNK) {
+        return put_chunk(x, name, kl_read_le64(&r), out, err);
     }
-    if (kind == QUESTION) {
-        return put_answer(x, name, kl_slice(r.ptr, (size_t)(r.end - r.ptr)), out, err);
+    if (kind == REQUEST_CALL) {
+        return put_response(x, name, kl_slice(r.ptr, (size_t)(r.end - r.ptr)), out, err);
     }
     return kl_fail(err, KL_E_UNSUPPORTED, "request kind %u requires a newer version of KalamDB", kind);
 }
@@ -202,8 +203,8 @@ static void run_call(struct kl_task *t) {
     struct call *x = KL_CONTAINER_OF(t, struct call, task);
     struct kl_buf in, out;
     struct kl_err err = {0};
-    kl_buf_init(&in, HEAD_MAX + KL_PEER_TEXT_MAX);
-    kl_buf_init(&out, HEAD_MAX + KL_PEER_TEXT_MAX);
+    kl_buf_init(&in, HEAD_MAX + KL_PEER_BODY_MAX);
+    kl_buf_init(&out, HEAD_MAX + KL_PEER_BODY_MAX);
     enum kl_rc rc = kl__channel_accept(&x->channel, &err);
     while (
         rc == KL_OK && !atomic_load(&x->bulk->stopped) && (rc = kl__channel_receive(&x->channel, &in, &err)) == KL_OK) {
@@ -221,17 +222,17 @@ static void run_call(struct kl_task *t) {
     if (x->file >= 0) {
         close(x->file);
     }
-    kl__channel_end(&x->channel);
+    kl__channel_close(&x->channel);
     free(x);
 }
 
-void kl__bulk_take(void *ctx, uint16_t from, int fd, SSL *ssl) {
+void kl__bulk_accept(void *ctx, uint16_t from, int fd, SSL *ssl) {
     struct kl__bulk *b = ((struct kl_cluster *)ctx)->bulk;
     struct call *x = kl_xcalloc(1, sizeof *x);
     *x = (struct call){.task.run = run_call, .bulk = b, .from = from, .file = -1};
-    x->channel = (struct kl__channel){.fd = fd, .ssl = ssl, .patience_ms = PATIENCE_MS, .stopped = &b->stopped};
+    x->channel = (struct kl__channel){.fd = fd, .ssl = ssl, .timeout_ms = TIMEOUT_MS, .stopped = &b->stopped};
     if (kl_pool_post(b->pool, &x->task) != KL_OK) { /* the pool is full or stopping; the peer will retry */
-        kl__channel_end(&x->channel);
+        kl__channel_close(&x->channel);
         free(x);
     }
 }
@@ -240,19 +241,19 @@ void kl__bulk_take(void *ctx, uint16_t from, int fd, SSL *ssl) {
 
 /* Opens a channel to `node` at its current address. The caller must close `ch`, even on failure. */
 static enum kl_rc dial(
-    struct kl__bulk *b, uint16_t node, const struct kl_until *until, struct kl__channel *ch, struct kl_err *err) {
+    struct kl__bulk *b, uint16_t node, const struct kl_deadline *until, struct kl__channel *ch, struct kl_err *err) {
     struct kl_cluster *c = b->cluster;
     struct kl__hello self;
     char address[KL__ADDRESS_MAX + 1] = "";
     pthread_mutex_lock(&c->lock);
-    self = c->shown_hello;
+    self = c->published_hello;
     for (size_t i = 1; i < c->state.n_members; i++) {
         if (c->state.members[i].node == node) {
             snprintf(address, sizeof address, "%s", c->state.members[i].rpc_addr);
         }
     }
     pthread_mutex_unlock(&c->lock);
-    *ch = (struct kl__channel){.fd = -1, .patience_ms = PATIENCE_MS, .until = until, .stopped = &b->stopped};
+    *ch = (struct kl__channel){.fd = -1, .timeout_ms = TIMEOUT_MS, .until = until, .stopped = &b->stopped};
     if (!address[0]) {
         return kl_fail(err, KL_E_NOT_FOUND, "node %u is not in the cluster", node);
     }
@@ -272,9 +273,9 @@ static enum kl_rc rc_named(struct kl_slice name) {
 /* Sends a request, receives the response into `in`, and points *ret at its body. Sets *ret_final if an error came from
  * the remote source instead of the connection. */
 static enum kl_rc call(struct kl__channel *ch, struct kl_slice request, struct kl_buf *in, struct kl_slice *ret,
-    bool *ret_said, struct kl_err *err) {
+    bool *ret_final, struct kl_err *err) {
     struct kl_reader r;
-    *ret_said = false;
+    *ret_final = false;
     KL_TRY(kl__channel_send(ch, request, err));
     KL_TRY(kl__channel_receive(ch, in, err));
     kl_reader_init(&r, kl_buf_view(in));
@@ -283,7 +284,7 @@ static enum kl_rc call(struct kl__channel *ch, struct kl_slice request, struct k
     if (r.failed) {
         return kl_fail(err, KL_E_IO, "malformed response");
     }
-    *ret_said = code.len > 0;
+    *ret_final = code.len > 0;
     return code.len > 0 ? kl_fail(err, rc_named(code), "%.*s", KL_FMT(*ret)) : KL_OK;
 }
 
@@ -295,15 +296,15 @@ static void put_request(struct kl_buf *b, enum request_kind kind, const char *na
 
 /* Prefixes a connection error with the node id. Maps KL_E_END to KL_E_IO, so that a closed connection is not mistaken
  * for a result of the remote source. */
-static enum kl_rc name_node(enum kl_rc rc, bool said, uint16_t node, struct kl_err *err) {
-    if (rc != KL_OK && !said) {
+static enum kl_rc add_node_to_error(enum kl_rc rc, bool is_final, uint16_t node, struct kl_err *err) {
+    if (rc != KL_OK && !is_final) {
         kl_err_prefix(err, "node %u", node);
         rc = rc == KL_E_END ? KL_E_IO : rc;
     }
     return rc;
 }
 
-struct asked {
+struct call_target {
     struct kl_cluster *cluster;
     uint16_t node;
 };
@@ -312,11 +313,11 @@ static bool is_linked(struct kl_cluster *c, uint16_t node) {
     struct kl_cluster_state s;
     kl_cluster_state(c, &s);
     const struct kl_cluster_member *m = kl_cluster_find(&s, node);
-    return m && m != s.members && m->reachable && m->silent_ms < PATIENCE_MS;
+    return m && m != s.members && m->reachable && m->silent_ms < TIMEOUT_MS;
 }
 
-static bool is_heard(void *ctx) {
-    const struct asked *a = ctx;
+static bool is_target_alive(void *ctx) {
+    const struct call_target *a = ctx;
     return is_linked(a->cluster, a->node);
 }
 
@@ -335,7 +336,7 @@ static bool take_idle(struct kl__bulk *b, uint16_t node, struct kl__channel *ret
             *ret = x.channel;
             found = true;
         } else if (wanted || old) {
-            kl__channel_end(&x.channel);
+            kl__channel_close(&x.channel);
         }
     }
     pthread_mutex_unlock(&b->lock);
@@ -345,25 +346,25 @@ static bool take_idle(struct kl__bulk *b, uint16_t node, struct kl__channel *ret
 /* Caches a connection for reuse. Returns false if the cache is full. */
 static bool keep_idle(struct kl__bulk *b, uint16_t node, const struct kl__channel *ch) {
     pthread_mutex_lock(&b->lock);
-    bool kept = b->n_idle < IDLE_MAX;
-    if (kept) {
+    bool cached = b->n_idle < IDLE_MAX;
+    if (cached) {
         b->idle[b->n_idle++] = (struct idle){*ch, node, kl__now_ms()};
     }
     pthread_mutex_unlock(&b->lock);
-    return kept;
+    return cached;
 }
 
-enum kl_rc kl_peer_ask(
-    struct kl_cluster *c, const struct kl_peer_question *q, struct kl_buf *answer, struct kl_err *err) {
+enum kl_rc kl_peer_call(
+    struct kl_cluster *c, const struct kl_peer_request *q, struct kl_buf *response, struct kl_err *err) {
     struct kl__channel ch;
     struct kl_buf request, in;
     struct kl_slice text;
-    struct asked asked = {c, q->node};
-    bool said = false;
-    kl_buf_init(&request, HEAD_MAX + KL_PEER_TEXT_MAX);
-    kl_buf_init(&in, HEAD_MAX + KL_PEER_TEXT_MAX);
-    put_request(&request, QUESTION, q->name);
-    kl_buf_slice(&request, q->text);
+    struct call_target call_target = {c, q->node};
+    bool is_final = false;
+    kl_buf_init(&request, HEAD_MAX + KL_PEER_BODY_MAX);
+    kl_buf_init(&in, HEAD_MAX + KL_PEER_BODY_MAX);
+    put_request(&request, REQUEST_CALL, q->name);
+    kl_buf_slice(&request, q->body);
     enum kl_rc rc = KL_OK;
     if (request.failed) {
         rc = kl_fail(err, KL_E_TOO_LARGE, "the request is too large");
@@ -372,20 +373,20 @@ enum kl_rc kl_peer_ask(
     }
     if (rc == KL_OK) {
         ch.until = q->until;
-        ch.is_heard = is_heard; /* keep waiting for a slow handler while the node is alive */
-        ch.ctx = &asked;
-        rc = call(&ch, kl_buf_view(&request), &in, &text, &said, err);
+        ch.is_alive = is_target_alive; /* keep waiting for a slow handler while the node is alive */
+        ch.ctx = &call_target;
+        rc = call(&ch, kl_buf_view(&request), &in, &text, &is_final, err);
     }
     if (rc == KL_OK) {
-        kl_buf_slice(answer, text);
-        rc = answer->failed ? kl_fail(err, KL_E_TOO_LARGE, "the response is too large") : KL_OK;
+        kl_buf_slice(response, text);
+        rc = response->failed ? kl_fail(err, KL_E_TOO_LARGE, "the response is too large") : KL_OK;
     }
-    if (!request.failed && !((rc == KL_OK || said) && keep_idle(c->bulk, q->node, &ch))) {
-        kl__channel_end(&ch);
+    if (!request.failed && !((rc == KL_OK || is_final) && keep_idle(c->bulk, q->node, &ch))) {
+        kl__channel_close(&ch);
     }
     kl_buf_deinit(&request);
     kl_buf_deinit(&in);
-    return name_node(rc, said, q->node, err);
+    return add_node_to_error(rc, is_final, q->node, err);
 }
 
 /* ---- file downloads ---- */
@@ -397,15 +398,15 @@ struct fetch {
     struct kl_buf request, in;
     int fd; /* destination file */
     uint64_t at, size;
-    bool begun, said;
+    bool begun, is_final;
 };
 
 /* Writes a chunk at the current offset of the destination file, and updates the progress counter. */
-static enum kl_rc write_piece(struct fetch *x, struct kl_slice bytes, struct kl_err *err) {
+static enum kl_rc write_chunk(struct fetch *x, struct kl_slice bytes, struct kl_err *err) {
     while (bytes.len > 0) {
         ssize_t n = pwrite(x->fd, bytes.ptr, bytes.len, (off_t)x->at);
         if (n < 0 && errno != EINTR) {
-            x->said = true; /* a local error: do not retry, or attribute it to the peer */
+            x->is_final = true; /* a local error: do not retry, or attribute it to the peer */
             return kl_fail(err, errno == ENOSPC || errno == EDQUOT ? KL_E_DISK_FULL : KL_E_IO,
                 "cannot write \"%s\": %s", x->f->path, strerror(errno));
         }
@@ -419,30 +420,30 @@ static enum kl_rc write_piece(struct fetch *x, struct kl_slice bytes, struct kl_
 }
 
 /* Downloads and writes the next chunk. Returns KL_E_END after the last one. */
-static enum kl_rc fetch_piece(struct fetch *x, struct kl_err *err) {
-    struct kl_slice answer;
+static enum kl_rc fetch_chunk(struct fetch *x, struct kl_err *err) {
+    struct kl_slice response;
     struct kl_reader r;
     kl_buf_clear(&x->request);
-    put_request(&x->request, FILE_PIECE, x->f->name);
+    put_request(&x->request, REQUEST_FILE_CHUNK, x->f->name);
     kl_buf_le64(&x->request, x->at);
-    KL_TRY(call(&x->channel, kl_buf_view(&x->request), &x->in, &answer, &x->said, err));
-    kl_reader_init(&r, answer);
+    KL_TRY(call(&x->channel, kl_buf_view(&x->request), &x->in, &response, &x->is_final, err));
+    kl_reader_init(&r, response);
     uint64_t size = kl_read_le64(&r);
     struct kl_slice bytes = kl_slice(r.ptr, (size_t)(r.end - r.ptr));
     if (r.failed || (x->begun && size != x->size) || bytes.len > size - x->at || (bytes.len == 0 && x->at < size)) {
-        x->said = true;
+        x->is_final = true;
         return kl_fail(err, KL_E_IO, "file \"%s\" changed on node %u during the transfer", x->f->name, x->f->node);
     }
     x->begun = true;
     x->size = size;
-    KL_TRY(write_piece(x, bytes, err));
+    KL_TRY(write_chunk(x, bytes, err));
     return x->at == size ? KL_E_END : KL_OK;
 }
 
 static enum kl_rc pause_download(struct fetch *x, int64_t ms, struct kl_err *err) {
-    int64_t until_ms = kl__now_ms() + KL_MIN(ms, REST_MAX_MS);
+    int64_t until_ms = kl__now_ms() + KL_MIN(ms, PAUSE_MAX_MS);
     for (int64_t left; (left = until_ms - kl__now_ms()) > 0;) {
-        KL_TRY(kl_until_check(x->f->until, err));
+        KL_TRY(kl_deadline_check(x->f->until, err));
         if (atomic_load(&x->bulk->stopped)) {
             return kl_fail(err, KL_E_SHUTTING_DOWN, "the server is shutting down");
         }
@@ -452,33 +453,35 @@ static enum kl_rc pause_download(struct fetch *x, int64_t ms, struct kl_err *err
 }
 
 /* Downloads chunks over one new connection, until the file is complete or an error occurs. */
-static enum kl_rc fetch_pieces(struct fetch *x, struct kl_err *err) {
+static enum kl_rc fetch_chunks(struct fetch *x, struct kl_err *err) {
     enum kl_rc rc = dial(x->bulk, x->f->node, x->f->until, &x->channel, err);
     while (rc == KL_OK) {
         int64_t since_ms = kl__now_ms();
-        rc = fetch_piece(x, err);
+        rc = fetch_chunk(x, err);
         if (rc == KL_OK) {
             rc = pause_download(x, kl__now_ms() - since_ms, err);
         }
     }
-    kl__channel_end(&x->channel);
+    kl__channel_close(&x->channel);
     return rc;
 }
 
-static bool may_pass(const struct fetch *x, enum kl_rc rc) { return !x->said && (rc == KL_E_IO || rc == KL_E_END); }
+static bool is_retryable(const struct fetch *x, enum kl_rc rc) {
+    return !x->is_final && (rc == KL_E_IO || rc == KL_E_END);
+}
 
 static enum kl_rc fetch_all(struct fetch *x, struct kl_err *err) {
-    int64_t moved_ms = kl__now_ms();
+    int64_t progress_ms = kl__now_ms();
     uint64_t had = 0;
     enum kl_rc rc;
-    while ((rc = fetch_pieces(x, err)) != KL_OK && !(x->begun && x->at == x->size)) {
-        moved_ms = x->at > had ? kl__now_ms() : moved_ms;
+    while ((rc = fetch_chunks(x, err)) != KL_OK && !(x->begun && x->at == x->size)) {
+        progress_ms = x->at > had ? kl__now_ms() : progress_ms;
         had = x->at;
-        int64_t lost_ms = is_linked(x->bulk->cluster, x->f->node) ? LOST_MS : GONE_MS;
-        if (!may_pass(x, rc) || kl__now_ms() - moved_ms > lost_ms) {
-            return name_node(rc, x->said, x->f->node, err);
+        int64_t timeout_ms = is_linked(x->bulk->cluster, x->f->node) ? STALL_TIMEOUT_MS : DISCONNECTED_TIMEOUT_MS;
+        if (!is_retryable(x, rc) || kl__now_ms() - progress_ms > timeout_ms) {
+            return add_node_to_error(rc, x->is_final, x->f->node, err);
         }
-        KL_TRY(pause_download(x, AGAIN_MS, err));
+        KL_TRY(pause_download(x, RETRY_MS, err));
     }
     return KL_OK;
 }
@@ -490,7 +493,7 @@ enum kl_rc kl_peer_fetch(struct kl_cluster *c, const struct kl_peer_fetch *f, st
         return kl_fail(
             err, errno == ENOSPC ? KL_E_DISK_FULL : KL_E_IO, "cannot create \"%s\": %s", part, strerror(errno));
     }
-    kl_buf_init(&x.in, HEAD_MAX + PIECE_BYTES);
+    kl_buf_init(&x.in, HEAD_MAX + CHUNK_BYTES);
     enum kl_rc rc = fetch_all(&x, err);
     if (rc == KL_OK && fdatasync(x.fd) != 0) {
         rc = kl_fail(err, KL_E_IO, "cannot write \"%s\": %s", part, strerror(errno));
@@ -505,5 +508,5 @@ enum kl_rc kl_peer_fetch(struct kl_cluster *c, const struct kl_peer_fetch *f, st
         unlink(part);
         return rc;
     }
-    return kl_file_sync_name(f->path, err);
+    return kl_file_sync_parent(f->path, err);
 }

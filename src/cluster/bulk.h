@@ -12,7 +12,7 @@
 #include "cluster/cluster.h"
 
 #define KL_PEER_NAME_MAX 2048
-#define KL_PEER_TEXT_MAX ((size_t)64 << 20) /* maximum size of a request or response body */
+#define KL_PEER_BODY_MAX ((size_t)64 << 20) /* maximum size of a request or response body */
 
 /* Callbacks that serve one kind of name to other nodes. They run concurrently on threads that may block, until
  * kl_cluster_stop. Either may be NULL. If a callback fails, the requesting node receives the error code and message. */
@@ -21,7 +21,7 @@ struct kl_peer_source {
     /* Opens the file for `rest`, the part of the name after the kind. `rest` comes from another node, so validate it
      * before using it as a path. The caller closes the returned descriptor. */
     enum kl_rc (*open)(void *ctx, const char *rest, int *ret_fd, struct kl_err *err);
-    enum kl_rc (*answer)(void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer,
+    enum kl_rc (*handle)(void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response,
         struct kl_err *err);
     void *ctx;
 };
@@ -33,9 +33,9 @@ void kl_peer_serve(struct kl_cluster *c, const struct kl_peer_source *s);
 struct kl_peer_fetch {
     uint16_t node; /* node to download from */
     const char *name;
-    const char *path;             /* destination; written as PATH.part, and renamed when complete and synced */
-    const struct kl_until *until; /* deadline and cancellation flag, or NULL */
-    _Atomic uint64_t *bytes;      /* progress counter to which received bytes are added, or NULL */
+    const char *path;                /* destination; written as PATH.part, and renamed when complete and synced */
+    const struct kl_deadline *until; /* deadline and cancellation flag, or NULL */
+    _Atomic uint64_t *bytes;         /* progress counter to which received bytes are added, or NULL */
 };
 /* Downloads a file from another node. Returns KL_E_NOT_FOUND if that node has no such file, KL_E_IO if it is
  * unreachable or stays disconnected for more than a second, KL_E_DISK_FULL if the local disk is full, or the error of
@@ -43,16 +43,16 @@ struct kl_peer_fetch {
 enum kl_rc kl_peer_fetch(struct kl_cluster *c, const struct kl_peer_fetch *f, struct kl_err *err);
 
 /* A request to the `handle` callback of a source on another node. */
-struct kl_peer_question {
+struct kl_peer_request {
     uint16_t node;
     const char *name;
-    struct kl_slice text;
-    const struct kl_until *until; /* must have a deadline, because nothing else detects a stuck handler */
+    struct kl_slice body;
+    const struct kl_deadline *until; /* must have a deadline, because nothing else detects a stuck handler */
 };
 /* Sends a request to another node and appends the response body to `response`. The handler may have run even if the
  * call fails. Returns KL_E_IO if the node is unreachable or has not responded for several seconds. The connection stays
  * open for a few seconds, so that the next request can reuse it. */
-enum kl_rc kl_peer_ask(
-    struct kl_cluster *c, const struct kl_peer_question *q, struct kl_buf *answer, struct kl_err *err);
+enum kl_rc kl_peer_call(
+    struct kl_cluster *c, const struct kl_peer_request *q, struct kl_buf *response, struct kl_err *err);
 
 #endif

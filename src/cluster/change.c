@@ -32,16 +32,16 @@ struct change {
 static void on_step(struct kl_task *t) {
     struct change *x = KL_CONTAINER_OF(t, struct change, task);
     struct kl_cluster *c = x->c;
-    kl__node_describe(c);
-    x->rc = c->core && !c->out ? x->step(x, kl__now_ms()) : kl__node_not_leader(c, x->err);
-    kl__node_settle(c);
+    kl__node_publish_state(c);
+    x->rc = c->core && !c->halted ? x->step(x, kl__now_ms()) : kl__node_not_leader(c, x->err);
+    kl__node_after_event(c);
     sem_post(&x->stepped);
 }
 
 /* Repeats x->step on the cluster thread until it returns a result other than KL_E_AGAIN. Returns that result, or
  * KL_E_TIMEOUT. */
 static enum kl_rc run(struct change *x) {
-    int64_t patience_ms = x->c->commit_timeout_ms + 4 * x->c->election_ms;
+    int64_t timeout_ms = x->c->commit_timeout_ms + 4 * x->c->election_ms;
     x->task.run = on_step;
     x->since_ms = kl__now_ms();
     sem_init(&x->stepped, 0, 0);
@@ -53,7 +53,7 @@ static enum kl_rc run(struct change *x) {
         while (sem_wait(&x->stepped) != 0) {
         }
         usleep(x->rc == KL_E_AGAIN ? PAUSE_MS * 1000 : 0);
-    } while (x->rc == KL_E_AGAIN && kl__now_ms() - x->since_ms < patience_ms);
+    } while (x->rc == KL_E_AGAIN && kl__now_ms() - x->since_ms < timeout_ms);
     sem_destroy(&x->stepped);
     if (x->rc == KL_OK) {
         kl_err_clear(x->err);
@@ -63,8 +63,8 @@ static enum kl_rc run(struct change *x) {
 
 /* Checks that this node acts as the leader. Returns KL_E_AGAIN if it was elected but has not yet committed the entries
  * of earlier terms. */
-static enum kl_rc need_lead(struct change *x) {
-    if (x->c->told_term) {
+static enum kl_rc require_leadership(struct change *x) {
+    if (x->c->engine_term) {
         return KL_OK;
     }
     if (x->c->state.role == KL_ROLE_LEADER) {
@@ -105,31 +105,33 @@ static enum kl_rc choose_leader(
 
 /* Runs one step of a leadership transfer. Returns KL_OK, with the new leader in x->node, once the transfer is
  * complete. */
-static enum kl_rc step_hand_over(struct change *x, int64_t now_ms) {
+static enum kl_rc step_transfer_leadership(struct change *x, int64_t now_ms) {
     struct kl_cluster *c = x->c;
     const struct kl_cluster_state *s = &c->state;
     const struct kl_cluster_member *to = NULL;
-    bool leads = s->role == KL_ROLE_LEADER;
-    if (x->node ? s->leader == x->node : x->begun && s->leader && !leads) {
+    bool is_leader = s->role == KL_ROLE_LEADER;
+    if (x->node ? s->leader == x->node : x->begun && s->leader && !is_leader) {
         x->node = s->leader;
         return KL_OK;
     }
-    if (!leads) {
+    if (!is_leader) {
         return x->begun && !s->leader
                    ? kl_fail(x->err, KL_E_AGAIN, "the leader stepped down and no new leader was elected")
                    : kl__node_not_leader(c, x->err);
     }
     KL_TRY(choose_leader(s, x->node, &to, x->err));
     if (!c->proposed || now_ms - x->since_ms > QUIET_MS) {
-        x->begun = kl__core_hand_over(c->core, now_ms, to->id) || x->begun; /* fails while a transfer is in progress */
+        x->begun = kl__core_transfer_leadership(c->core, now_ms, to->id) ||
+                   x->begun; /* fails while a transfer is in progress */
     }
     kl_fail(x->err, KL_E_AGAIN, "node %u did not take over leadership", to->node);
     kl_err_hint(x->err, "Check the server log of that node.");
     return KL_E_AGAIN;
 }
 
-enum kl_rc kl_cluster_hand_over(struct kl_cluster *c, uint16_t node, uint16_t *ret_leader, struct kl_err *err) {
-    struct change x = {.c = c, .step = step_hand_over, .node = node, .err = err};
+enum kl_rc kl_cluster_transfer_leadership(
+    struct kl_cluster *c, uint16_t node, uint16_t *ret_leader, struct kl_err *err) {
+    struct change x = {.c = c, .step = step_transfer_leadership, .node = node, .err = err};
     KL_TRY(run(&x));
     *ret_leader = x.node;
     return KL_OK;
@@ -139,10 +141,10 @@ enum kl_rc kl_cluster_hand_over(struct kl_cluster *c, uint16_t node, uint16_t *r
 
 /* Fails unless all voters are responsive. A larger cluster with an offline voter would lose quorum at the next
  * failure. */
-static enum kl_rc refuse_if_voter_is_away(const struct kl_cluster *c, struct kl_err *err) {
+static enum kl_rc check_voters_online(const struct kl_cluster *c, struct kl_err *err) {
     struct kl__voter voters[KL__MAX_MEMBERS];
     for (size_t i = kl__peers_voters(c, voters); i-- > 0;) {
-        const struct kl_cluster_member *m = voters[i].shown;
+        const struct kl_cluster_member *m = voters[i].member;
         char since[64] = "as long as the leader has been running";
         if (!m) {
             kl_fail(err, KL_E_EXEC, "node %u is being replaced", voters[i].node);
@@ -152,7 +154,7 @@ static enum kl_rc refuse_if_voter_is_away(const struct kl_cluster *c, struct kl_
         if (m->silent_ms >= 0) {
             kl_duration_text(m->silent_ms / 1000, since, sizeof since);
         }
-        if (!kl_cluster_is_heard(m)) {
+        if (!kl_cluster_is_responsive(m)) {
             kl_fail(err, KL_E_EXEC, "node %u has not responded for %s", m->node, since);
             kl_err_hint(err,
                 "Start that node, or run CLUSTER REMOVE %u first. With an offline voter, "
@@ -166,7 +168,7 @@ static enum kl_rc refuse_if_voter_is_away(const struct kl_cluster *c, struct kl_
 
 /* Fails if the new node's address belongs to a connected member. Dialing that address would make the member drop its
  * working connection for one that is then rejected. */
-static enum kl_rc refuse_if_address_is_taken(const struct change *x) {
+static enum kl_rc check_address_unused(const struct change *x) {
     const struct kl_cluster_state *s = &x->c->state;
     for (const struct kl_cluster_member *m = s->members; m < s->members + s->n_members; m++) {
         if (m->node != x->node && m->reachable && strcmp(m->rpc_addr, x->peer->rpc_addr) == 0) {
@@ -182,8 +184,8 @@ static enum kl_rc invite(struct change *x, int64_t now_ms) {
     struct kl_cluster *c = x->c;
     struct kl__link_state link;
     struct kl_err busy;
-    KL_TRY(refuse_if_voter_is_away(c, x->err));
-    KL_TRY(refuse_if_address_is_taken(x));
+    KL_TRY(check_voters_online(c, x->err));
+    KL_TRY(check_address_unused(x));
     KL_TRY(kl__peers_add(c, x->node, x->err));
     kl__peers_set_addresses(c, x->node, kl_slice_str(x->peer->rpc_addr), kl_slice_str(x->peer->api_addr));
     c->invited = x->node;
@@ -206,14 +208,15 @@ static enum kl_rc invite(struct change *x, int64_t now_ms) {
     return KL_E_AGAIN;
 }
 
+/* Advances CLUSTER JOIN by one step. Fails if the node id belongs to another member or to an unresponsive one. */
 static enum kl_rc step_add(struct change *x, int64_t now_ms) {
     struct kl_cluster *c = x->c;
     const struct kl_cluster_member *m = kl_cluster_find(&c->state, x->node);
-    KL_TRY(need_lead(x));
+    KL_TRY(require_leadership(x));
     if (!m || !kl__peers_committed(c, x->node, false)) {
         return invite(x, now_ms);
     }
-    if (strcmp(m->rpc_addr, x->peer->rpc_addr) == 0 && kl_cluster_is_heard(m)) {
+    if (strcmp(m->rpc_addr, x->peer->rpc_addr) == 0 && kl_cluster_is_responsive(m)) {
         return KL_OK;
     }
     kl_fail(
@@ -239,41 +242,42 @@ enum kl_rc kl_cluster_add(struct kl_cluster *c, const struct kl_cluster_peer *pe
 /* ---- removing a node ---- */
 
 /* Fails unless a quorum of the remaining voters is active, because they must commit the removal. */
-static enum kl_rc check_majority_stays(const struct kl_cluster *c, uint16_t goes, struct kl_err *err) {
+static enum kl_rc check_quorum_remains(const struct kl_cluster *c, uint16_t leaving, struct kl_err *err) {
     struct kl__voter voters[KL__MAX_MEMBERS];
-    size_t n = kl__peers_voters(c, voters), stay = 0, active = 0;
-    uint16_t away = 0;
+    size_t n = kl__peers_voters(c, voters), remaining = 0, active = 0;
+    uint16_t inactive_node = 0;
     for (const struct kl__voter *v = voters; v < voters + n; v++) {
-        bool is_active = v->shown && kl_cluster_is_active(&c->state, v->shown);
-        if (v->node != goes) {
-            stay++;
+        bool is_active = v->member && kl_cluster_is_active(&c->state, v->member);
+        if (v->node != leaving) {
+            remaining++;
             active += is_active;
-            away = is_active ? away : v->node;
+            inactive_node = is_active ? inactive_node : v->node;
         }
     }
-    if (stay == n || active > stay / 2) {
+    if (remaining == n || active > remaining / 2) {
         return KL_OK;
     }
-    if (stay == 0) {
-        return kl_fail(err, KL_E_EXEC, "node %u is the only voter", goes);
+    if (remaining == 0) {
+        return kl_fail(err, KL_E_EXEC, "node %u is the only voter", leaving);
     }
-    kl_fail(err, KL_E_EXEC, "removing node %u would leave no quorum, because node %u is not active", goes, away);
-    kl_err_hint(err, "Start or remove node %u first.", away);
+    kl_fail(err, KL_E_EXEC, "removing node %u would leave no quorum, because node %u is not active", leaving,
+        inactive_node);
+    kl_err_hint(err, "Start or remove node %u first.", inactive_node);
     return KL_E_EXEC;
 }
 
 /* Fails if the node to remove is online and may hold the only copy of files that another node still lacks. */
-static enum kl_rc check_files_stay(
-    const struct kl_cluster_state *s, const struct kl_cluster_member *goes, struct kl_err *err) {
-    for (const struct kl_cluster_member *m = s->members; kl_cluster_is_heard(goes) && m < s->members + s->n_members;
-         m++) {
-        if (m != goes && m->report.files_missing > 0 && kl_cluster_is_heard(m)) {
+static enum kl_rc check_files_replicated(
+    const struct kl_cluster_state *s, const struct kl_cluster_member *leaving, struct kl_err *err) {
+    for (const struct kl_cluster_member *m = s->members;
+         kl_cluster_is_responsive(leaving) && m < s->members + s->n_members; m++) {
+        if (m != leaving && m->report.files_missing > 0 && kl_cluster_is_responsive(m)) {
             kl_fail(err, KL_E_EXEC, "node %u is still missing %lld files that may exist only on node %u", m->node,
-                (long long)m->report.files_missing, goes->node);
+                (long long)m->report.files_missing, leaving->node);
             kl_err_hint(err, "Wait until files_missing is 0 in system.cluster.");
             return KL_E_EXEC;
         }
-        if (m != goes && m->report.files_missing < 0 && m->report.uptime_s >= 0 && kl_cluster_is_active(s, m)) {
+        if (m != leaving && m->report.files_missing < 0 && m->report.uptime_s >= 0 && kl_cluster_is_active(s, m)) {
             return kl_fail(
                 err, KL_E_AGAIN, "node %u has just started and has not yet checked for missing files", m->node);
         }
@@ -289,14 +293,14 @@ static enum kl_rc step_remove(struct change *x, int64_t now_ms) {
     if (!id && kl__peers_committed(c, x->node, true)) {
         return KL_OK;
     }
-    KL_TRY(need_lead(x));
+    KL_TRY(require_leadership(x));
     if (!m) {
         return fail_unknown(x->node, x->err);
     }
     if (!x->begun) {
-        KL_TRY(check_majority_stays(c, x->node, x->err));
-        KL_TRY(check_files_stay(&c->state, m, x->err));
-        if (m->leads) {
+        KL_TRY(check_quorum_remains(c, x->node, x->err));
+        KL_TRY(check_files_replicated(&c->state, m, x->err));
+        if (m->is_leader) {
             return KL_E_DECLINED;
         }
         /* A peer that was never a member has no Raft id, so its tombstone uses the node id. */
@@ -319,10 +323,10 @@ enum kl_rc kl_cluster_remove(struct kl_cluster *c, uint16_t node, struct kl_err 
 
 static enum kl_rc step_purge(struct change *x, int64_t now_ms) {
     struct kl_cluster *c = x->c;
-    KL_TRY(need_lead(x));
-    c->given_up = KL_MAX(c->given_up, KL_MIN(x->index, c->given));
-    c->kept_ms = 0;
-    kl__node_forget(c, now_ms);
+    KL_TRY(require_leadership(x));
+    c->purge_index = KL_MAX(c->purge_index, KL_MIN(x->index, c->delivered));
+    c->compacted_ms = 0;
+    kl__node_compact(c, now_ms);
     x->index = KL_MIN(x->index, KL_MAX(c->log_first, 1u) - 1);
     return KL_OK;
 }

@@ -10,10 +10,10 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-#define LOOK_MS 100 /* interval between checks for shutdown, cancellation and timeouts */
+#define POLL_MS 100 /* interval between checks for shutdown, cancellation and timeouts */
 #define MESSAGE_HEAD 4
 
-static enum kl_rc lost(int problem, struct kl_err *err) {
+static enum kl_rc fail_connection(int problem, struct kl_err *err) {
     return problem ? kl_fail(err, KL_E_IO, "%s", strerror(problem))
                    : kl_fail(err, KL_E_END, "the peer closed the connection");
 }
@@ -24,27 +24,27 @@ static enum kl_rc wait_for(struct kl__channel *ch, short events, struct kl_err *
     int64_t since_ms = kl__now_ms();
     int n;
     kl_pool_wait_begin();
-    while ((n = poll(&p, 1, LOOK_MS)) == 0 || (n < 0 && errno == EINTR)) {
-        enum kl_rc rc = atomic_load(ch->stopped) ? KL_E_SHUTTING_DOWN : kl_until_over(ch->until);
+    while ((n = poll(&p, 1, POLL_MS)) == 0 || (n < 0 && errno == EINTR)) {
+        enum kl_rc rc = atomic_load(ch->stopped) ? KL_E_SHUTTING_DOWN : kl_deadline_status(ch->until);
         bool silent =
-            ch->patience_ms && kl__now_ms() - since_ms > ch->patience_ms && !(ch->is_heard && ch->is_heard(ch->ctx));
+            ch->timeout_ms && kl__now_ms() - since_ms > ch->timeout_ms && !(ch->is_alive && ch->is_alive(ch->ctx));
         if (rc != KL_OK || silent) {
             kl_pool_wait_end();
             if (rc == KL_E_SHUTTING_DOWN) {
                 return kl_fail(err, rc, "the server is shutting down");
             }
             if (rc != KL_OK) {
-                return kl_until_fail(rc, err);
+                return kl_deadline_fail(rc, err);
             }
             return kl_fail(err, KL_E_IO, "the peer is not responding");
         }
     }
     kl_pool_wait_end();
-    return n > 0 ? KL_OK : lost(errno, err);
+    return n > 0 ? KL_OK : fail_connection(errno, err);
 }
 
 /* Handles a TLS call that returned n <= 0 by waiting for the socket. Returns KL_OK if the call should be retried. */
-static enum kl_rc go_on(struct kl__channel *ch, int n, struct kl_err *err) {
+static enum kl_rc wait_for_tls(struct kl__channel *ch, int n, struct kl_err *err) {
     int problem = errno;
     switch (SSL_get_error(ch->ssl, n)) {
     case SSL_ERROR_WANT_READ:
@@ -52,25 +52,25 @@ static enum kl_rc go_on(struct kl__channel *ch, int n, struct kl_err *err) {
     case SSL_ERROR_WANT_WRITE:
         return wait_for(ch, POLLOUT, err);
     case SSL_ERROR_ZERO_RETURN:
-        return lost(0, err);
+        return fail_connection(0, err);
     default:
-        return lost(problem, err);
+        return fail_connection(problem, err);
     }
 }
 
-static void forget_errors(void) {
+static void clear_errors(void) {
     ERR_clear_error();
     errno = 0;
 }
 
 static enum kl_rc write_all(struct kl__channel *ch, struct kl_slice s, struct kl_err *err) {
     while (s.len > 0) {
-        forget_errors();
+        clear_errors();
         int n = SSL_write(ch->ssl, s.ptr, (int)KL_MIN(s.len, (size_t)1 << 30));
         if (n > 0) {
             s = kl_slice_from(s, (size_t)n);
         } else {
-            KL_TRY(go_on(ch, n, err));
+            KL_TRY(wait_for_tls(ch, n, err));
         }
     }
     return KL_OK;
@@ -79,12 +79,12 @@ static enum kl_rc write_all(struct kl__channel *ch, struct kl_slice s, struct kl
 /* Reads exactly n bytes and appends them to `b`, which must have space reserved for them. */
 static enum kl_rc read_all(struct kl__channel *ch, struct kl_buf *b, size_t n, struct kl_err *err) {
     for (size_t end = b->len + n; b->len < end;) {
-        forget_errors();
+        clear_errors();
         int got = SSL_read(ch->ssl, b->data + b->len, (int)KL_MIN(end - b->len, (size_t)1 << 30));
         if (got > 0) {
             b->len += (size_t)got;
         } else {
-            KL_TRY(go_on(ch, got, err));
+            KL_TRY(wait_for_tls(ch, got, err));
         }
     }
     return KL_OK;
@@ -93,8 +93,8 @@ static enum kl_rc read_all(struct kl__channel *ch, struct kl_buf *b, size_t n, s
 /* ---- messages ---- */
 
 enum kl_rc kl__channel_send(struct kl__channel *ch, struct kl_slice message, struct kl_err *err) {
-    char room[MESSAGE_HEAD + 1];
-    struct kl_buf head = kl_buf_on(room, sizeof room);
+    char storage[MESSAGE_HEAD + 1];
+    struct kl_buf head = kl_buf_on(storage, sizeof storage);
     KL_ASSERT(message.len <= UINT32_MAX);
     kl_buf_le32(&head, (uint32_t)message.len);
     KL_TRY(write_all(ch, kl_buf_view(&head), err));
@@ -142,7 +142,7 @@ static enum kl_rc read_frame(struct kl__channel *ch, uint8_t *ret_type, struct k
 }
 
 /* Reads frames until the peer accepts or rejects the channel, skipping the hello that it sends first. */
-static enum kl_rc wait_until_taken(struct kl__channel *ch, struct kl_err *err) {
+static enum kl_rc wait_until_accepted(struct kl__channel *ch, struct kl_err *err) {
     struct kl_buf body = {0};
     uint8_t type = 0;
     enum kl_rc rc = KL_OK;
@@ -169,15 +169,15 @@ static enum kl_rc connect_to(struct kl__channel *ch, const char *address, struct
     enum kl_rc rc = KL_E_IO;
     for (const struct addrinfo *a = list; a && rc == KL_E_IO; a = a->ai_next) {
         socklen_t len = sizeof problem;
-        kl__channel_end(ch);
+        kl__channel_close(ch);
         ch->fd = socket(a->ai_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
         if (ch->fd < 0 || (connect(ch->fd, a->ai_addr, a->ai_addrlen) != 0 && errno != EINPROGRESS)) {
-            rc = lost(errno, err);
+            rc = fail_connection(errno, err);
             continue;
         }
         rc = wait_for(ch, POLLOUT, err);
         if (rc == KL_OK && getsockopt(ch->fd, SOL_SOCKET, SO_ERROR, &problem, &len) == 0 && problem != 0) {
-            rc = lost(problem, err);
+            rc = fail_connection(problem, err);
         }
     }
     freeaddrinfo(list);
@@ -188,21 +188,21 @@ static enum kl_rc connect_to(struct kl__channel *ch, const char *address, struct
 /* Exchanges the plaintext greeting, which selects the key for the TLS handshake. */
 static enum kl_rc greet(
     struct kl__channel *ch, const struct kl__keys *keys, const struct kl__key **ret_key, struct kl_err *err) {
-    char greeting[KL__GREETING_BYTES + 1], verdict[KL__VERDICT_BYTES];
+    char greeting[KL__GREETING_BYTES + 1], reply[KL__GREETING_REPLY_BYTES];
     struct kl_buf b = kl_buf_on(greeting, sizeof greeting);
     kl__greeting_put(&b, keys);
     if (send(ch->fd, b.data, b.len, MSG_NOSIGNAL) != (ssize_t)b.len) {
-        return lost(errno, err);
+        return fail_connection(errno, err);
     }
-    for (size_t got = 0; got < sizeof verdict;) {
+    for (size_t got = 0; got < sizeof reply;) {
         KL_TRY(wait_for(ch, POLLIN, err));
-        ssize_t n = recv(ch->fd, verdict + got, sizeof verdict - got, 0);
+        ssize_t n = recv(ch->fd, reply + got, sizeof reply - got, 0);
         if (n == 0 || (n < 0 && errno != EAGAIN && errno != EINTR)) {
-            return lost(n < 0 ? errno : 0, err);
+            return fail_connection(n < 0 ? errno : 0, err);
         }
         got += n > 0 ? (size_t)n : 0;
     }
-    return kl__verdict_read(keys, kl_slice(verdict, sizeof verdict), ret_key, err);
+    return kl__greeting_read_reply(keys, kl_slice(reply, sizeof reply), ret_key, err);
 }
 
 /* Performs the client side of the TLS handshake, and verifies that the peer used the pre-shared key. */
@@ -213,12 +213,12 @@ static enum kl_rc secure(struct kl__channel *ch, SSL_CTX *tls, const struct kl__
     }
     SSL_set_app_data(ch->ssl, (void *)key);
     for (;;) {
-        forget_errors();
+        clear_errors();
         int n = SSL_connect(ch->ssl);
         if (n == 1) {
             break;
         }
-        KL_TRY(go_on(ch, n, err));
+        KL_TRY(wait_for_tls(ch, n, err));
     }
     if (!SSL_session_reused(ch->ssl)) {
         return kl_fail(err, KL_E_PERMISSION_DENIED, "the peer did not authenticate with the cluster secret");
@@ -237,14 +237,14 @@ enum kl_rc kl__channel_dial(struct kl__channel *ch, const struct kl__dial *d, st
     kl__hello_encode(&hello, d->self);
     enum kl_rc rc = send_frame(ch, KL__FRAME_CHANNEL, kl_buf_view(&hello), err);
     kl_buf_deinit(&hello);
-    return rc == KL_OK ? wait_until_taken(ch, err) : rc;
+    return rc == KL_OK ? wait_until_accepted(ch, err) : rc;
 }
 
 enum kl_rc kl__channel_accept(struct kl__channel *ch, struct kl_err *err) {
     return send_frame(ch, KL__FRAME_CHANNEL, KL_SLICE_NONE, err);
 }
 
-void kl__channel_end(struct kl__channel *ch) {
+void kl__channel_close(struct kl__channel *ch) {
     SSL_free(ch->ssl);
     ch->ssl = NULL;
     if (ch->fd >= 0) {

@@ -9,11 +9,11 @@
 struct kl__channel {
     int fd; /* socket, or -1 if not connected */
     SSL *ssl;
-    int64_t patience_ms; /* how long the peer may send nothing; 0 means that only `until` applies */
+    int64_t timeout_ms; /* how long the peer may send nothing; 0 means that only `until` applies */
     /* Optional callback. If it returns true, the peer is known to be alive, and the wait continues past timeout_ms. */
-    bool (*is_heard)(void *ctx);
+    bool (*is_alive)(void *ctx);
     void *ctx;
-    const struct kl_until *until;
+    const struct kl_deadline *until;
     const _Atomic bool *stopped; /* when set, aborts any wait with KL_E_SHUTTING_DOWN */
 };
 
@@ -29,7 +29,7 @@ enum kl_rc kl__channel_dial(struct kl__channel *ch, const struct kl__dial *d, st
 /* Notifies the dialing node that the channel was accepted. This must be the first call on the accepting side. */
 enum kl_rc kl__channel_accept(struct kl__channel *ch, struct kl_err *err);
 /* Closes the socket and frees the TLS session. Safe to call on a closed channel. */
-void kl__channel_end(struct kl__channel *ch);
+void kl__channel_close(struct kl__channel *ch);
 
 /* Sends one message, framed as a u32 length and that many bytes. Returns KL_E_END if the peer has closed the
  * connection. */

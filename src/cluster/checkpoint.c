@@ -4,7 +4,7 @@
  *
  * Functions run on the pool that serves bulk calls, unless noted otherwise. */
 #include "cluster/bulk.h"
-#include "cluster/fill.h"
+#include "cluster/snapshot_transfer.h"
 #include "cluster/members.h"
 
 #include <dirent.h>
@@ -19,7 +19,7 @@
 
 struct kl__checkpoints {
     struct kl_cluster *cluster;
-    char *folder;
+    char *dir;
     uint64_t source;
     pthread_mutex_t lock;     /* protects the contents of the checkpoint directory */
     uint64_t number;          /* number of the latest checkpoint; protected by lock */
@@ -40,11 +40,11 @@ struct base_call {
 
 static void on_base(struct kl_task *t) { /* runs on the cluster thread */
     struct base_call *x = KL_CONTAINER_OF(t, struct base_call, task);
-    x->known = x->cluster->core && !x->cluster->out && kl__core_base(x->cluster->core, x->at.index, x->ret);
+    x->known = x->cluster->core && !x->cluster->halted && kl__core_base(x->cluster->core, x->at.index, x->ret);
     sem_post(&x->done);
 }
 
-static enum kl_rc put_base(struct kl_cluster *c, struct kl_position at, struct kl_buf *answer, struct kl_err *err) {
+static enum kl_rc put_base(struct kl_cluster *c, struct kl_position at, struct kl_buf *response, struct kl_err *err) {
     struct kl__raft_log_base base = {0};
     struct base_call x = {.task.run = on_base, .cluster = c, .at = at, .ret = &base};
     sem_init(&x.done, 0, 0);
@@ -53,7 +53,7 @@ static enum kl_rc put_base(struct kl_cluster *c, struct kl_position at, struct k
         }
     }
     sem_destroy(&x.done);
-    kl__base_encode(answer, &base);
+    kl__base_encode(response, &base);
     kl_buf_deinit(&base.members);
     return x.known ? KL_OK : kl_fail(err, KL_E_AGAIN, "the membership changed while the checkpoint was being created");
 }
@@ -61,7 +61,7 @@ static enum kl_rc put_base(struct kl_cluster *c, struct kl_position at, struct k
 /* ---- requests ---- */
 
 /* Appends the name and size of each regular file in `path` to the response, and records the total size. */
-static enum kl_rc put_files(struct kl__checkpoints *g, const char *path, struct kl_buf *answer, struct kl_err *err) {
+static enum kl_rc put_files(struct kl__checkpoints *g, const char *path, struct kl_buf *response, struct kl_err *err) {
     DIR *dir = opendir(path);
     bool ok = dir != NULL;
     uint64_t bytes = 0;
@@ -69,8 +69,8 @@ static enum kl_rc put_files(struct kl__checkpoints *g, const char *path, struct 
     for (struct dirent *d; ok && (errno = 0, d = readdir(dir), ok = errno == 0) && d;) {
         ok = fstatat(dirfd(dir), d->d_name, &st, 0) == 0;
         if (ok && S_ISREG(st.st_mode)) {
-            kl_buf_lstr(answer, kl_slice_str(d->d_name));
-            kl_buf_le64(answer, (uint64_t)st.st_size);
+            kl_buf_lstr(response, kl_slice_str(d->d_name));
+            kl_buf_le64(response, (uint64_t)st.st_size);
             bytes += (uint64_t)st.st_size;
         }
     }
@@ -82,33 +82,34 @@ static enum kl_rc put_files(struct kl__checkpoints *g, const char *path, struct 
     return rc;
 }
 
-static enum kl_rc make(struct kl__checkpoints *g, const char *folder, struct kl_buf *answer, struct kl_err *err) {
+static enum kl_rc create_checkpoint(
+    struct kl__checkpoints *g, const char *dir, struct kl_buf *response, struct kl_err *err) {
     struct kl_cluster *c = g->cluster;
     struct kl_position at;
-    kl_autofree char *path = kl_xprintf("%s/%" PRIu64, folder, ++g->number);
+    kl_autofree char *path = kl_xprintf("%s/%" PRIu64, dir, ++g->number);
     atomic_store(&g->stale_ms, kl__now_ms() + STALE_MS);
-    KL_TRY(kl_dir_make(folder, 0700, err));
+    KL_TRY(kl_dir_create(dir, 0700, err));
     KL_TRY(c->ops->checkpoint(c->ctx, path, &at, err));
-    kl_buf_le64(answer, g->source);
-    kl_buf_le64(answer, g->number);
-    KL_TRY(put_base(c, at, answer, err));
-    return put_files(g, path, answer, err);
+    kl_buf_le64(response, g->source);
+    kl_buf_le64(response, g->number);
+    KL_TRY(put_base(c, at, response, err));
+    return put_files(g, path, response, err);
 }
 
 /* Handles "checkpoint/new" and "checkpoint/end". Both first remove the requesting node's previous checkpoint. */
-static enum kl_rc answer_member(
-    void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
+static enum kl_rc handle_request(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
     struct kl__checkpoints *g = ctx;
-    kl_autofree char *folder = kl_xprintf("%s/%u", g->folder, from);
+    kl_autofree char *dir = kl_xprintf("%s/%u", g->dir, from);
     bool is_new = strcmp(rest, "new") == 0;
     if (!is_new && strcmp(rest, "end") != 0) {
         return kl_fail(err, KL_E_UNSUPPORTED, "request \"checkpoint/%s\" requires a newer version of KalamDB", rest);
     }
     pthread_mutex_lock(&g->lock);
-    (void)kl_dir_remove(folder);
-    enum kl_rc rc = is_new ? make(g, folder, answer, err) : KL_OK;
+    (void)kl_dir_remove(dir);
+    enum kl_rc rc = is_new ? create_checkpoint(g, dir, response, err) : KL_OK;
     if (rc != KL_OK) {
-        (void)kl_dir_remove(folder);
+        (void)kl_dir_remove(dir);
     }
     pthread_mutex_unlock(&g->lock);
     return rc;
@@ -116,7 +117,7 @@ static enum kl_rc answer_member(
 
 static enum kl_rc open_file(void *ctx, const char *rest, int *ret_fd, struct kl_err *err) {
     struct kl__checkpoints *g = ctx;
-    kl_autofree char *path = kl_xprintf("%s/%s", g->folder, rest);
+    kl_autofree char *path = kl_xprintf("%s/%s", g->dir, rest);
     if (strstr(rest, "..") || (*ret_fd = open(path, O_RDONLY | O_CLOEXEC)) < 0) {
         return kl_fail(err, KL_E_NOT_FOUND, "checkpoint file \"%s\" no longer exists", rest);
     }
@@ -129,17 +130,17 @@ static enum kl_rc open_file(void *ctx, const char *rest, int *ret_fd, struct kl_
 struct kl__checkpoints *kl__checkpoints_new(struct kl_cluster *c) {
     struct kl__checkpoints *g = kl_xcalloc(1, sizeof *g);
     g->cluster = c;
-    g->folder = kl_xprintf("%s/out", c->folder);
-    g->stale_ms = kl_path_exists(g->folder) ? 0 : INT64_MAX;
+    g->dir = kl_xprintf("%s/out", c->dir);
+    g->stale_ms = kl_path_exists(g->dir) ? 0 : INT64_MAX;
     kl_random_bytes(&g->source, sizeof g->source);
     pthread_mutex_init(&g->lock, NULL);
-    kl_peer_serve(c, &(struct kl_peer_source){"checkpoint", open_file, answer_member, g});
+    kl_peer_serve(c, &(struct kl_peer_source){"checkpoint", open_file, handle_request, g});
     return g;
 }
 
 void kl__checkpoints_free(struct kl__checkpoints *g) {
     pthread_mutex_destroy(&g->lock);
-    free(g->folder);
+    free(g->dir);
     free(g);
 }
 
@@ -151,7 +152,7 @@ void kl__checkpoints_sweep(struct kl__checkpoints *g) {
     pthread_mutex_lock(&g->lock);
     if (kl__checkpoints_are_stale(g)) {
         atomic_store(&g->stale_ms, INT64_MAX);
-        (void)kl_dir_remove(g->folder);
+        (void)kl_dir_remove(g->dir);
     }
     pthread_mutex_unlock(&g->lock);
 }
@@ -159,16 +160,16 @@ void kl__checkpoints_sweep(struct kl__checkpoints *g) {
 void kl__checkpoints_clear(struct kl__checkpoints *g) {
     pthread_mutex_lock(&g->lock);
     atomic_store(&g->stale_ms, INT64_MAX);
-    (void)kl_dir_remove(g->folder);
+    (void)kl_dir_remove(g->dir);
     pthread_mutex_unlock(&g->lock);
 }
 
 /* ---- CLUSTER CLEAR ---- */
 
-const char *kl_cluster_checkpoints_folder(const struct kl_cluster *c) { return c->checkpoints->folder; }
+const char *kl_cluster_checkpoints_dir(const struct kl_cluster *c) { return c->checkpoints->dir; }
 
-static void measure(char *folder, uint64_t *ret_count, uint64_t *ret_bytes) {
-    FTS *walk = fts_open((char *[]){folder, NULL}, FTS_PHYSICAL | FTS_NOCHDIR, NULL);
+static void measure(char *dir, uint64_t *ret_count, uint64_t *ret_bytes) {
+    FTS *walk = fts_open((char *[]){dir, NULL}, FTS_PHYSICAL | FTS_NOCHDIR, NULL);
     *ret_count = *ret_bytes = 0;
     for (FTSENT *f; walk && (f = fts_read(walk));) {
         *ret_count += f->fts_info == FTS_D && f->fts_level == 2; /* each checkpoint is a directory NODE/NUMBER */
@@ -182,22 +183,22 @@ static void measure(char *folder, uint64_t *ret_count, uint64_t *ret_bytes) {
 enum kl_rc kl_cluster_clear(struct kl_cluster *c, struct kl_cleared *ret, struct kl_err *err) {
     struct kl__checkpoints *g = c->checkpoints;
     struct kl_cluster_state s;
-    uint16_t filled = 0;
+    uint16_t receiver = 0;
     uint64_t left, left_bytes;
     kl_cluster_state(c, &s);
     for (size_t i = 1; i < s.n_members; i++) {
-        filled = s.members[i].reachable && s.members[i].report.fill_percent >= 0 ? s.members[i].node : filled;
+        receiver = s.members[i].reachable && s.members[i].report.transfer_percent >= 0 ? s.members[i].node : receiver;
     }
     pthread_mutex_lock(&g->lock);
-    ret->has_folder = kl_path_exists(g->folder);
-    measure(g->folder, &ret->found, &ret->found_bytes);
+    ret->has_dir = kl_path_exists(g->dir);
+    measure(g->dir, &ret->found, &ret->found_bytes);
     enum kl_rc rc = KL_OK;
-    if (filled && ret->found) {
-        rc = kl_fail(err, KL_E_EXEC, "node %u is receiving a snapshot and may need the checkpoints", filled);
-    } else if (kl_dir_remove(g->folder) != KL_OK) {
-        rc = kl_fail(err, KL_E_IO, "cannot remove \"%s\"", g->folder);
+    if (receiver && ret->found) {
+        rc = kl_fail(err, KL_E_EXEC, "node %u is receiving a snapshot and may need the checkpoints", receiver);
+    } else if (kl_dir_remove(g->dir) != KL_OK) {
+        rc = kl_fail(err, KL_E_IO, "cannot remove \"%s\"", g->dir);
     }
-    measure(g->folder, &left, &left_bytes);
+    measure(g->dir, &left, &left_bytes);
     pthread_mutex_unlock(&g->lock);
     ret->cleared = ret->found - KL_MIN(left, ret->found);
     ret->cleared_bytes = ret->found_bytes - KL_MIN(left_bytes, ret->found_bytes);

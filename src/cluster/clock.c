@@ -54,33 +54,34 @@ static int by_value(const void *a, const void *b) {
 /* Computes how far the quorum's time is ahead of the system clock. Returns false if too few clocks have been measured.
  * Until this node has a validated time, a peer's validated clock decides between the two middle values. If there is
  * none, the earlier value is used, which cannot harm ids. */
-static bool find_majority(const struct kl_cluster *c, int64_t own_base_us, int64_t *ret_offset_us) {
+static bool find_quorum_offset(const struct kl_cluster *c, int64_t own_base_us, int64_t *ret_offset_us) {
     const struct kl_cluster_state *s = &c->state;
-    int64_t offsets[KL_LEN(s->members)], so_far_us = INT64_MIN;
+    int64_t offsets[KL_LEN(s->members)], reference_us = INT64_MIN;
     size_t n = 0, all = 0;
     for (size_t i = 0; i < s->n_members; i++) {
         const struct kl_cluster_member *m = &s->members[i];
-        bool counts = m->votes || !s->members[0].votes; /* a new member does not know yet which nodes are voters */
+        bool counts =
+            m->is_voter || !s->members[0].is_voter; /* a new member does not know yet which nodes are voters */
         all += counts;
         if (counts && (i == 0 || (m->round_trip_us > 0 && m->report.room >= 0))) {
             offsets[n++] = m->clock_offset_us;
             bool is_right = m->report.clock_error_ms >= 0 && m->report.clock_error_ms <= KL_CLUSTER_CLOCK_WRONG_MS;
-            so_far_us = is_right ? m->clock_offset_us : so_far_us;
+            reference_us = is_right ? m->clock_offset_us : reference_us;
         }
     }
     if (n <= all / 2) {
         return false;
     }
-    so_far_us = c->clock_error_ms >= 0 ? c->time_base_us - own_base_us : so_far_us;
+    reference_us = c->clock_error_ms >= 0 ? c->time_base_us - own_base_us : reference_us;
     qsort(offsets, n, sizeof *offsets, by_value);
     int64_t early_us = offsets[(n - 1) / 2], late_us = offsets[n / 2];
-    *ret_offset_us = so_far_us > (early_us + late_us) / 2 ? late_us : early_us;
+    *ret_offset_us = reference_us > (early_us + late_us) / 2 ? late_us : early_us;
     return true;
 }
 
 /* Records the clock skew and logs when it crosses a threshold. A warning clears only below half of its threshold, so
  * that a skew near the threshold does not flood the log. */
-static void note_error(struct kl_cluster *c, int64_t offset_us) {
+static void record_skew(struct kl_cluster *c, int64_t offset_us) {
     int64_t error_ms = llabs(offset_us) / 1000, warn_ms = KL_CLUSTER_CLOCK_WARN_MS / (c->warned_clock_ms ? 2 : 1);
     int64_t limit_ms = 0;
     if (error_ms > KL_CLUSTER_CLOCK_WRONG_MS) {
@@ -88,7 +89,7 @@ static void note_error(struct kl_cluster *c, int64_t offset_us) {
     } else if (error_ms >= warn_ms) {
         limit_ms = KL_CLUSTER_CLOCK_WARN_MS;
     }
-    bool is_news = limit_ms != c->warned_clock_ms || c->clock_error_ms < 0;
+    bool changed = limit_ms != c->warned_clock_ms || c->clock_error_ms < 0;
     if (limit_ms != c->warned_clock_ms && limit_ms > 0) {
         kl_log_warn("cluster", "the system clock is %.1f s %s the quorum's time%s: synchronize it with NTP",
             (double)error_ms / 1000, offset_us < 0 ? "ahead of" : "behind",
@@ -98,21 +99,21 @@ static void note_error(struct kl_cluster *c, int64_t offset_us) {
     }
     c->warned_clock_ms = limit_ms;
     c->clock_error_ms = error_ms;
-    if (is_news) {
+    if (changed) {
         c->reported_ms = 0;
-        kl__node_describe(c);
+        kl__node_publish_state(c);
     }
 }
 
-void kl__node_look_at_clocks(struct kl_cluster *c) {
+void kl__node_check_clocks(struct kl_cluster *c) {
     int64_t own_base_us = kl__boot_time_us(), offset_us;
-    kl__node_describe(c);
+    kl__node_publish_state(c);
     if (llabs(kl__boot_time_us() - own_base_us) >= STEP_US) {
         /* the system clock was just set, so the offsets may be outdated */
         return;
     }
-    if (find_majority(c, own_base_us, &offset_us)) {
-        note_error(c, offset_us);
+    if (find_quorum_offset(c, own_base_us, &offset_us)) {
+        record_skew(c, offset_us);
         set_time(c, own_base_us + (c->clock_error_ms > KL_CLUSTER_CLOCK_WRONG_MS ? offset_us : 0));
     } else if (c->clock_error_ms < 0) {
         set_time(c, own_base_us);

@@ -23,7 +23,7 @@ struct kl_log_entry {
 void kl_log_entry_unref(struct kl_log_entry *e); /* Releases one reference. Accepts NULL. Any thread. */
 
 /* Level of free disk space. KL_SPACE_LOW leaves only enough for deletions and the server's internal records. */
-enum kl_room { KL_ROOM_AMPLE, KL_ROOM_LOW, KL_ROOM_NONE };
+enum kl_disk_space { KL_SPACE_AMPLE, KL_SPACE_LOW, KL_SPACE_NONE };
 
 /* Callbacks into the engine. They run on the cluster thread, so they must post any work to the writer thread and return
  * immediately. */
@@ -34,12 +34,12 @@ struct kl_cluster_ops {
     void (*committed)(void *ctx, struct kl_log_entry *const *entries, size_t n);
     /* Reports a role change. If `is_leader` is true, this node is the leader of `term`, and all entries committed
      * earlier have been delivered. */
-    void (*role)(void *ctx, bool leads, uint64_t term);
+    void (*role)(void *ctx, bool is_leader, uint64_t term);
     /* Called once if the log or the disk has failed and this node has stopped participating in the cluster. The process
      * should exit, because a restart may succeed. */
     void (*failed)(void *ctx, const struct kl_err *err);
     /* Returns the store's free space level. Polled 20 times per second. If NULL, space is assumed to be ample. */
-    enum kl_room (*room)(void *ctx);
+    enum kl_disk_space (*disk_space)(void *ctx);
     /* Called when the wall clock was set back by several seconds or more to match the quorum's time. If this callback
      * is set, the node controls kl_clock_wall_us() for the whole process (clock.c). If it is NULL, the clock is left
      * unchanged. */
@@ -47,7 +47,7 @@ struct kl_cluster_ops {
     /* Called once when a snapshot transfer is complete: this node lacked entries that the leader had compacted, and now
      * has a checkpoint of the leader's store. The node has stopped participating. Close the store, and restart with
      * kl_cluster_install_snapshot. */
-    void (*filled)(void *ctx);
+    void (*snapshot_received)(void *ctx);
     /* Creates the directory `path` with a checkpoint of the store as of entry *ret, whose index is at least the
      * applied_index of kl_cluster_state. The .sst files in it are immutable. Unlike the other callbacks, this one runs
      * on a thread that may block. */
@@ -65,7 +65,7 @@ struct kl_cluster_setting {
     uint64_t digest;  /* hash of the setting's value */
 };
 struct kl_cluster_options {
-    const char *folder; /* directory of the Raft log and the member file (data/raft) */
+    const char *dir; /* directory of the Raft log and the member file (data/raft) */
     const char *cluster_id;
     struct kl_cluster_peer self;
     const struct kl_cluster_peer *peers; /* the other nodes, excluding this one */
@@ -94,10 +94,10 @@ void kl_cluster_stop(struct kl_cluster *c);
 void kl_cluster_free(struct kl_cluster *c); /* Stops the node if necessary, and frees it. Accepts NULL. */
 /* Returns true if the log directory holds a received checkpoint that is not installed yet. Call this before opening the
  * store. */
-bool kl_cluster_is_filled(const char *folder);
+bool kl_cluster_has_pending_snapshot(const char *dir);
 /* Replaces the directory `store` with the received checkpoint. Call this before opening the store. After a failure or a
  * crash the checkpoint is still pending, and the call can be repeated. */
-enum kl_rc kl_cluster_install(const char *folder, const char *store, struct kl_err *err);
+enum kl_rc kl_cluster_install_snapshot(const char *dir, const char *store, struct kl_err *err);
 
 /* Proposes an entry and blocks until its outcome is known. Writer thread only, one entry at a time. Takes over the
  * memory of `entry`, which must not have failed or be charged to a budget.
@@ -110,29 +110,30 @@ enum kl_rc kl_cluster_commit(struct kl_cluster *c, struct kl_buf *entry, struct 
 
 /* Returns true if this node is the leader and holds a valid lease, so that no other node can have committed entries
  * that it lacks. Lock-free; any thread. */
-bool kl_cluster_may_read(const struct kl_cluster *c);
+bool kl_cluster_has_lease(const struct kl_cluster *c);
 /* Posts the task to `loop` once this node has applied everything that was committed at the time of the call. Sets
  * `*ret_ok` to false if the barrier fails, for example because there is no leader. With for_leader, the barrier also
  * fails if this node is not the leader or loses leadership. */
-void kl_cluster_when_read(struct kl_cluster *c, struct kl_loop *loop, struct kl_task *t, bool for_leader, bool *ret_ok);
+void kl_cluster_read_barrier(
+    struct kl_cluster *c, struct kl_loop *loop, struct kl_task *t, bool for_leader, bool *ret_ok);
 /* Returns an upper bound on the age of this node's state: it has applied everything that was committed that many
  * milliseconds ago. Returns INT64_MAX if that is unknown. Lock-free; any thread. */
 int64_t kl_cluster_staleness_ms(const struct kl_cluster *c);
 /* Sets the sequence number of the data that the leader replicates outside the log (engine/shard/relay.h). Followers
  * receive it with each response to a read barrier, before the barrier's task is posted. Lock-free; any thread. */
-void kl_cluster_tell_beside(struct kl_cluster *c, uint64_t number);
+void kl_cluster_set_relay_seq(struct kl_cluster *c, uint64_t number);
 /* Returns the relay sequence number from the leader's latest read barrier response. Lock-free; any thread. */
-uint64_t kl_cluster_heard_beside(const struct kl_cluster *c);
+uint64_t kl_cluster_leader_relay_seq(const struct kl_cluster *c);
 /* Records that the writer thread has applied all entries up to `p`. */
 void kl_cluster_applied(struct kl_cluster *c, struct kl_position p);
 /* Records that the store has all entries up to `p` on disk, so that the log may discard them. Any thread. */
 void kl_cluster_durable(struct kl_cluster *c, struct kl_position p);
 
 /* Returns the free space level that a quorum has, counting only responsive nodes. Lock-free; any thread. */
-enum kl_room kl_cluster_room(const struct kl_cluster *c);
+enum kl_disk_space kl_cluster_disk_space(const struct kl_cluster *c);
 /* Returns KL_E_DISK_FULL, with a message that names the affected nodes, if the quorum has less free space than
  * `needed`. */
-enum kl_rc kl_cluster_check_room(struct kl_cluster *c, enum kl_room needed, struct kl_err *err);
+enum kl_rc kl_cluster_check_disk_space(struct kl_cluster *c, enum kl_disk_space needed, struct kl_err *err);
 /* Returns true if this node's disk is full while the other nodes continue to commit. Lock-free; any thread. */
 bool kl_cluster_falls_behind(const struct kl_cluster *c);
 
@@ -146,12 +147,12 @@ void kl_cluster_scrub_begin(struct kl_cluster *c, uint64_t index);
 /* Deletes all checkpoints and blocks until the log directory holds no byte of the entries up to `index`. That happens
  * once an entry committed after kl_cluster_scrub_begin is durable on this node and has reached all nodes. Returns
  * KL_E_TIMEOUT if `until` expires first. */
-enum kl_rc kl_cluster_scrub(struct kl_cluster *c, uint64_t index, const struct kl_until *until, struct kl_err *err);
+enum kl_rc kl_cluster_scrub(struct kl_cluster *c, uint64_t index, const struct kl_deadline *until, struct kl_err *err);
 
 /* Metrics that each node reports to the others; -1 means unknown. `room` is an enum kl_disk_space. Add a new metric at
  * the end of this list, and set its value in engine/report.c. The order must not change, because nodes of different
  * versions exchange reports and skip trailing metrics that they do not know. */
-#define KL_CLUSTER_FIGURES(F)                                                                                          \
+#define KL_CLUSTER_METRICS(F)                                                                                          \
     F(applied_index)                                                                                                   \
     F(lag_entries)                                                                                                     \
     F(uptime_s)                                                                                                        \
@@ -161,29 +162,29 @@ enum kl_rc kl_cluster_scrub(struct kl_cluster *c, uint64_t index, const struct k
     F(disk_free_bytes)                                                                                                 \
     F(disk_total_bytes)                                                                                                \
     F(websockets)                                                                                                      \
-    F(fill_percent)                                                                                                    \
+    F(transfer_percent)                                                                                                \
     F(files_missing)                                                                                                   \
     F(room)                                                                                                            \
     F(clock_error_ms)                                                                                                  \
     F(durable_index)
-#define KL_CLUSTER_FIGURE(name) int64_t name;
+#define KL_CLUSTER_METRIC(name) int64_t name;
 struct kl_cluster_report {
-    KL_CLUSTER_FIGURES(KL_CLUSTER_FIGURE)
+    KL_CLUSTER_METRICS(KL_CLUSTER_METRIC)
     char hostname[64], version[32], os[32], arch[32];
 };
 extern const struct kl_cluster_report kl_cluster_no_report; /* a report in which every metric is unknown */
 /* Sets this node's report, which the other nodes receive within half a second. The library fills in the indexes, the
  * lag and transfer_percent itself. Any thread. */
-void kl_cluster_tell(struct kl_cluster *c, const struct kl_cluster_report *r);
+void kl_cluster_set_report(struct kl_cluster *c, const struct kl_cluster_report *r);
 
 /* Cluster state for monitoring and for forwarding requests. Any thread may read it with kl_cluster_state. */
 enum kl_cluster_role { KL_ROLE_FOLLOWER, KL_ROLE_CANDIDATE, KL_ROLE_LEADER };
 struct kl_cluster_member {
     uint16_t node;
-    uint8_t place; /* index below 9 that identifies the node for the life of this process; 0 is the local node */
+    uint8_t slot; /* index below 9 that identifies the node for the life of this process; 0 is the local node */
     uint64_t id;
     char rpc_addr[256], api_addr[256];
-    bool leads, votes, reachable;
+    bool is_leader, is_voter, reachable;
     /* newest data format that the node's binary supports (base/format.h); 0 if it never connected */
     unsigned newest_format;
     uint64_t last_index; /* on the leader, the node's match index; otherwise 0 */
@@ -191,7 +192,7 @@ struct kl_cluster_member {
     /* round-trip time (0 if never measured), and how far the node's system clock is ahead of the local one */
     int64_t round_trip_us, clock_offset_us;
     struct kl_cluster_report report; /* latest report received from the node */
-    uint32_t other_settings;         /* one bit for each setting that differs from the local value */
+    uint32_t differing_settings;     /* one bit for each setting that differs from the local value */
 };
 struct kl_cluster_state {
     enum kl_cluster_role role;
@@ -209,13 +210,13 @@ void kl_cluster_state(struct kl_cluster *c, struct kl_cluster_state *ret);
 const struct kl_cluster_member *kl_cluster_leader(const struct kl_cluster_state *s);
 /* Returns true if this node knows that it needs a snapshot transfer, because it has no data or is too far behind. Reads
  * then fail immediately, and must be forwarded to the leader. */
-static inline bool kl_cluster_is_filling(const struct kl_cluster_state *s) {
-    return s->n_members > 0 && s->members[0].report.fill_percent >= 0;
+static inline bool kl_cluster_needs_snapshot(const struct kl_cluster_state *s) {
+    return s->n_members > 0 && s->members[0].report.transfer_percent >= 0;
 }
 
 /* Number of entries that a node may lag and still count as caught up. This is a few seconds of traffic in a very busy
  * cluster. */
-#define KL_CLUSTER_BEHIND 10000
+#define KL_CLUSTER_MAX_LAG 10000
 /* Returns the status of `m`, an element of s->members: "offline", "catching_up", "joining" or "active". A standalone
  * server is treated as a member that is always responsive. */
 const char *kl_cluster_status(const struct kl_cluster_state *s, const struct kl_cluster_member *m);
@@ -224,9 +225,10 @@ int64_t kl_cluster_lag(const struct kl_cluster_state *s, const struct kl_cluster
 /* Returns the node's catch-up progress in percent, or -1 if it is caught up. */
 int kl_cluster_progress(const struct kl_cluster_state *s, const struct kl_cluster_member *m);
 /* Appends the reason why it is unsafe to stop node `m` now. Appends nothing if stopping it is safe. */
-void kl_cluster_keep_running(const struct kl_cluster_state *s, const struct kl_cluster_member *m, struct kl_buf *why);
+void kl_cluster_explain_stop_risk(
+    const struct kl_cluster_state *s, const struct kl_cluster_member *m, struct kl_buf *reason);
 /* Appends the comma-separated names of the settings that differ between node `m` and the local node, if any. */
-void kl_cluster_other_settings(const struct kl_cluster *c, const struct kl_cluster_member *m, struct kl_buf *names);
+void kl_cluster_differing_settings(const struct kl_cluster *c, const struct kl_cluster_member *m, struct kl_buf *names);
 /* Returns the time since the local node last had contact with a quorum, counting itself, or -1 if it never had. */
 int64_t kl_cluster_quorum_silence_ms(const struct kl_cluster_state *s);
 

@@ -108,7 +108,7 @@ static void watch(struct kl__conn *c, int events) {
 
 /* Clears errno and OpenSSL's error queue before a TLS call. Checks the queue first, because that is much faster than
  * clearing it. */
-static void forget_errors(void) {
+static void clear_errors(void) {
     if (ERR_peek_error() != 0) {
         ERR_clear_error();
     }
@@ -158,7 +158,7 @@ static enum kl_rc write_some(struct kl__conn *c, struct kl_err *err) {
             more = true;
             break;
         }
-        forget_errors();
+        clear_errors();
         int n = SSL_write(c->ssl, c->out.data + c->out_at, (int)(c->out.len - c->out_at));
         if (n <= 0) {
             KL_TRY(tls_paused(c, n, &more, err));
@@ -217,7 +217,7 @@ void kl__conn_append(struct kl__conn *c, const struct kl__message *m) {
     write_soon(c);
 }
 
-static enum kl_rc take_frames(struct kl__conn *c, struct kl_err *err) {
+static enum kl_rc dispatch_frames(struct kl__conn *c, struct kl_err *err) {
     struct kl_slice in = kl_buf_view(&c->in);
     struct kl__frame f;
     enum kl_rc rc;
@@ -240,14 +240,14 @@ static enum kl_rc read_some(struct kl__conn *c, struct kl_err *err) {
     for (int i = 0; i == 0 || SSL_has_pending(c->ssl); i++) {
         KL_ASSERT(kl_buf_reserve(&c->in, READ_BYTES)); /* the buffer's limit allows one frame plus one read */
         SSL_set_read_ahead(c->ssl, c->state == OPEN && i < READS_AT_ONCE);
-        forget_errors();
+        clear_errors();
         int n = SSL_read(c->ssl, c->in.data + c->in.len, READ_BYTES);
         if (n <= 0) {
             return tls_paused(c, n, &writable, err);
         }
         c->in.len += (size_t)n;
-        c->heard_ms = kl__now_ms();
-        KL_TRY(take_frames(c, err));
+        c->last_received_ms = kl__now_ms();
+        KL_TRY(dispatch_frames(c, err));
     }
     return KL_OK;
 }
@@ -258,7 +258,7 @@ static enum kl_rc read_some(struct kl__conn *c, struct kl_err *err) {
 static enum kl_rc handshake(struct kl__conn *c, struct kl_err *err) {
     struct kl_buf b = {0};
     bool writable = false;
-    forget_errors();
+    clear_errors();
     int n = SSL_do_handshake(c->ssl);
     if (n != 1) {
         KL_TRY(tls_paused(c, n, &writable, err));
@@ -268,7 +268,7 @@ static enum kl_rc handshake(struct kl__conn *c, struct kl_err *err) {
     if (!SSL_session_reused(c->ssl)) { /* only the pre-shared key authenticates a peer; a certificate does not */
         return kl_fail(err, KL_E_PERMISSION_DENIED, "the peer did not authenticate with the cluster secret");
     }
-    c->state = MEETING;
+    c->state = AWAITING_HELLO;
     watch(c, UV_READABLE);
     kl__hello_encode(&b, c->o->self);
     kl__conn_frame(c, KL__FRAME_HELLO, kl_buf_view(&b));
@@ -282,7 +282,7 @@ static enum kl_rc start_tls(struct kl__conn *c, const struct kl__key *key, struc
         return tls_failed(err);
     }
     SSL_set_app_data(c->ssl, (void *)key);
-    if (c->dialled) {
+    if (c->dialed) {
         SSL_set_connect_state(c->ssl);
     } else {
         SSL_set_accept_state(c->ssl);
@@ -293,7 +293,7 @@ static enum kl_rc start_tls(struct kl__conn *c, const struct kl__key *key, struc
 
 /* Sends plaintext and frees the buffer. A new socket always has space for these few bytes, so a short write is an
  * error. */
-static enum kl_rc send_clear(struct kl__conn *c, struct kl_buf *b, struct kl_err *err) {
+static enum kl_rc send_plaintext(struct kl__conn *c, struct kl_buf *b, struct kl_err *err) {
     ssize_t n = send(c->fd, b->data, b->len, MSG_NOSIGNAL);
     bool sent = n == (ssize_t)b->len;
     kl_buf_deinit(b);
@@ -308,13 +308,13 @@ static enum kl_rc greet(struct kl__conn *c, struct kl_err *err) {
     kl__greeting_put(&b, c->o->keys);
     c->state = GREETING;
     watch(c, UV_READABLE);
-    return send_clear(c, &b, err);
+    return send_plaintext(c, &b, err);
 }
 
 /* Reads the peer's greeting or greeting reply, then starts TLS. Never reads past it, because the following bytes belong
  * to TLS. */
-static enum kl_rc take_greeting(struct kl__conn *c, struct kl_err *err) {
-    size_t wanted = c->dialled ? KL__VERDICT_BYTES : KL__GREETING_BYTES;
+static enum kl_rc read_greeting(struct kl__conn *c, struct kl_err *err) {
+    size_t wanted = c->dialed ? KL__GREETING_REPLY_BYTES : KL__GREETING_BYTES;
     const struct kl__key *key;
     KL_ASSERT(kl_buf_reserve(&c->in, wanted));
     ssize_t n = recv(c->fd, c->in.data + c->in.len, wanted - c->in.len, 0);
@@ -331,12 +331,12 @@ static enum kl_rc take_greeting(struct kl__conn *c, struct kl_err *err) {
     if (c->in.len < wanted) {
         return KL_OK;
     }
-    if (c->dialled) {
-        KL_TRY(kl__verdict_read(c->o->keys, kl_buf_view(&c->in), &key, err));
+    if (c->dialed) {
+        KL_TRY(kl__greeting_read_reply(c->o->keys, kl_buf_view(&c->in), &key, err));
     } else {
         struct kl_buf b = {0};
-        enum kl_rc rc = kl__greeting_answer(c->o->keys, kl_buf_view(&c->in), &b, &key, err);
-        KL_TRY(send_clear(c, &b, rc == KL_OK ? err : NULL));
+        enum kl_rc rc = kl__greeting_reply(c->o->keys, kl_buf_view(&c->in), &b, &key, err);
+        KL_TRY(send_plaintext(c, &b, rc == KL_OK ? err : NULL));
         KL_TRY(rc);
     }
     kl_buf_clear(&c->in);
@@ -344,12 +344,12 @@ static enum kl_rc take_greeting(struct kl__conn *c, struct kl_err *err) {
 }
 
 /* Handles socket readiness according to the connection's state. */
-static enum kl_rc go_on(struct kl__conn *c, int events, struct kl_err *err) {
+static enum kl_rc advance(struct kl__conn *c, int events, struct kl_err *err) {
     switch (c->state) {
-    case DIALLING:
+    case DIALING:
         return greet(c, err);
     case GREETING:
-        return take_greeting(c, err);
+        return read_greeting(c, err);
     case SECURING:
         return handshake(c, err);
     default:
@@ -371,7 +371,7 @@ static void on_ready(uv_poll_t *poll, int status, int events) {
         getsockopt(c->fd, SOL_SOCKET, SO_ERROR, &problem, &len);
         rc = kl_fail(&err, KL_E_IO, "%s", problem ? strerror(problem) : "the peer closed the connection");
     } else {
-        rc = go_on(c, events, &err);
+        rc = advance(c, events, &err);
     }
     if (rc != KL_OK) {
         kl__link_drop(c, rc, err.msg);
@@ -383,8 +383,8 @@ static socklen_t address_len(const struct sockaddr *a) {
 }
 
 /* Creates a connection for a socket and starts polling it. Closes the socket and returns NULL on failure. */
-static struct kl__conn *watched(
-    const struct kl__links_options *o, SSL_CTX *tls, int fd, const struct sockaddr *a, bool dialled) {
+static struct kl__conn *create_conn(
+    const struct kl__links_options *o, SSL_CTX *tls, int fd, const struct sockaddr *a, bool dialed) {
     struct kl__conn *c = kl_xcalloc(1, sizeof *c);
     char host[64] = "?", port[8] = "?";
     int one = 1;
@@ -399,23 +399,23 @@ static struct kl__conn *watched(
     c->o = o;
     c->tls = tls;
     c->fd = fd;
-    c->dialled = dialled;
-    c->state = dialled ? DIALLING : GREETING;
+    c->dialed = dialed;
+    c->state = dialed ? DIALING : GREETING;
     c->poll.data = c;
     c->appends_end = &c->appends;
-    c->heard_ms = kl__now_ms();
-    watch(c, dialled ? UV_WRITABLE : UV_READABLE);
+    c->last_received_ms = kl__now_ms();
+    watch(c, dialed ? UV_WRITABLE : UV_READABLE);
     return c;
 }
 
 struct kl__conn *kl__conn_new(const struct kl__links_options *o, SSL_CTX *tls, int fd, const struct sockaddr *a) {
-    return watched(o, tls, fd, a, false);
+    return create_conn(o, tls, fd, a, false);
 }
 
 struct kl__conn *kl__conn_dial(const struct kl__links_options *o, SSL_CTX *tls, const struct sockaddr *a) {
     int fd = socket(a->sa_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
     if (fd >= 0 && (connect(fd, a, address_len(a)) == 0 || errno == EINPROGRESS)) {
-        return watched(o, tls, fd, a, true);
+        return create_conn(o, tls, fd, a, true);
     }
     if (fd >= 0) {
         int problem = errno;

@@ -8,7 +8,7 @@
 #include <sys/socket.h>
 #include <uv.h>
 
-enum kl__conn_state { DIALLING, GREETING, SECURING, MEETING, OPEN, REFUSING };
+enum kl__conn_state { DIALING, GREETING, SECURING, AWAITING_HELLO, OPEN, REFUSING };
 
 struct kl__conn {
     /* Fields managed by link.c. */
@@ -18,11 +18,11 @@ struct kl__conn {
     int64_t deadline_ms;   /* time by which the connection must reach the OPEN state */
     int64_t ping_ms;
     struct kl__arrival arrival; /* partially received AppendEntries message */
-    uint16_t given_from; /* node that requested this connection as a blocking channel; 0 for a normal connection */
+    uint16_t channel_node; /* node that requested this connection as a blocking channel; 0 for a normal connection */
 
     /* Fields set by conn.c and read by link.c. After the TLS handshake, link.c sets `state`. */
     enum kl__conn_state state;
-    int64_t heard_ms;
+    int64_t last_received_ms;
     char address[80]; /* remote address, for log messages */
 
     /* Fields private to conn.c. */
@@ -31,7 +31,7 @@ struct kl__conn {
     SSL *ssl;
     uv_poll_t poll;
     int fd, events;
-    bool dialled;
+    bool dialed;
     struct kl_buf in, out;
     size_t out_at;
     struct append *appends, **appends_end; /* queue of AppendEntries messages to send */
@@ -53,6 +53,6 @@ void kl__conn_frame(struct kl__conn *c, uint8_t type, struct kl_slice body);
 /* Handles a received frame; an error closes the connection. Implemented in link.c. */
 enum kl_rc kl__link_frame(struct kl__conn *c, const struct kl__frame *f, struct kl_err *err);
 /* Closes and frees a connection that has failed or ended. Implemented in link.c. */
-void kl__link_drop(struct kl__conn *c, enum kl_rc rc, const char *why);
+void kl__link_drop(struct kl__conn *c, enum kl_rc rc, const char *reason);
 
 #endif

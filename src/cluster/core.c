@@ -10,7 +10,7 @@
 
 #define MEMORY_BYTES ((size_t)64 << 20) /* size of the cache of entries that are already on disk */
 #define MESSAGE_BYTES ((size_t)16 << 20)
-#define ANSWER_VERSION 2 /* version of struct raft_append_entries_result that libraft 0.22.1 sends */
+#define RESULT_VERSION 2 /* version of struct raft_append_entries_result that libraft 0.22.1 sends */
 /* Limits the uncommitted tail of the log. After a conflict libraft backs up one entry per round trip, so a long tail
  * would take a follower a long time to repair. */
 #define UNCOMMITTED_ENTRIES 64
@@ -20,8 +20,8 @@
 /* ---- entries ---- */
 
 /* Discards the entries from `index` on, both from the cache and from the pending appends. */
-static void cut(struct kl__core *c, uint64_t index) {
-    kl__window_cut(&c->window, index);
+static void truncate_entries(struct kl__core *c, uint64_t index) {
+    kl__window_truncate(&c->window, index);
     for (size_t i = c->n_unsynced; i-- > 0 && c->unsynced[i].last >= index;) {
         c->unsynced[i].last = index - 1;
     }
@@ -40,7 +40,7 @@ static unsigned get(struct kl__core *c, uint64_t index, struct kl__entry **ret, 
     return n;
 }
 
-static void give_back(struct kl__entry **entries, unsigned n) {
+static void unref_entries(struct kl__entry **entries, unsigned n) {
     for (unsigned i = 0; i < n; i++) {
         kl__entry_unref(entries[i]);
     }
@@ -77,16 +77,16 @@ static void save_vote(struct kl__core *c) {
 /* Caches the new entries of a step and queues them for the log. `event_entries` holds the event's entries, starting at
  * index `first`. */
 static void save_entries(
-    struct kl__core *c, const struct raft_update *u, struct kl__entry *const *given, uint64_t first) {
+    struct kl__core *c, const struct raft_update *u, struct kl__entry *const *event_entries, uint64_t first) {
     struct kl__entry *barrier = NULL, *const *entries = &barrier;
     if (u->entries.batch == &c->raft.barrier) { /* libraft's no-op entry at the start of a leader's term */
         barrier = kl__entry_new(
             KL__ENTRY_BARRIER, (struct kl_position){u->entries.index, c->raft.barrier.term}, &(struct kl_buf){0});
         raft_free(c->raft.barrier.buf.base);
     } else {
-        entries = given + (u->entries.index - first);
+        entries = event_entries + (u->entries.index - first);
     }
-    cut(c, u->entries.index);
+    truncate_entries(c, u->entries.index);
     for (unsigned i = 0; i < u->entries.n; i++) {
         kl__window_add(&c->window, entries[i]);
     }
@@ -106,7 +106,7 @@ static struct raft_server *find_member(const struct raft_configuration *members,
     return NULL;
 }
 
-static bool votes(const struct raft_configuration *members, uint64_t member) {
+static bool is_voter(const struct raft_configuration *members, uint64_t member) {
     const struct raft_server *s = find_member(members, member);
     return s && s->role == RAFT_VOTER;
 }
@@ -115,19 +115,20 @@ static bool votes(const struct raft_configuration *members, uint64_t member) {
  *
  * Rule: a voter that is being demoted receives that change only after it is committed. Until then its vote may be
  * needed, and it would refuse to vote once it had the entry. */
-static unsigned without_change(const struct kl__core *c, uint64_t member, uint64_t prev, unsigned n) {
+static unsigned limit_before_demotion(const struct kl__core *c, uint64_t member, uint64_t prev, unsigned n) {
     uint64_t change = c->raft.configuration_uncommitted_index;
-    bool loses = change && !votes(&c->raft.configuration, member) && votes(&c->raft.configuration_committed, member);
-    if (!loses || kl_fault("core.change_sent")) {
+    bool is_demoted =
+        change && !is_voter(&c->raft.configuration, member) && is_voter(&c->raft.configuration_committed, member);
+    if (!is_demoted || kl_fault("core.change_sent")) {
         return n;
     }
     return (unsigned)KL_MIN(n, change > prev ? change - prev - 1 : 0);
 }
 
-static struct kl__follower *find_answer(struct kl__core *c, uint64_t member) {
-    for (size_t i = 0; i < c->n_answers; i++) {
-        if (c->answers[i].member == member) {
-            return &c->answers[i];
+static struct kl__follower *find_follower(struct kl__core *c, uint64_t member) {
+    for (size_t i = 0; i < c->n_followers; i++) {
+        if (c->followers[i].member == member) {
+            return &c->followers[i];
         }
     }
     return NULL;
@@ -135,8 +136,8 @@ static struct kl__follower *find_answer(struct kl__core *c, uint64_t member) {
 
 /* Turns the message into a rate-limited heartbeat if the follower's disk is full or it needs a snapshot. Otherwise
  * libraft would resend the entries after every response. Returns false if nothing should be sent. */
-static bool spare_member(struct kl__core *c, uint64_t member, struct raft_append_entries *a) {
-    struct kl__follower *to = find_answer(c, member);
+static bool throttle_follower(struct kl__core *c, uint64_t member, struct raft_append_entries *a) {
+    struct kl__follower *to = find_follower(c, member);
     if (!to || !(to->is_full || to->is_behind) || a->n_entries == 0) {
         return true;
     }
@@ -155,10 +156,10 @@ static void send_entries(struct kl__core *c, struct kl__message *m) {
     struct kl__entry *entries[KL__MESSAGE_ENTRIES];
     unsigned n = 0;
     size_t bytes = 0;
-    if (!spare_member(c, m->raft.server_id, a)) {
+    if (!throttle_follower(c, m->raft.server_id, a)) {
         return;
     }
-    a->n_entries = without_change(c, m->raft.server_id, a->prev_log_index, a->n_entries);
+    a->n_entries = limit_before_demotion(c, m->raft.server_id, a->prev_log_index, a->n_entries);
     if (a->n_entries) {
         n = get(c, a->prev_log_index + 1, entries, KL_MIN(a->n_entries, KL__MESSAGE_ENTRIES));
     }
@@ -169,7 +170,7 @@ static void send_entries(struct kl__core *c, struct kl__message *m) {
     m->entries = entries;
     m->clock_ms = c->now_ms;
     c->ops->send(c->ctx, m);
-    give_back(entries, n);
+    unref_entries(entries, n);
 }
 
 /* Sends a message from libraft, after adding the entries, clock and capacity that it needs. */
@@ -184,7 +185,7 @@ static void send(struct kl__core *c, const struct raft_message *raft) {
         send_entries(c, &m);
         return;
     case RAFT_APPEND_ENTRIES_RESULT:
-        m.clock_ms = c->heard_term == raft->append_entries_result.term ? c->heard_clock_ms : 0;
+        m.clock_ms = c->contact_term == raft->append_entries_result.term ? c->leader_clock_ms : 0;
         m.raft.append_entries_result.capacity = c->is_full ? 0 : UINT16_MAX;
         break;
     case RAFT_REQUEST_VOTE_RESULT:
@@ -203,11 +204,11 @@ static void send(struct kl__core *c, const struct raft_message *raft) {
 /* Updates the leader's state after a step that may have begun or ended this member's leadership. */
 static void note_role(struct kl__core *c) {
     if (c->raft.state != RAFT_LEADER) {
-        c->lead_term = 0;
-    } else if (c->lead_term != c->term) {
-        c->lead_term = c->term;
-        c->lead_from = kl_fault("core.barrier") ? 0 : c->window.last;
-        c->n_answers = 0;
+        c->leader_term = 0;
+    } else if (c->leader_term != c->term) {
+        c->leader_term = c->term;
+        c->leader_ready_index = kl_fault("core.barrier") ? 0 : c->window.last;
+        c->n_followers = 0;
         /* Rule: a new leader's commit index covers the last committed membership change. After a restart, libraft
          * infers that the second to last change in the log is committed, but leaves the commit index below it. No
          * checkpoint can be made below that change, so a quorum that needs a checkpoint would never form. */
@@ -221,8 +222,8 @@ static void note_role(struct kl__core *c) {
 
 /* Runs raft_step() for one event, then persists its vote and entries and sends its messages. Returns KL_E_CORRUPT if
  * libraft rejects the event. */
-static enum kl_rc step(
-    struct kl__core *c, struct raft_event *event, struct kl__entry *const *given, uint64_t first, struct kl_err *err) {
+static enum kl_rc step(struct kl__core *c, struct raft_event *event, struct kl__entry *const *event_entries,
+    uint64_t first, struct kl_err *err) {
     struct raft_update u;
     event->time = (raft_time)c->now_ms;
     int status = raft_step(&c->raft, event, &u);
@@ -233,7 +234,7 @@ static enum kl_rc step(
     }
     save_vote(c); /* the term and vote must be on disk before any message is sent */
     if (u.flags & RAFT_UPDATE_ENTRIES) {
-        save_entries(c, &u, given, first);
+        save_entries(c, &u, event_entries, first);
     }
     note_role(c);
     for (unsigned i = 0; u.flags & RAFT_UPDATE_MESSAGES && i < u.messages.n; i++) {
@@ -250,10 +251,10 @@ static void copy_members(const struct raft_configuration *from, struct raft_conf
     }
 }
 
-enum kl_rc kl__core_happen(
-    struct kl__core *c, struct raft_event *event, struct kl__entry *const *given, uint64_t first, struct kl_err *err) {
+enum kl_rc kl__core_process_event(struct kl__core *c, struct raft_event *event, struct kl__entry *const *event_entries,
+    uint64_t first, struct kl_err *err) {
     uint64_t term = c->term;
-    KL_TRY(step(c, event, given, first, err));
+    KL_TRY(step(c, event, event_entries, first, err));
     /* Rule: a membership change counts as committed as soon as the commit index covers it, even if the entry is not on
      * the local disk yet. Otherwise a later change or a log conflict would treat it as uncommitted and roll it back. */
     uint64_t change = c->raft.configuration_uncommitted_index;
@@ -279,7 +280,7 @@ void kl__core_set_full(struct kl__core *c, bool is_full) { c->is_full = is_full;
 
 void kl__core_timeout(struct kl__core *c, int64_t now_ms) {
     kl__core_tick(c, now_ms);
-    KL_ASSERT(kl__core_happen(c, &(struct raft_event){.type = RAFT_TIMEOUT}, NULL, 0, NULL) == KL_OK);
+    KL_ASSERT(kl__core_process_event(c, &(struct raft_event){.type = RAFT_TIMEOUT}, NULL, 0, NULL) == KL_OK);
 }
 
 void kl__core_hold_back(struct kl__core *c, bool holds_back) { c->holds_back = holds_back; }
@@ -300,14 +301,15 @@ void kl__core_persisted(struct kl__core *c, int64_t now_ms, uint64_t number) {
     memmove(c->unsynced, c->unsynced + n, c->n_unsynced * sizeof(*c->unsynced));
     if (last > c->raft.last_stored) {
         struct raft_event event = {.type = RAFT_PERSISTED_ENTRIES, .persisted_entries.index = last};
-        KL_ASSERT(kl__core_happen(c, &event, NULL, 0, NULL) == KL_OK);
+        KL_ASSERT(kl__core_process_event(c, &event, NULL, 0, NULL) == KL_OK);
     }
 }
 
 /* ---- messages ---- */
 
 /* Converts entries to libraft's representation. libraft frees `batch` if it does not accept the entries. */
-static struct raft_entry *for_raft(struct kl__core *c, struct kl__entry *const *entries, unsigned n, void *batch) {
+static struct raft_entry *to_raft_entries(
+    struct kl__core *c, struct kl__entry *const *entries, unsigned n, void *batch) {
     KL_GROW(c->raft_entries, c->raft_entries_cap, n);
     for (unsigned i = 0; i < n; i++) {
         const struct kl__entry *e = entries[i];
@@ -327,12 +329,12 @@ static enum kl_rc receive(struct kl__core *c, const struct raft_message *raft, s
     struct raft_event event = {.type = RAFT_RECEIVE, .receive.message = &m};
     uint64_t appends = c->appends;
     if (n == 0) {
-        return kl__core_happen(c, &event, NULL, 0, err);
+        return kl__core_process_event(c, &event, NULL, 0, err);
     }
     void *batch = raft_malloc(1);
-    m.append_entries.entries = for_raft(c, entries, n, batch);
+    m.append_entries.entries = to_raft_entries(c, entries, n, batch);
     m.append_entries.n_entries = n;
-    enum kl_rc rc = kl__core_happen(c, &event, entries, m.append_entries.prev_log_index + 1, err);
+    enum kl_rc rc = kl__core_process_event(c, &event, entries, m.append_entries.prev_log_index + 1, err);
     if (c->appends != appends) { /* libraft accepted the entries, so it has not freed the batch */
         raft_free(batch);
     }
@@ -379,7 +381,7 @@ static enum kl_rc check_committed(const struct kl__core *c, const struct raft_ap
 /* Rule: entries that this member knows to be committed are stripped from a message. Otherwise a delayed message from
  * before the log's base would be appended again. Every leader has all committed entries, so the rest of the message
  * follows on from them. */
-static void cut_committed(struct kl__core *c, struct raft_append_entries *a, struct kl__entry *const **entries) {
+static void strip_committed(struct kl__core *c, struct raft_append_entries *a, struct kl__entry *const **entries) {
     uint64_t commit = c->raft.commit_index;
     if (a->prev_log_index >= commit || kl_fault("core.old_entries")) {
         return;
@@ -394,10 +396,10 @@ static void cut_committed(struct kl__core *c, struct raft_append_entries *a, str
 /* Rule: a leader with a stale term is sent only the newer term, and no log information. libraft would reject the
  * preceding index and report an arbitrary last index. If the preceding index was 0, and the leader is reelected before
  * the response arrives, it would interpret the response as an acknowledgment. */
-static void refuse(struct kl__core *c, uint64_t leader) {
+static void reject_stale_leader(struct kl__core *c, uint64_t leader) {
     struct raft_message m = {.type = RAFT_APPEND_ENTRIES_RESULT, .server_id = leader};
     bool as_libraft = kl_fault("core.old_leader");
-    m.append_entries_result = (struct raft_append_entries_result){.version = ANSWER_VERSION,
+    m.append_entries_result = (struct raft_append_entries_result){.version = RESULT_VERSION,
         .term = c->term,
         .rejected = as_libraft ? 0 : UINT64_MAX,
         .last_log_index = as_libraft ? UINT64_MAX : 0};
@@ -405,7 +407,7 @@ static void refuse(struct kl__core *c, uint64_t leader) {
 }
 
 /* Validates an AppendEntries message, records the contact with the leader, and passes the entries to libraft. */
-static enum kl_rc hear_leader(struct kl__core *c, const struct kl__message *m, struct kl_err *err) {
+static enum kl_rc on_append_entries(struct kl__core *c, const struct kl__message *m, struct kl_err *err) {
     struct raft_message part = m->raft;
     struct raft_append_entries *a = &part.append_entries;
     struct kl__entry *const *entries = m->entries;
@@ -413,17 +415,17 @@ static enum kl_rc hear_leader(struct kl__core *c, const struct kl__message *m, s
         return kl_fail(err, KL_E_INVALID_INPUT, "the entries after index %llu are malformed", a->prev_log_index);
     }
     if (a->term < c->term) {
-        refuse(c, part.server_id);
+        reject_stale_leader(c, part.server_id);
         return KL_OK;
     }
     if (a->term == c->term && c->raft.state == RAFT_LEADER) {
         return kl_fail(err, KL_E_CORRUPT, "term %llu has two leaders", a->term);
     }
-    c->heard_clock_ms = c->heard_term == a->term ? KL_MAX(c->heard_clock_ms, m->clock_ms) : m->clock_ms;
-    c->heard_term = a->term;
-    c->heard_ms = c->now_ms;
+    c->leader_clock_ms = c->contact_term == a->term ? KL_MAX(c->leader_clock_ms, m->clock_ms) : m->clock_ms;
+    c->contact_term = a->term;
+    c->contact_ms = c->now_ms;
     KL_TRY(check_committed(c, a, entries, err));
-    cut_committed(c, a, &entries);
+    strip_committed(c, a, &entries);
     if (c->is_full) { /* with a full disk, treat the message as a heartbeat; the member still votes based on its log */
         a->n_entries = 0;
         a->leader_commit = KL_MIN(a->leader_commit, a->prev_log_index);
@@ -445,10 +447,10 @@ static enum kl_rc hear_leader(struct kl__core *c, const struct kl__message *m, s
     return KL_OK;
 }
 
-static void note_answer(struct kl__core *c, const struct kl__message *m) {
-    struct kl__follower *a = find_answer(c, m->raft.server_id);
-    if (!a && c->n_answers < KL_LEN(c->answers)) {
-        a = &c->answers[c->n_answers++];
+static void record_response(struct kl__core *c, const struct kl__message *m) {
+    struct kl__follower *a = find_follower(c, m->raft.server_id);
+    if (!a && c->n_followers < KL_LEN(c->followers)) {
+        a = &c->followers[c->n_followers++];
         *a = (struct kl__follower){.member = m->raft.server_id};
     }
     if (a) {
@@ -462,13 +464,13 @@ static void note_answer(struct kl__core *c, const struct kl__message *m) {
  * a message that was sent after the match index was reached; otherwise it is merely late. */
 static bool has_lost_entries(struct kl__core *c, const struct kl__message *m, uint64_t match) {
     const struct raft_append_entries_result *r = &m->raft.append_entries_result;
-    const struct kl__follower *a = find_answer(c, m->raft.server_id);
+    const struct kl__follower *a = find_follower(c, m->raft.server_id);
     bool describes_log = r->rejected != 0 && r->rejected != UINT64_MAX; /* reject_stale_leader() reports only a term */
     return describes_log && r->last_log_index < match && a && m->clock_ms > a->match_ms;
 }
 
 /* Passes a response to libraft, unless it is a rejection that libraft must not see. */
-static enum kl_rc hear_answer(struct kl__core *c, const struct kl__message *m, struct kl_err *err) {
+static enum kl_rc on_append_result(struct kl__core *c, const struct kl__message *m, struct kl_err *err) {
     const struct raft_append_entries_result *r = &m->raft.append_entries_result;
     uint64_t match = kl__core_match(c, m->raft.server_id);
     if (c->raft.state == RAFT_LEADER && r->term == c->term) {
@@ -481,10 +483,10 @@ static enum kl_rc hear_answer(struct kl__core *c, const struct kl__message *m, s
         if (r->rejected && (r->rejected <= match || r->last_log_index < match) && !kl_fault("core.late_refusal")) {
             return KL_OK;
         }
-        note_answer(c, m);
+        record_response(c, m);
     }
     KL_TRY(receive(c, &m->raft, NULL, 0, err));
-    struct kl__follower *a = find_answer(c, m->raft.server_id);
+    struct kl__follower *a = find_follower(c, m->raft.server_id);
     if (a && kl__core_match(c, m->raft.server_id) > match) {
         a->match_ms = c->now_ms;
     }
@@ -492,14 +494,14 @@ static enum kl_rc hear_answer(struct kl__core *c, const struct kl__message *m, s
 }
 
 /* Passes a RequestVote message to libraft, subject to the voting rules below. */
-static enum kl_rc hear_candidate(struct kl__core *c, const struct kl__message *m, struct kl_err *err) {
+static enum kl_rc on_request_vote(struct kl__core *c, const struct kl__message *m, struct kl_err *err) {
     /* Rule: after a restart, a member does not vote until any leader that it acknowledged before has lost its lease. */
     if (!c->may_vote && c->now_ms - c->started_ms < c->election_ms * 105 / 100 && !kl_fault("core.vote_after_start")) {
         return KL_OK;
     }
     /* Rule: a follower forgets its leader after the minimum election timeout without contact. libraft waits for the
      * follower's own randomized timeout, so a failover would take the longer of two timeouts. */
-    if (c->raft.state == RAFT_FOLLOWER && c->now_ms - c->heard_ms >= c->election_ms &&
+    if (c->raft.state == RAFT_FOLLOWER && c->now_ms - c->contact_ms >= c->election_ms &&
         !kl_fault("core.silent_leader")) {
         c->raft.follower_state.current_leader.id = 0;
     }
@@ -519,9 +521,9 @@ static enum kl_rc hear_candidate(struct kl__core *c, const struct kl__message *m
 
 /* Handles InstallSnapshot by requesting a snapshot transfer, unless the message is stale. It may have been sent before
  * this member installed its snapshot. */
-static void hear_behind(struct kl__core *c, uint64_t leader, const struct raft_install_snapshot *s) {
+static void on_install_snapshot(struct kl__core *c, uint64_t leader, const struct raft_install_snapshot *s) {
     if (s->term >= c->term && !kl__core_has(c, (struct kl_position){s->last_index, s->last_term})) {
-        c->ops->behind(c->ctx, leader);
+        c->ops->needs_snapshot(c->ctx, leader);
     }
 }
 
@@ -532,17 +534,17 @@ enum kl_rc kl__core_receive(struct kl__core *c, int64_t now_ms, const struct kl_
     }
     switch (m->raft.type) {
     case RAFT_APPEND_ENTRIES:
-        return hear_leader(c, m, err);
+        return on_append_entries(c, m, err);
     case RAFT_APPEND_ENTRIES_RESULT:
-        return hear_answer(c, m, err);
+        return on_append_result(c, m, err);
     case RAFT_REQUEST_VOTE:
-        return hear_candidate(c, m, err);
+        return on_request_vote(c, m, err);
     case RAFT_REQUEST_VOTE_RESULT: /* libraft accesses candidate state without checking the role */
         return c->raft.state == RAFT_CANDIDATE ? receive(c, &m->raft, NULL, 0, err) : KL_OK;
     case RAFT_TIMEOUT_NOW:
         return receive(c, &m->raft, NULL, 0, err);
     case RAFT_INSTALL_SNAPSHOT: /* not passed to libraft, which would clear the log before the snapshot arrives */
-        hear_behind(c, m->raft.server_id, &m->raft.install_snapshot);
+        on_install_snapshot(c, m->raft.server_id, &m->raft.install_snapshot);
         return KL_OK;
     }
     return kl_fail(err, KL_E_INVALID_INPUT, "unknown message type %d", (int)m->raft.type);
@@ -557,15 +559,15 @@ bool kl__core_submit(struct kl__core *c, int64_t now_ms, struct kl__entry *e) {
         return false;
     }
     e->shown.at = (struct kl_position){c->window.last + 1, c->term};
-    struct raft_event event = {.type = RAFT_SUBMIT, .submit = {for_raft(c, &e, 1, e), 1}};
-    return kl__core_happen(c, &event, &e, c->window.last + 1, NULL) == KL_OK;
+    struct raft_event event = {.type = RAFT_SUBMIT, .submit = {to_raft_entries(c, &e, 1, e), 1}};
+    return kl__core_process_event(c, &event, &e, c->window.last + 1, NULL) == KL_OK;
 }
 
-bool kl__core_hand_over(struct kl__core *c, int64_t now_ms, uint64_t to) {
+bool kl__core_transfer_leadership(struct kl__core *c, int64_t now_ms, uint64_t to) {
     kl__core_tick(c, now_ms);
-    c->hand_over_term = c->term; /* disables the lease, since the target may be elected before it expires */
+    c->transfer_term = c->term; /* disables the lease, since the target may be elected before it expires */
     struct raft_event event = {.type = RAFT_TRANSFER, .transfer.server_id = to};
-    return c->raft.state == RAFT_LEADER && kl__core_happen(c, &event, NULL, 0, NULL) == KL_OK;
+    return c->raft.state == RAFT_LEADER && kl__core_process_event(c, &event, NULL, 0, NULL) == KL_OK;
 }
 
 uint64_t kl__core_match(const struct kl__core *c, uint64_t member) {
@@ -573,17 +575,17 @@ uint64_t kl__core_match(const struct kl__core *c, uint64_t member) {
     return raft_match_index(&c->raft, member, &match) == 0 ? match : 0;
 }
 
-int64_t kl__core_heard_ms(const struct kl__core *c) {
+int64_t kl__core_quorum_ack_ms(const struct kl__core *c) {
     const struct raft_configuration *members = &c->raft.configuration;
     int64_t clocks[KL__MAX_MEMBERS] = {0}; /* acknowledgment times of all voters, newest first */
     unsigned voters = 0;
-    if (!kl__core_leads(c)) {
+    if (!kl__core_leader_term(c)) {
         return 0;
     }
     for (unsigned i = 0; i < members->n; i++) {
         int64_t clock = members->servers[i].id == c->raft.id ? c->now_ms : 0;
-        for (size_t k = 0; k < c->n_answers; k++) {
-            clock = c->answers[k].member == members->servers[i].id ? c->answers[k].clock_ms : clock;
+        for (size_t k = 0; k < c->n_followers; k++) {
+            clock = c->followers[k].member == members->servers[i].id ? c->followers[k].clock_ms : clock;
         }
         unsigned at = voters;
         if (members->servers[i].role == RAFT_VOTER) {
@@ -597,12 +599,12 @@ int64_t kl__core_heard_ms(const struct kl__core *c) {
 }
 
 int64_t kl__core_lease_ms(const struct kl__core *c) {
-    int64_t heard = kl__core_heard_ms(c);
-    bool none = heard == 0 || (c->hand_over_term == c->term && !kl_fault("core.lease_hand_over"));
-    return none ? 0 : heard + c->election_ms * 9 / 10;
+    int64_t ack_ms = kl__core_quorum_ack_ms(c);
+    bool none = ack_ms == 0 || (c->transfer_term == c->term && !kl_fault("core.lease_hand_over"));
+    return none ? 0 : ack_ms + c->election_ms * 9 / 10;
 }
 
-void kl__core_ask_all(struct kl__core *c, int64_t now_ms) {
+void kl__core_send_heartbeats(struct kl__core *c, int64_t now_ms) {
     kl__core_tick(c, now_ms);
     for (unsigned i = 0; c->raft.state == RAFT_LEADER && i < c->raft.configuration.n; i++) {
         struct raft_message m = {.type = RAFT_APPEND_ENTRIES, .server_id = c->raft.configuration.servers[i].id};
@@ -624,21 +626,23 @@ void kl__core_ask_all(struct kl__core *c, int64_t now_ms) {
 struct kl__entry *kl__core_committed(struct kl__core *c) {
     uint64_t end = KL_MIN(c->raft.commit_index, c->raft.last_stored);
     struct kl__entry *e = NULL;
-    if (c->given >= end) {
+    if (c->delivered >= end) {
         return NULL;
     }
     if (c->read_next == c->read_end) {
         c->read_next = 0;
-        c->read_end = get(c, c->given + 1, c->read, (unsigned)KL_MIN(end - c->given, KL_LEN(c->read)));
+        c->read_end = get(c, c->delivered + 1, c->read, (unsigned)KL_MIN(end - c->delivered, KL_LEN(c->read)));
     }
     if (c->read_next < c->read_end) {
         e = c->read[c->read_next++];
-        c->given++;
+        c->delivered++;
     }
     return e;
 }
 
-uint64_t kl__core_leads(const struct kl__core *c) { return c->given >= c->lead_from ? c->lead_term : 0; }
+uint64_t kl__core_leader_term(const struct kl__core *c) {
+    return c->delivered >= c->leader_ready_index ? c->leader_term : 0;
+}
 
 void kl__core_state(const struct kl__core *c, struct kl__core_state *ret) {
     const char *address;
@@ -657,7 +661,7 @@ void kl__core_state(const struct kl__core *c, struct kl__core_state *ret) {
 size_t kl__members_of(const struct raft_configuration *members, struct kl__member ret[KL__MAX_MEMBERS]) {
     for (unsigned i = 0; i < members->n; i++) {
         const struct raft_server *s = &members->servers[i];
-        ret[i] = (struct kl__member){.id = s->id, .votes = s->role == RAFT_VOTER, .removed = s->role == RAFT_SPARE};
+        ret[i] = (struct kl__member){.id = s->id, .is_voter = s->role == RAFT_VOTER, .removed = s->role == RAFT_SPARE};
     }
     return members->n;
 }

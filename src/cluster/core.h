@@ -49,7 +49,7 @@ struct kl__core_ops {
     /* Reports that the leader has compacted entries that this member lacks, so it needs a snapshot. The call repeats
      * until the member has one. Discard a snapshot whose last entry is in the log, or was before compaction, because a
      * quorum may depend on the entries after it. */
-    void (*behind)(void *ctx, uint64_t leader);
+    void (*needs_snapshot)(void *ctx, uint64_t leader);
     /* Called at the leader when a member no longer has entries that it acknowledged in this term. Replication to that
      * member cannot continue, and the call repeats with each of its responses. */
     void (*stale)(void *ctx, uint64_t member);
@@ -75,7 +75,8 @@ void kl__core_free(struct kl__core *c); /* Frees the core and releases its entri
  * entries were written. An entry replaces all earlier ones from its index on. `bytes` is needed only for
  * KL__ENTRY_MEMBERS. */
 void kl__core_recovered(struct kl__core *c, enum kl__entry_type type, struct kl_position at, struct kl_slice bytes);
-void kl__core_recovered_cut(struct kl__core *c, uint64_t index); /* Discards the recovered entries from `index` on. */
+void kl__core_recovered_truncate(
+    struct kl__core *c, uint64_t index); /* Discards the recovered entries from `index` on. */
 /* Sets the highest commit index that the log recorded, in order to detect a leader that lacks committed entries. */
 void kl__core_recovered_commit(struct kl__core *c, uint64_t index);
 /* Starts the core. Returns KL_E_CORRUPT if the recovered entries do not form a valid log for this member. */
@@ -107,7 +108,7 @@ int64_t kl__core_deadline_ms(const struct kl__core *c);
 bool kl__core_submit(struct kl__core *c, int64_t now_ms, struct kl__entry *e);
 /* Starts a leadership transfer to `to`, or to the most up-to-date member if `to` is 0. Returns false if this member is
  * not the leader or no member can take over. */
-bool kl__core_hand_over(struct kl__core *c, int64_t now_ms, uint64_t to);
+bool kl__core_transfer_leadership(struct kl__core *c, int64_t now_ms, uint64_t to);
 
 /* ---- results ---- */
 
@@ -116,7 +117,7 @@ bool kl__core_hand_over(struct kl__core *c, int64_t now_ms, uint64_t to);
 struct kl__entry *kl__core_committed(struct kl__core *c);
 /* Returns the current term if this member is the leader and kl__core_committed() has returned all entries from earlier
  * terms. Otherwise returns 0. */
-uint64_t kl__core_leads(const struct kl__core *c);
+uint64_t kl__core_leader_term(const struct kl__core *c);
 
 /* Returns the time at which the leader lease expires. Until then no other member can commit, so the locally applied
  * state is the newest. Returns 0 if there is no lease, and always if kl__core_leader_term() is 0. */
@@ -124,10 +125,10 @@ int64_t kl__core_lease_ms(const struct kl__core *c);
 /* Returns the send time of the newest message that a quorum has acknowledged. A read that arrived before that time is
  * linearizable if it sees everything that was committed when it arrived. Unlike the lease, this does not rely on clock
  * rates. */
-int64_t kl__core_heard_ms(const struct kl__core *c);
+int64_t kl__core_quorum_ack_ms(const struct kl__core *c);
 /* Sends a heartbeat to all members immediately. This advances kl__core_quorum_ack_ms() and propagates the commit
  * index. */
-void kl__core_ask_all(struct kl__core *c, int64_t now_ms);
+void kl__core_send_heartbeats(struct kl__core *c, int64_t now_ms);
 
 struct kl__core_state {
     enum raft_state role;
@@ -148,7 +149,7 @@ uint64_t kl__core_match(const struct kl__core *c, uint64_t member);
 #define KL__MAX_MEMBERS 16
 struct kl__member {
     uint64_t id;
-    bool votes;
+    bool is_voter;
     bool removed; /* tombstone of a former member; kept until the list needs the slot */
 };
 /* Appends the payload of a KL__ENTRY_MEMBERS entry to `out`. The first entry of a log is such an entry, with term 1.
@@ -185,6 +186,6 @@ bool kl__core_base(const struct kl__core *c, uint64_t index, struct kl__raft_log
 /* Compacts the log so that it starts at `first`, which is at most one past the base. The store must have everything up
  * to the base on disk. Members that lack earlier entries will need a snapshot. Returns false if the core already has
  * this base or a later one. */
-bool kl__core_forget(struct kl__core *c, int64_t now_ms, const struct kl__raft_log_base *base, uint64_t first);
+bool kl__core_compact(struct kl__core *c, int64_t now_ms, const struct kl__raft_log_base *base, uint64_t first);
 
 #endif

@@ -31,7 +31,7 @@ struct kl__core {
     bool holds_back; /* the member delays its candidacy in elections */
 
     struct kl__window window;
-    uint64_t given; /* index of the last entry that kl__core_committed() returned */
+    uint64_t delivered; /* index of the last entry that kl__core_committed() returned */
     struct kl__entry *read[64];
     unsigned read_next, read_end; /* range of `read` that kl__core_committed() has prefetched but not returned */
 
@@ -39,15 +39,15 @@ struct kl__core {
     struct kl__unsynced *unsynced;
     size_t n_unsynced, unsynced_cap;
 
-    uint64_t heard_term; /* term of the latest AppendEntries message received */
-    int64_t heard_clock_ms, heard_ms;
+    uint64_t contact_term; /* term of the latest AppendEntries message received */
+    int64_t leader_clock_ms, contact_ms;
 
     /* On the leader: its term, and the index that must be delivered before it serves. That is its barrier entry, or the
      * last entry committed before its election. */
-    uint64_t lead_term, lead_from;
-    uint64_t hand_over_term;
-    struct kl__follower answers[KL__MAX_MEMBERS];
-    size_t n_answers;
+    uint64_t leader_term, leader_ready_index;
+    uint64_t transfer_term;
+    struct kl__follower followers[KL__MAX_MEMBERS];
+    size_t n_followers;
 
     struct raft_entry *raft_entries; /* scratch array passed to libraft, which copies what it needs */
     size_t n_recovered, raft_entries_cap;
@@ -64,7 +64,7 @@ size_t kl__members_of(const struct raft_configuration *members, struct kl__membe
 void kl__core_tick(struct kl__core *c, int64_t now_ms);
 /* Passes one event to libraft, followed by any events that must result from it. `event_entries` holds the event's
  * entries, starting at index `first`. */
-enum kl_rc kl__core_happen(
-    struct kl__core *c, struct raft_event *event, struct kl__entry *const *given, uint64_t first, struct kl_err *err);
+enum kl_rc kl__core_process_event(struct kl__core *c, struct raft_event *event, struct kl__entry *const *event_entries,
+    uint64_t first, struct kl_err *err);
 
 #endif

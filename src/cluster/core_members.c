@@ -4,7 +4,7 @@
 #include <inttypes.h>
 #include <stdlib.h>
 
-#define CLOSE_ENTRIES 64 /* maximum number of entries that a member may lag and still be promoted to voter */
+#define PROMOTION_MAX_LAG 64 /* maximum number of entries that a member may lag and still be promoted to voter */
 
 size_t kl__core_members(const struct kl__core *c, struct kl__member ret[KL__MAX_MEMBERS]) {
     size_t all = kl__members_of(&c->raft.configuration, ret), n = 0;
@@ -43,10 +43,10 @@ static enum kl_rc may_change(struct kl__core *c, int64_t now_ms, struct kl_err *
  * change, because a member that is absent from its own configuration does not vote. */
 static bool has_caught_up(const struct kl__core *c, uint64_t member) {
     uint64_t match = kl__core_match(c, member);
-    return match + CLOSE_ENTRIES >= c->window.last && match >= c->raft.configuration_committed_index;
+    return match + PROMOTION_MAX_LAG >= c->window.last && match >= c->raft.configuration_committed_index;
 }
 
-static void take_out(struct kl__member *members, size_t *n, size_t at) {
+static void remove_at(struct kl__member *members, size_t *n, size_t at) {
     memmove(members + at, members + at + 1, (--*n - at) * sizeof(*members));
 }
 
@@ -54,7 +54,7 @@ static enum kl__role role_of(const struct kl__member *m) {
     if (m->removed) {
         return KL__REMOVED;
     }
-    return m->votes ? KL__VOTER : KL__STANDBY;
+    return m->is_voter ? KL__VOTER : KL__STANDBY;
 }
 
 /* Applies a role change to the member list, evicting the oldest tombstone if the list overflows. Returns false if the
@@ -69,14 +69,14 @@ static bool change_list(struct kl__member *members, size_t *n, uint64_t id, enum
         return false;
     }
     if (role == KL__OUT) {
-        take_out(members, n, at);
+        remove_at(members, n, at);
     } else {
-        members[at] = (struct kl__member){.id = id, .votes = role == KL__VOTER, .removed = role == KL__REMOVED};
+        members[at] = (struct kl__member){.id = id, .is_voter = role == KL__VOTER, .removed = role == KL__REMOVED};
         *n = KL_MAX(*n, at + 1);
     }
     for (size_t i = 0; *n > KL__MAX_MEMBERS && i < at; i++) {
         if (members[i].removed) {
-            take_out(members, n, i);
+            remove_at(members, n, i);
         }
     }
     return true;
@@ -88,7 +88,7 @@ enum kl_rc kl__core_set_role(
     size_t n = kl__members_of(&c->raft.configuration, members);
     struct kl_buf bytes = {0};
     kl__core_tick(c, now_ms);
-    if (!kl__core_leads(c)) {
+    if (!kl__core_leader_term(c)) {
         return kl_fail(err, KL_E_NOT_LEADER, "this node is not the leader");
     }
     if (member == c->raft.id) {
@@ -127,10 +127,10 @@ static enum kl__role find_role(const struct kl__core *c, uint64_t id) {
 bool kl__core_next_step(
     const struct kl__core *c, uint64_t member, uint64_t old, uint64_t *ret_member, enum kl__role *ret_role) {
     enum kl__role has = find_role(c, member), old_has = find_role(c, old);
-    bool old_goes = old_has != KL__OUT && (has == KL__VOTER || !kl_fault("core.four_voters"));
-    *ret_member = old_goes ? old : member;
-    *ret_role = old_goes ? old_has - 1 : has + 1;
-    return old_goes || has != KL__VOTER;
+    bool remove_old = old_has != KL__OUT && (has == KL__VOTER || !kl_fault("core.four_voters"));
+    *ret_member = remove_old ? old : member;
+    *ret_role = remove_old ? old_has - 1 : has + 1;
+    return remove_old || has != KL__VOTER;
 }
 
 bool kl__core_has(const struct kl__core *c, struct kl_position at) {
@@ -146,7 +146,7 @@ bool kl__core_base(const struct kl__core *c, uint64_t index, struct kl__raft_log
     struct kl__member members[KL__MAX_MEMBERS];
     uint64_t term = kl__core_term_of(c, index);
     /* libraft assumes that a log with base 1 still contains entry 1, so the base must be at least 2. */
-    if (index < 2 || term == 0 || index > c->given || index < r->configuration_committed_index) {
+    if (index < 2 || term == 0 || index > c->delivered || index < r->configuration_committed_index) {
         return false;
     }
     *ret = (struct kl__raft_log_base){{index, term}, r->configuration_committed_index, {0}};
@@ -155,7 +155,7 @@ bool kl__core_base(const struct kl__core *c, uint64_t index, struct kl__raft_log
     return true;
 }
 
-bool kl__core_forget(struct kl__core *c, int64_t now_ms, const struct kl__raft_log_base *base, uint64_t first) {
+bool kl__core_compact(struct kl__core *c, int64_t now_ms, const struct kl__raft_log_base *base, uint64_t first) {
     struct raft_event event = {.type = RAFT_SNAPSHOT,
         .snapshot = {{.index = base->at.index, .term = base->at.term, .configuration_index = base->members_index},
             (unsigned)(base->at.index + 1 - first)}};
@@ -166,5 +166,5 @@ bool kl__core_forget(struct kl__core *c, int64_t now_ms, const struct kl__raft_l
     KL_ASSERT(first <= base->at.index + 1 && base->at.term == kl__core_term_of(c, base->at.index));
     struct raft_buffer bytes = {base->members.data, base->members.len};
     KL_ASSERT(raft_configuration_decode(&bytes, &event.snapshot.metadata.configuration) == 0);
-    return kl__core_happen(c, &event, NULL, 0, NULL) == KL_OK;
+    return kl__core_process_event(c, &event, NULL, 0, NULL) == KL_OK;
 }

@@ -26,7 +26,7 @@ struct kl__core *kl__core_new(const struct kl__core_options *o) {
     c->term = o->term;
     c->vote = o->vote;
     c->may_vote = o->term <= 1; /* a new or founding member cannot have acknowledged a leader yet */
-    c->given = o->applied;
+    c->delivered = o->applied;
     kl__window_init(&c->window, 1);
     c->base = (struct raft_snapshot_metadata){o->base.index, o->base.term, {0}, o->members_index};
     if (o->base.index && kl__members_decode(o->members, members, &n)) {
@@ -36,7 +36,7 @@ struct kl__core *kl__core_new(const struct kl__core_options *o) {
     return c;
 }
 
-void kl__core_recovered_cut(struct kl__core *c, uint64_t index) {
+void kl__core_recovered_truncate(struct kl__core *c, uint64_t index) {
     while (c->n_recovered && c->recovered_first + c->n_recovered > index) {
         free(c->raft_entries[--c->n_recovered].buf.base);
     }
@@ -44,9 +44,9 @@ void kl__core_recovered_cut(struct kl__core *c, uint64_t index) {
 
 void kl__core_recovered(struct kl__core *c, enum kl__entry_type type, struct kl_position at, struct kl_slice bytes) {
     struct raft_entry e = {.term = at.term, .type = (enum raft_entry_type)type};
-    kl__core_recovered_cut(c, at.index);
+    kl__core_recovered_truncate(c, at.index);
     if (c->n_recovered == 0 || at.index != c->recovered_first + c->n_recovered) {
-        kl__core_recovered_cut(c, 0);
+        kl__core_recovered_truncate(c, 0);
         c->recovered_first = at.index;
     }
     if (type == KL__ENTRY_MEMBERS) {
@@ -68,10 +68,10 @@ static enum kl_rc check_recovered(struct kl__core *c, struct kl_err *err) {
     if (base && c->base.configuration.n == 0) {
         return kl_fail(err, KL_E_CORRUPT, "the cluster membership is missing at log entry %" PRIu64, base);
     }
-    if (first > KL_MIN(base, c->given) + 1 || last < KL_MAX(base, c->given)) {
+    if (first > KL_MIN(base, c->delivered) + 1 || last < KL_MAX(base, c->delivered)) {
         return kl_fail(err, KL_E_CORRUPT,
             "log entries are missing: the log has %" PRIu64 " to %" PRIu64 ", and the store is at entry %" PRIu64,
-            first, last, c->given);
+            first, last, c->delivered);
     }
     for (uint64_t i = 0; i < c->n_recovered; i++) {
         const struct raft_entry *e = &c->raft_entries[i];
@@ -90,7 +90,7 @@ static enum kl_rc check_recovered(struct kl__core *c, struct kl_err *err) {
 /* Advances the base to the last applied entry. Everything in the store is committed, and libraft learns this from the
  * snapshot metadata. The log may still contain the same entries. */
 static void raise_base(struct kl__core *c) {
-    for (uint64_t i = 0; i < c->n_recovered && c->recovered_first + i <= c->given; i++) {
+    for (uint64_t i = 0; i < c->n_recovered && c->recovered_first + i <= c->delivered; i++) {
         const struct raft_entry *e = &c->raft_entries[i];
         uint64_t index = c->recovered_first + i;
         if (e->type == RAFT_CHANGE && index > c->base.configuration_index) {
@@ -110,7 +110,7 @@ static void raise_base(struct kl__core *c) {
 static void begin_term(struct kl__core *c) {
     struct kl__member members[KL__MAX_MEMBERS];
     size_t n = kl__members_of(&c->base.configuration, members), voters = 0;
-    bool votes = false;
+    bool is_voter = false;
     for (uint64_t i = c->n_recovered; i-- > 0;) {
         const struct raft_buffer *change = &c->raft_entries[i].buf;
         if (change->base && c->recovered_first + i > c->base.configuration_index) {
@@ -119,16 +119,16 @@ static void begin_term(struct kl__core *c) {
         }
     }
     for (size_t i = 0; i < n; i++) {
-        voters += members[i].votes;
-        votes |= members[i].votes && members[i].id == c->raft.id;
+        voters += members[i].is_voter;
+        is_voter |= members[i].is_voter && members[i].id == c->raft.id;
     }
-    if (votes && voters == 1 && !kl_fault("core.new_term")) {
+    if (is_voter && voters == 1 && !kl_fault("core.new_term")) {
         c->ops->vote(c->ctx, ++c->term, c->vote = c->raft.id);
     }
 }
 
-static void forget_recovered(struct kl__core *c) {
-    kl__core_recovered_cut(c, 0);
+static void free_recovered(struct kl__core *c) {
+    kl__core_recovered_truncate(c, 0);
     free(c->raft_entries);
     c->raft_entries = NULL;
     c->raft_entries_cap = 0;
@@ -151,9 +151,9 @@ enum kl_rc kl__core_start(struct kl__core *c, int64_t now_ms, struct kl_err *err
             .start_index = c->recovered_first,
             .entries = c->raft_entries,
             .n_entries = (unsigned)c->n_recovered}};
-    enum kl_rc rc = kl__core_happen(c, &event, NULL, 0, err);
+    enum kl_rc rc = kl__core_process_event(c, &event, NULL, 0, err);
     c->base.configuration = (struct raft_configuration){0}; /* libraft now owns the configuration */
-    forget_recovered(c);
+    free_recovered(c);
     return rc;
 }
 
@@ -165,7 +165,7 @@ void kl__core_free(struct kl__core *c) {
     while (c->read_next < c->read_end) {
         kl__entry_unref(c->read[c->read_next++]);
     }
-    kl__core_recovered_cut(c, 0);
+    kl__core_recovered_truncate(c, 0);
     raft_configuration_close(&c->base.configuration);
     raft_close(&c->raft, NULL);
     free(c->raft_entries);

@@ -37,7 +37,7 @@ void kl__members_encode(const struct kl__member *members, size_t n, struct kl_bu
         int role = RAFT_STANDBY;
         if (members[i].removed) {
             role = RAFT_SPARE;
-        } else if (members[i].votes) {
+        } else if (members[i].is_voter) {
             role = RAFT_VOTER;
         }
         KL_ASSERT(raft_configuration_add(&list, members[i].id, name, role) == 0);
@@ -74,7 +74,7 @@ bool kl__members_decode(struct kl_slice bytes, struct kl__member ret[KL__MAX_MEM
         if (r.failed || (role != RAFT_VOTER && role != RAFT_STANDBY && role != RAFT_SPARE)) {
             return false;
         }
-        ret[i] = (struct kl__member){.id = id, .votes = role == RAFT_VOTER, .removed = role == RAFT_SPARE};
+        ret[i] = (struct kl__member){.id = id, .is_voter = role == RAFT_VOTER, .removed = role == RAFT_SPARE};
     }
     *ret_n = (size_t)n;
     return true;

@@ -10,20 +10,20 @@
 #include "cluster/node.h"
 
 /* election timeouts between two transfers; a failed transfer blocks writes for one timeout */
-#define AGAIN_ELECTIONS 10
-#define WAIT_ELECTIONS 3 /* election timeouts that a new leader waits for a fitter node or for the quorum's time */
-#define CLOSE_ENTRIES 64 /* maximum number of entries that a successor may lag behind the leader */
+#define RETRY_ELECTIONS 10
+#define WAIT_ELECTIONS 3     /* election timeouts that a new leader waits for a fitter node or for the quorum's time */
+#define SUCCESSOR_MAX_LAG 64 /* maximum number of entries that a successor may lag behind the leader */
 
 int kl__unfitness(const struct kl_cluster_member *m) {
-    return 4 * (m->report.room >= KL_ROOM_NONE) + 2 * (m->report.clock_error_ms > KL_CLUSTER_CLOCK_WRONG_MS) +
-           (m->report.room == KL_ROOM_LOW);
+    return 4 * (m->report.room >= KL_SPACE_NONE) + 2 * (m->report.clock_error_ms > KL_CLUSTER_CLOCK_WRONG_MS) +
+           (m->report.room == KL_SPACE_LOW);
 }
 
 static bool is_candidate(const struct kl_cluster_member *m) {
-    return m->votes && kl_cluster_is_heard(m) && m->report.clock_error_ms >= 0;
+    return m->is_voter && kl_cluster_is_responsive(m) && m->report.clock_error_ms >= 0;
 }
 
-static bool hears_fitter(const struct kl_cluster_state *s) {
+static bool has_fitter_peer(const struct kl_cluster_state *s) {
     for (size_t i = 1; i < s->n_members; i++) {
         if (is_candidate(&s->members[i]) && kl__unfitness(&s->members[i]) < kl__unfitness(&s->members[0])) {
             return true;
@@ -39,7 +39,7 @@ static const struct kl_cluster_member *find_fittest(const struct kl_cluster_stat
     for (size_t i = 1; i < s->n_members; i++) {
         const struct kl_cluster_member *m = &s->members[i];
         int fitter = best ? kl__unfitness(best) - kl__unfitness(m) : 1;
-        bool is_current = m->last_index > 0 && m->last_index + CLOSE_ENTRIES >= s->last_index;
+        bool is_current = m->last_index > 0 && m->last_index + SUCCESSOR_MAX_LAG >= s->last_index;
         if (is_candidate(m) && is_current && kl_cluster_progress(s, m) < 0 &&
             (fitter > 0 || (fitter == 0 && m->last_index > best->last_index))) {
             best = m;
@@ -53,36 +53,36 @@ uint64_t kl__node_fittest_other(const struct kl_cluster *c) {
     return m ? m->id : 0;
 }
 
-void kl__node_give_way(struct kl_cluster *c, int64_t now_ms) {
-    if (!c->successor || c->out || now_ms - c->gave_way_ms < AGAIN_ELECTIONS * c->election_ms) {
+void kl__node_yield_leadership(struct kl_cluster *c, int64_t now_ms) {
+    if (!c->successor || c->halted || now_ms - c->yielded_ms < RETRY_ELECTIONS * c->election_ms) {
         return;
     }
-    if (kl__core_hand_over(c->core, now_ms, c->successor)) {
-        c->gave_way_ms = now_ms;
+    if (kl__core_transfer_leadership(c->core, now_ms, c->successor)) {
+        c->yielded_ms = now_ms;
         kl_log_warn("cluster", "transferring leadership to node %u because of this node's %s",
-            (unsigned)(c->successor & KL__NODE_MAX), c->room != KL_ROOM_AMPLE ? "disk" : "clock");
+            (unsigned)(c->successor & KL__NODE_MAX), c->space != KL_SPACE_AMPLE ? "disk" : "clock");
     }
 }
 
 /* A leadership transfer would leave the outcome of a pending proposal unknown. It is therefore deferred to the next
  * proposal, unless the pending one is stuck. */
-void kl__node_look_at_fitness(struct kl_cluster *c, int64_t now_ms) {
+void kl__node_check_fitness(struct kl_cluster *c, int64_t now_ms) {
     const struct kl_cluster_state *s = &c->state;
     const struct kl_cluster_member *m = s->role == KL_ROLE_LEADER ? find_fittest(s) : NULL;
     c->successor = m && kl__unfitness(m) < kl__unfitness(&s->members[0]) ? m->id : 0;
     if (s->role != KL_ROLE_LEADER) {
         c->follower_ms = now_ms;
-        c->gave_way_ms = 0;
+        c->yielded_ms = 0;
     }
     if (c->core) {
-        kl__core_hold_back(c->core, hears_fitter(s));
+        kl__core_hold_back(c->core, has_fitter_peer(s));
     }
     if (!c->proposed || (kl_clock_mono_ns() - c->proposed_ns) / 1000000 > c->election_ms) {
-        kl__node_give_way(c, now_ms);
+        kl__node_yield_leadership(c, now_ms);
     }
 }
 
-bool kl__node_may_begin_lead(const struct kl_cluster *c, int64_t now_ms) {
-    return (c->clock_error_ms >= 0 && !hears_fitter(&c->state)) ||
+bool kl__node_may_assume_leadership(const struct kl_cluster *c, int64_t now_ms) {
+    return (c->clock_error_ms >= 0 && !has_fitter_peer(&c->state)) ||
            now_ms - c->follower_ms > WAIT_ELECTIONS * c->election_ms;
 }

@@ -79,7 +79,7 @@ static void put_append(struct kl_buf *b, const struct kl__message *m) {
     }
 }
 
-static void put_appended(struct kl_buf *b, const struct kl__message *m) {
+static void put_append_result(struct kl_buf *b, const struct kl__message *m) {
     const struct raft_append_entries_result *a = &m->raft.append_entries_result;
     kl_buf_le64(b, (uint64_t)m->clock_ms);
     kl_buf_u8(b, a->version);
@@ -100,7 +100,7 @@ static void put_vote(struct kl_buf *b, const struct raft_request_vote *v) {
     kl_buf_u8(b, v->pre_vote);
 }
 
-static void put_voted(struct kl_buf *b, const struct raft_request_vote_result *v) {
+static void put_vote_result(struct kl_buf *b, const struct raft_request_vote_result *v) {
     kl_buf_u8(b, v->version);
     kl_buf_le64(b, v->term);
     kl_buf_u8(b, v->vote_granted);
@@ -115,13 +115,13 @@ void kl__message_encode(struct kl_buf *b, const struct kl__message *m) {
         put_append(b, m);
         return;
     case RAFT_APPEND_ENTRIES_RESULT:
-        put_appended(b, m);
+        put_append_result(b, m);
         return;
     case RAFT_REQUEST_VOTE:
         put_vote(b, &m->raft.request_vote);
         return;
     case RAFT_REQUEST_VOTE_RESULT:
-        put_voted(b, &m->raft.request_vote_result);
+        put_vote_result(b, &m->raft.request_vote_result);
         return;
     case RAFT_INSTALL_SNAPSHOT:
         kl_buf_u8(b, m->raft.install_snapshot.version);
@@ -182,7 +182,7 @@ static void read_append(struct kl__arrival *a, struct kl_reader *r) {
     read_heads(a, r);
 }
 
-static void read_appended(struct kl__message *m, struct kl_reader *r) {
+static void read_append_result(struct kl__message *m, struct kl_reader *r) {
     struct raft_append_entries_result *a = &m->raft.append_entries_result;
     m->clock_ms = (int64_t)kl_read_le64(r);
     a->version = kl_read_u8(r);
@@ -203,7 +203,7 @@ static void read_vote(struct raft_request_vote *v, struct kl_reader *r) {
     v->pre_vote = read_flag(r);
 }
 
-static void read_voted(struct raft_request_vote_result *v, struct kl_reader *r) {
+static void read_vote_result(struct raft_request_vote_result *v, struct kl_reader *r) {
     v->version = kl_read_u8(r);
     v->term = kl_read_le64(r);
     v->vote_granted = read_flag(r);
@@ -222,13 +222,13 @@ static void read_message(struct kl__arrival *a, unsigned type, struct kl_reader 
         read_append(a, r);
         return;
     case RAFT_APPEND_ENTRIES_RESULT:
-        read_appended(&a->m, r);
+        read_append_result(&a->m, r);
         return;
     case RAFT_REQUEST_VOTE:
         read_vote(&m->request_vote, r);
         return;
     case RAFT_REQUEST_VOTE_RESULT:
-        read_voted(&m->request_vote_result, r);
+        read_vote_result(&m->request_vote_result, r);
         return;
     case RAFT_INSTALL_SNAPSHOT:
         m->install_snapshot.version = kl_read_u8(r);

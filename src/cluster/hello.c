@@ -29,7 +29,13 @@
 
 static const uint8_t cipher_id[2] = {0x13, 0x01};
 
-enum verdict { WELCOME, OTHER_PROTOCOL, OTHER_SECRET, OTHER_CLUSTER, NO_MEMBER }; /* NOT_KALAMDB is never sent */
+enum greeting_status {
+    WELCOME,
+    OTHER_PROTOCOL,
+    OTHER_SECRET,
+    OTHER_CLUSTER,
+    NOT_KALAMDB
+}; /* NOT_KALAMDB is never sent */
 
 /* ---- keys ---- */
 
@@ -66,13 +72,13 @@ void kl__greeting_put(struct kl_buf *b, const struct kl__keys *k) {
     kl_buf_le16(b, KL__PROTOCOL);
     kl_buf_le16(b, 0);
     for (size_t i = 0; i < KL_LEN(k->list); i++) {
-        kl_buf_append(b, k->list[i].secret_name, KL__NAME_BYTES);
-        kl_buf_append(b, k->list[i].name, KL__NAME_BYTES);
+        kl_buf_append(b, k->list[i].secret_name, KL__KEY_DIGEST_BYTES);
+        kl_buf_append(b, k->list[i].name, KL__KEY_DIGEST_BYTES);
     }
 }
 
 /* Converts a greeting status into an error that describes the mismatch, or KL_OK. `protocol` is the peer's version. */
-static enum kl_rc explain(enum verdict v, unsigned protocol, struct kl_err *err) {
+static enum kl_rc status_to_error(enum greeting_status v, unsigned protocol, struct kl_err *err) {
     switch (v) {
     case WELCOME:
         return KL_OK;
@@ -85,7 +91,7 @@ static enum kl_rc explain(enum verdict v, unsigned protocol, struct kl_err *err)
             "the peer has a different secret: auth.jwt_secret must be the same on all nodes");
     case OTHER_CLUSTER:
         return kl_fail(err, KL_E_PERMISSION_DENIED, "the peer has a different cluster.cluster_id");
-    case NO_MEMBER:
+    case NOT_KALAMDB:
         break;
     }
     return kl_fail(err, KL_E_INVALID_INPUT, "the peer is not a KalamDB cluster node");
@@ -93,17 +99,18 @@ static enum kl_rc explain(enum verdict v, unsigned protocol, struct kl_err *err)
 
 /* Finds the first of the dialing node's keys that matches a local key, and returns its index in both lists. Otherwise
  * reports whether the secret or the cluster id differs. */
-static enum verdict find_key(const struct kl__keys *k, struct kl_reader r, unsigned *ret_number, unsigned *ret_own) {
-    enum verdict v = OTHER_SECRET;
+static enum greeting_status find_key(
+    const struct kl__keys *k, struct kl_reader r, unsigned *ret_number, unsigned *ret_own) {
+    enum greeting_status v = OTHER_SECRET;
     for (unsigned i = 0; i < KL_LEN(k->list); i++) {
-        struct kl_slice secret = kl_read_bytes(&r, KL__NAME_BYTES), key = kl_read_bytes(&r, KL__NAME_BYTES);
+        struct kl_slice secret = kl_read_bytes(&r, KL__KEY_DIGEST_BYTES), key = kl_read_bytes(&r, KL__KEY_DIGEST_BYTES);
         for (unsigned own = 0; own < KL_LEN(k->list); own++) {
-            if (kl_slice_eq(key, kl_slice(k->list[own].name, KL__NAME_BYTES))) {
+            if (kl_slice_eq(key, kl_slice(k->list[own].name, KL__KEY_DIGEST_BYTES))) {
                 *ret_number = i;
                 *ret_own = own;
                 return WELCOME;
             }
-            if (kl_slice_eq(secret, kl_slice(k->list[own].secret_name, KL__NAME_BYTES))) {
+            if (kl_slice_eq(secret, kl_slice(k->list[own].secret_name, KL__KEY_DIGEST_BYTES))) {
                 v = OTHER_CLUSTER;
             }
         }
@@ -111,36 +118,36 @@ static enum verdict find_key(const struct kl__keys *k, struct kl_reader r, unsig
     return v;
 }
 
-enum kl_rc kl__greeting_answer(const struct kl__keys *k, struct kl_slice greeting, struct kl_buf *b,
+enum kl_rc kl__greeting_reply(const struct kl__keys *k, struct kl_slice greeting, struct kl_buf *b,
     const struct kl__key **ret, struct kl_err *err) {
     struct kl_reader r;
     unsigned number = 0, own = 0;
     kl_reader_init(&r, greeting);
     if (!kl_slice_eq_str(kl_read_bytes(&r, strlen(MAGIC)), MAGIC)) {
-        return explain(NO_MEMBER, 0, err);
+        return status_to_error(NOT_KALAMDB, 0, err);
     }
     unsigned protocol = kl_read_le16(&r);
     kl_read_le16(&r);
-    enum verdict v = protocol == KL__PROTOCOL ? find_key(k, r, &number, &own) : OTHER_PROTOCOL;
+    enum greeting_status v = protocol == KL__PROTOCOL ? find_key(k, r, &number, &own) : OTHER_PROTOCOL;
     kl_buf_puts(b, MAGIC);
     kl_buf_le16(b, KL__PROTOCOL);
     kl_buf_u8(b, (uint8_t)v);
     kl_buf_u8(b, (uint8_t)number);
     *ret = &k->list[own];
-    return explain(v, protocol, err);
+    return status_to_error(v, protocol, err);
 }
 
-enum kl_rc kl__verdict_read(
+enum kl_rc kl__greeting_read_reply(
     const struct kl__keys *k, struct kl_slice reply, const struct kl__key **ret, struct kl_err *err) {
     struct kl_reader r;
     kl_reader_init(&r, reply);
     struct kl_slice magic = kl_read_bytes(&r, strlen(MAGIC));
     unsigned protocol = kl_read_le16(&r), v = kl_read_u8(&r), number = kl_read_u8(&r);
     if (r.failed || !kl_slice_eq_str(magic, MAGIC) || number >= KL_LEN(k->list)) {
-        return explain(NO_MEMBER, 0, err);
+        return status_to_error(NOT_KALAMDB, 0, err);
     }
     *ret = &k->list[number];
-    return explain((enum verdict)v, protocol, err);
+    return status_to_error((enum greeting_status)v, protocol, err);
 }
 
 /* ---- TLS ---- */

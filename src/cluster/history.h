@@ -11,7 +11,7 @@ int64_t kl_cluster_log_id(struct kl_cluster *c);
 /* Makes all nodes retain the entries from `index` on while this node is the leader, limited to the newest
  * log_keep_bytes. An index of 0 retains that whole amount. UINT64_MAX, the initial value, means that there is no
  * reader. Any thread. */
-void kl_cluster_keep(struct kl_cluster *c, uint64_t index);
+void kl_cluster_retain_log(struct kl_cluster *c, uint64_t index);
 
 #define KL_CLUSTER_READ_MAX 64
 /* Reads one or more applied entries, starting at `index`. The caller owns the references. Returns KL_E_END if this node

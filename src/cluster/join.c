@@ -27,7 +27,7 @@ static bool may_have_one_more_voter(const struct kl_cluster *c) {
     struct kl__voter voters[KL__MAX_MEMBERS];
     size_t n = kl__peers_voters(c, voters), reachable = 0;
     for (size_t i = 0; i < n; i++) {
-        reachable += voters[i].shown && voters[i].shown->reachable;
+        reachable += voters[i].member && voters[i].member->reachable;
     }
     return n < 3 || reachable == n;
 }
@@ -45,7 +45,7 @@ static void join_peer(struct kl_cluster *c, size_t i, int64_t now_ms) {
         c->present_ms[i] = now_ms;
     }
     if (member == s.id && c->seen[i].incarnation.number == 0 && kl__core_match(c->core, s.id) == 0) {
-        kl__node_send_founded(c, s.id);
+        kl__node_send_bootstrap(c, s.id);
     } else if (kl__core_next_step(c->core, s.id, member == s.id ? 0 : member, &id, &role) &&
                (id == s.id ? role != KL__VOTER || may_have_one_more_voter(c)
                            : c->replace_ms > 0 && now_ms - c->present_ms[i] >= c->replace_ms)) {
@@ -55,7 +55,7 @@ static void join_peer(struct kl_cluster *c, size_t i, int64_t now_ms) {
 
 void kl__node_join(struct kl_cluster *c, int64_t now_ms) {
     for (size_t i = 0; i < c->n_peers; i++) {
-        if (c->told_term && !c->out) {
+        if (c->engine_term && !c->halted) {
             join_peer(c, i, now_ms);
         } else {
             c->present_ms[i] = now_ms; /* a new leader measures offline time from its election */

@@ -18,30 +18,31 @@
 #define TICK_MS 100
 #define RETRY_MIN_MS 100
 #define RETRY_MAX_MS 2000
-#define UNASKED_MS 2000 /* time without a connection after which the node with the higher id also dials */
-#define MEET_MS 5000    /* time limit for completing the handshake */
+#define REVERSE_DIAL_MS 2000      /* time without a connection after which the node with the higher id also dials */
+#define HANDSHAKE_TIMEOUT_MS 5000 /* time limit for completing the handshake */
 #define PING_MS 1000
 #define SILENT_MS 5000
-#define TWIN_MS 1500     /* idle time after which a hello from a new address counts as a move, not a duplicate node */
-#define REFUSE_MS 1000   /* time for a rejected peer to read the reason */
-#define STRANGERS_MAX 32 /* maximum number of connections that have not identified their node yet */
+#define DUPLICATE_IDLE_MS                                                                                              \
+    1500               /* idle time after which a hello from a new address counts as a move, not a duplicate node */
+#define REFUSE_MS 1000 /* time for a rejected peer to read the reason */
+#define UNAUTHENTICATED_MAX 32 /* maximum number of connections that have not identified their node yet */
 #define ADDRESSES_MAX 8
 
 struct kl__peer {
     struct kl__links *links;
     uint16_t node;
-    char *rpc_addr;                      /* address to dial; empty if the peer is not dialed */
-    char said_addr[KL__ADDRESS_MAX + 1]; /* rpc_addr from the peer's hello */
-    bool tried;                          /* the peer has been dialed at least once since startup */
-    struct kl__conn *open, *dialling;
+    char *rpc_addr;                            /* address to dial; empty if the peer is not dialed */
+    char advertised_addr[KL__ADDRESS_MAX + 1]; /* rpc_addr from the peer's hello */
+    bool tried;                                /* the peer has been dialed at least once since startup */
+    struct kl__conn *open, *dialing;
     uv_getaddrinfo_t lookup;
     bool looking_up;
     struct sockaddr_storage addresses[ADDRESSES_MAX];
     unsigned n_addresses, next_address;
     int64_t retry_ms, pause_ms;
-    int64_t heard_ms;     /* when the peer's last closed connection last received data; 0 if there was none */
-    int64_t boot_time_us; /* boot time of the local machine, according to the peer's wall clock */
-    struct kl__link_state shown;
+    int64_t last_received_ms; /* when the peer's last closed connection last received data; 0 if there was none */
+    int64_t boot_time_us;     /* boot time of the local machine, according to the peer's wall clock */
+    struct kl__link_state state;
 };
 
 struct kl__links {
@@ -51,14 +52,14 @@ struct kl__links {
     SSL_CTX *tls;
     int listen_fd;
     uv_poll_t listen;
-    bool full; /* accept() failed, usually for lack of descriptors; polling resumes at the next tick */
+    bool accept_paused; /* accept() failed, usually for lack of descriptors; polling resumes at the next tick */
     struct kl__conn *conns;
-    unsigned strangers;
+    unsigned n_unauthenticated;
     struct kl_delayed tick;
     bool stopped;
     int64_t started_ms, tick_ms;
-    char stranger_problem[KL__PROBLEM_MAX + 1]; /* last logged error of an unidentified connection */
-    char twin_problem[KL__PROBLEM_MAX + 1];     /* last logged duplicate node warning */
+    char unauthenticated_problem[KL__PROBLEM_MAX + 1]; /* last logged error of an unidentified connection */
+    char duplicate_problem[KL__PROBLEM_MAX + 1];       /* last logged duplicate node warning */
 };
 
 static struct kl__peer *find_peer(const struct kl__links *l, uint64_t node) {
@@ -72,7 +73,7 @@ static struct kl__peer *find_peer(const struct kl__links *l, uint64_t node) {
 
 static struct kl__conn *open_to(const struct kl__links *l, uint64_t id) {
     struct kl__peer *p = find_peer(l, id & KL__NODE_MAX);
-    return p && p->shown.id == id ? p->open : NULL;
+    return p && p->state.id == id ? p->open : NULL;
 }
 
 void kl__links_send(struct kl__links *l, const struct kl__message *m) {
@@ -108,17 +109,17 @@ static void retry_later(struct kl__peer *p) {
 }
 
 /* Logs a connection error unless it repeats the previous one. `p` is NULL for an unidentified connection. */
-static void tell(struct kl__links *l, struct kl__peer *p, const char *address, const char *why) {
-    char *told = p ? p->shown.problem : l->stranger_problem, text[KL__PROBLEM_MAX + 1];
-    snprintf(text, sizeof text, "%s", why);
-    if (strcmp(told, text) == 0) {
+static void log_problem(struct kl__links *l, struct kl__peer *p, const char *address, const char *reason) {
+    char *logged = p ? p->state.problem : l->unauthenticated_problem, text[KL__PROBLEM_MAX + 1];
+    snprintf(text, sizeof text, "%s", reason);
+    if (strcmp(logged, text) == 0) {
         return;
     }
-    memcpy(told, text, sizeof text);
+    memcpy(logged, text, sizeof text);
     if (p) {
-        kl_log_warn("cluster", "no connection to node %u at %s: %s", p->node, address, why);
+        kl_log_warn("cluster", "no connection to node %u at %s: %s", p->node, address, reason);
     } else {
-        kl_log_warn("cluster", "rejected a connection from %s: %s", address, why);
+        kl_log_warn("cluster", "rejected a connection from %s: %s", address, reason);
     }
 }
 
@@ -132,30 +133,30 @@ static void unlink_conn(struct kl__conn *c) {
 
 static void on_closed(uv_handle_t *h) {
     struct kl__conn *c = h->data;
-    if (c->given_from) {
-        c->links->o.ops->channel(c->links->o.ctx, c->given_from, c->fd, c->ssl);
+    if (c->channel_node) {
+        c->links->o.ops->channel(c->links->o.ctx, c->channel_node, c->fd, c->ssl);
         c->fd = -1;
         c->ssl = NULL;
     }
     kl__conn_free(c);
 }
 
-void kl__link_drop(struct kl__conn *c, enum kl_rc rc, const char *why) {
+void kl__link_drop(struct kl__conn *c, enum kl_rc rc, const char *reason) {
     struct kl__peer *p = c->peer;
     unlink_conn(c);
-    c->links->strangers -= p == NULL;
+    c->links->n_unauthenticated -= p == NULL;
     if (c->state != REFUSING && (p || rc != KL_E_END)) { /* do not log unidentified connections that simply close */
-        tell(c->links, p, c->address, why);
+        log_problem(c->links, p, c->address, reason);
     }
     if (p && p->open == c) {
         p->open = NULL;
         p->n_addresses = p->next_address = 0;
-        p->heard_ms = c->heard_ms;
+        p->last_received_ms = c->last_received_ms;
         p->pause_ms = rc == KL_E_PERMISSION_DENIED ? RETRY_MAX_MS : 0;
         retry_later(p);
     }
-    if (p && p->dialling == c) {
-        p->dialling = NULL;
+    if (p && p->dialing == c) {
+        p->dialing = NULL;
         p->pause_ms = rc == KL_E_PERMISSION_DENIED ? RETRY_MAX_MS : p->pause_ms;
         if (p->next_address == p->n_addresses) { /* otherwise the next address is tried without delay */
             retry_later(p);
@@ -168,14 +169,14 @@ void kl__link_drop(struct kl__conn *c, enum kl_rc rc, const char *why) {
 
 /* Rejects a second server with the node id of a connected peer, and warns that peer. A copy of a data directory has the
  * same Raft id too, so it is recognized by its different address while the original is still responding. */
-static enum kl_rc check_twin(const struct kl__peer *p, const struct kl__hello *h, struct kl_err *err) {
-    if (!p->open || (p->shown.id == h->id &&
-                        (kl_slice_eq_str(h->rpc_addr, p->said_addr) || kl__now_ms() - p->open->heard_ms > TWIN_MS))) {
+static enum kl_rc check_duplicate_node(const struct kl__peer *p, const struct kl__hello *h, struct kl_err *err) {
+    if (!p->open || (p->state.id == h->id && (kl_slice_eq_str(h->rpc_addr, p->advertised_addr) ||
+                                                 kl__now_ms() - p->open->last_received_ms > DUPLICATE_IDLE_MS))) {
         return KL_OK;
     }
     kl_fail(err, KL_E_PERMISSION_DENIED, "duplicate node id %u: used by the servers at %s and %.*s", h->node,
-        p->said_addr, KL_FMT(h->rpc_addr));
-    kl__conn_frame(p->open, KL__FRAME_TWIN, kl_slice_str(err->msg));
+        p->advertised_addr, KL_FMT(h->rpc_addr));
+    kl__conn_frame(p->open, KL__FRAME_DUPLICATE_NODE, kl_slice_str(err->msg));
     return KL_E_PERMISSION_DENIED;
 }
 
@@ -195,13 +196,13 @@ static enum kl_rc check_hello(
     }
     KL_TRY(l->o.ops->hello(l->o.ctx, h, err));
     *ret = find_peer(l, h->node);
-    return *ret ? check_twin(*ret, h, err)
+    return *ret ? check_duplicate_node(*ret, h, err)
                 : kl_fail(
                       err, KL_E_PERMISSION_DENIED, "node %u is not in cluster.peers of node %u", h->node, self->node);
 }
 
 static void refuse(struct kl__conn *c, const struct kl_err *err) {
-    tell(c->links, c->peer, c->address, err->msg);
+    log_problem(c->links, c->peer, c->address, err->msg);
     c->state = REFUSING;
     c->deadline_ms = kl__now_ms() + REFUSE_MS;
     kl__conn_frame(c, KL__FRAME_REFUSED, kl_slice_str(err->msg));
@@ -209,7 +210,7 @@ static void refuse(struct kl__conn *c, const struct kl_err *err) {
 
 /* Handles the first frame of a connection. Depending on the hello, the connection is rejected, handed off as a channel,
  * or becomes the peer's open connection. */
-static enum kl_rc meet(struct kl__conn *c, const struct kl__frame *f, struct kl_err *err) {
+static enum kl_rc on_hello(struct kl__conn *c, const struct kl__frame *f, struct kl_err *err) {
     struct kl__hello h;
     struct kl__peer *p = NULL;
     if (f->type != KL__FRAME_HELLO && f->type != KL__FRAME_CHANNEL) {
@@ -221,23 +222,23 @@ static enum kl_rc meet(struct kl__conn *c, const struct kl__frame *f, struct kl_
         return KL_OK;
     }
     if (f->type == KL__FRAME_CHANNEL) { /* on_closed hands the socket off once the event loop has released it */
-        c->given_from = h.node;
+        c->channel_node = h.node;
         return kl_fail(err, KL_E_END, "the connection became a channel");
     }
     if (p->open) {
         kl__link_drop(p->open, KL_E_END, "the peer opened a new connection");
     }
-    c->links->strangers -= c->peer == NULL;
+    c->links->n_unauthenticated -= c->peer == NULL;
     c->peer = p;
     c->state = OPEN;
     p->open = c;
-    p->dialling = c == p->dialling ? NULL : p->dialling;
+    p->dialing = c == p->dialing ? NULL : p->dialing;
     p->pause_ms = 0;
-    p->shown.id = h.id;
-    p->shown.newest_format = h.newest_format;
-    snprintf(p->shown.api_addr, sizeof p->shown.api_addr, "%.*s", KL_FMT(h.api_addr));
-    snprintf(p->said_addr, sizeof p->said_addr, "%.*s", KL_FMT(h.rpc_addr));
-    p->shown.problem[0] = 0;
+    p->state.id = h.id;
+    p->state.newest_format = h.newest_format;
+    snprintf(p->state.api_addr, sizeof p->state.api_addr, "%.*s", KL_FMT(h.api_addr));
+    snprintf(p->advertised_addr, sizeof p->advertised_addr, "%.*s", KL_FMT(h.rpc_addr));
+    p->state.problem[0] = 0;
     kl_log_info("cluster", "connected to node %u at %s", p->node, c->address);
     c->links->o.ops->connected(c->links->o.ctx, &h);
     return KL_OK;
@@ -246,13 +247,13 @@ static enum kl_rc meet(struct kl__conn *c, const struct kl__frame *f, struct kl_
 /* ---- frames on an open connection ---- */
 
 static void deliver(struct kl__conn *c, struct kl__message m) {
-    m.raft.server_id = c->peer->shown.id;
+    m.raft.server_id = c->peer->state.id;
     c->links->o.ops->message(c->links->o.ctx, &m);
 }
 
 /* Handles the first frame of a Raft message, and delivers the message if it is complete. Other message types may arrive
  * between the parts of an AppendEntries message. */
-static enum kl_rc take_message(struct kl__conn *c, const struct kl__frame *f, struct kl_err *err) {
+static enum kl_rc on_message(struct kl__conn *c, const struct kl__frame *f, struct kl_err *err) {
     struct kl__arrival other = {0};
     bool appends = f->type == KL__FRAME_RAFT + RAFT_APPEND_ENTRIES;
     struct kl__arrival *a = appends ? &c->arrival : &other;
@@ -267,7 +268,7 @@ static enum kl_rc take_message(struct kl__conn *c, const struct kl__frame *f, st
     return KL_OK;
 }
 
-static enum kl_rc take_part(struct kl__conn *c, const struct kl__frame *f, struct kl_err *err) {
+static enum kl_rc on_part(struct kl__conn *c, const struct kl__frame *f, struct kl_err *err) {
     KL_TRY(kl__arrival_part(&c->arrival, f->body, err));
     if (c->arrival.wanted > 0) {
         deliver(c, kl__arrival_heartbeat(&c->arrival));
@@ -279,15 +280,15 @@ static enum kl_rc take_part(struct kl__conn *c, const struct kl__frame *f, struc
 }
 
 static void send_ping(struct kl__conn *c) {
-    char room[16];
-    struct kl_buf b = kl_buf_on(room, sizeof room);
+    char storage[16];
+    struct kl_buf b = kl_buf_on(storage, sizeof storage);
     kl_buf_le64(&b, (uint64_t)kl__boot_us());
     kl__conn_frame(c, KL__FRAME_PING, kl_buf_view(&b));
 }
 
-static void answer_ping(struct kl__conn *c, struct kl_slice ping) {
-    char room[32];
-    struct kl_buf b = kl_buf_on(room, sizeof room);
+static void send_pong(struct kl__conn *c, struct kl_slice ping) {
+    char storage[32];
+    struct kl_buf b = kl_buf_on(storage, sizeof storage);
     kl_buf_slice(&b, ping);
     kl_buf_le64(&b, (uint64_t)(kl__boot_time_us() + kl__boot_us()));
     kl__conn_frame(c, KL__FRAME_PONG, kl_buf_view(&b));
@@ -295,7 +296,7 @@ static void answer_ping(struct kl__conn *c, struct kl_slice ping) {
 
 /* Updates the round-trip time and clock estimate from a pong. The peer read its clock between the ping and the pong, so
  * the previous estimate is only clamped to that interval. A slow response therefore cannot make it worse. */
-static void take_pong(struct kl__conn *c, struct kl_slice body) {
+static void on_pong(struct kl__conn *c, struct kl_slice body) {
     struct kl_reader r;
     kl_reader_init(&r, body);
     int64_t sent_us = (int64_t)kl_read_le64(&r), wall_us = (int64_t)kl_read_le64(&r);
@@ -305,15 +306,15 @@ static void take_pong(struct kl__conn *c, struct kl_slice body) {
         return;
     }
     int64_t least_us = wall_us - now_us, most_us = wall_us - sent_us;
-    p->boot_time_us = p->shown.rtt_us ? KL_MAX(least_us, KL_MIN(p->boot_time_us, most_us)) : (least_us + most_us) / 2;
-    p->shown.rtt_us = KL_MAX(now_us - sent_us, 1);
+    p->boot_time_us = p->state.rtt_us ? KL_MAX(least_us, KL_MIN(p->boot_time_us, most_us)) : (least_us + most_us) / 2;
+    p->state.rtt_us = KL_MAX(now_us - sent_us, 1);
 }
 
-static void hear_of_twin(struct kl__conn *c, struct kl_slice text) {
-    char *told = c->links->twin_problem;
-    if (!kl_slice_eq_str(text, told)) {
-        snprintf(told, sizeof c->links->twin_problem, "%.*s", KL_FMT(text));
-        kl_log_warn("cluster", "node %u reports: %s", c->peer->node, told);
+static void on_duplicate_warning(struct kl__conn *c, struct kl_slice text) {
+    char *logged = c->links->duplicate_problem;
+    if (!kl_slice_eq_str(text, logged)) {
+        snprintf(logged, sizeof c->links->duplicate_problem, "%.*s", KL_FMT(text));
+        kl_log_warn("cluster", "node %u reports: %s", c->peer->node, logged);
     }
 }
 
@@ -323,20 +324,20 @@ enum kl_rc kl__link_frame(struct kl__conn *c, const struct kl__frame *f, struct 
             KL_FMT(kl_utf8_cut(f->body, KL__PROBLEM_MAX)));
     }
     if (c->state != OPEN) {
-        return c->state == MEETING ? meet(c, f, err) : KL_OK;
+        return c->state == AWAITING_HELLO ? on_hello(c, f, err) : KL_OK;
     }
     if (f->type == KL__FRAME_PING && f->body.len == sizeof(int64_t)) {
-        answer_ping(c, f->body);
+        send_pong(c, f->body);
     } else if (f->type == KL__FRAME_PONG && f->body.len == 2 * sizeof(int64_t)) {
-        take_pong(c, f->body);
-    } else if (f->type == KL__FRAME_TWIN) {
-        hear_of_twin(c, kl_utf8_cut(f->body, KL__PROBLEM_MAX));
+        on_pong(c, f->body);
+    } else if (f->type == KL__FRAME_DUPLICATE_NODE) {
+        on_duplicate_warning(c, kl_utf8_cut(f->body, KL__PROBLEM_MAX));
     } else if (f->type == KL__FRAME_PART) {
-        return take_part(c, f, err);
+        return on_part(c, f, err);
     } else if (f->type > KL__FRAME_RAFT && f->type < KL__FRAME_NODE) {
-        return take_message(c, f, err);
+        return on_message(c, f, err);
     } else if (f->type >= KL__FRAME_NODE && f->type < KL__FRAME_NODE_END) {
-        c->links->o.ops->frame(c->links->o.ctx, c->peer->shown.id, f);
+        c->links->o.ops->frame(c->links->o.ctx, c->peer->state.id, f);
     } else {
         return kl_fail(err, KL_E_INVALID_INPUT, "the peer sent a frame of unknown type %u", f->type);
     }
@@ -348,25 +349,25 @@ enum kl_rc kl__link_frame(struct kl__conn *c, const struct kl__frame *f, struct 
 static void add_conn(struct kl__links *l, struct kl__conn *c, struct kl__peer *p) {
     c->links = l;
     c->peer = p;
-    c->deadline_ms = c->heard_ms + MEET_MS;
+    c->deadline_ms = c->last_received_ms + HANDSHAKE_TIMEOUT_MS;
     c->next = l->conns;
     l->conns = c;
-    l->strangers += p == NULL;
+    l->n_unauthenticated += p == NULL;
 }
 
 static void dial_next(struct kl__peer *p) {
     struct kl__links *l = p->links;
     p->tried = true;
-    p->dialling = kl__conn_dial(&l->o, l->tls, (struct sockaddr *)&p->addresses[p->next_address++]);
-    if (p->dialling) {
-        add_conn(l, p->dialling, p);
+    p->dialing = kl__conn_dial(&l->o, l->tls, (struct sockaddr *)&p->addresses[p->next_address++]);
+    if (p->dialing) {
+        add_conn(l, p->dialing, p);
     } else {
-        tell(l, p, p->rpc_addr, strerror(errno));
+        log_problem(l, p, p->rpc_addr, strerror(errno));
         retry_later(p);
     }
 }
 
-static void take_addresses(struct kl__peer *p, int status, const char *problem, const struct addrinfo *list) {
+static void store_addresses(struct kl__peer *p, int status, const char *problem, const struct addrinfo *list) {
     p->n_addresses = p->next_address = 0;
     for (const struct addrinfo *a = list; a && status == 0 && p->n_addresses < ADDRESSES_MAX; a = a->ai_next) {
         if (a->ai_addrlen <= sizeof p->addresses[0]) {
@@ -374,7 +375,7 @@ static void take_addresses(struct kl__peer *p, int status, const char *problem, 
         }
     }
     if (p->n_addresses == 0) {
-        tell(p->links, p, p->rpc_addr, status ? problem : "the host name has no addresses");
+        log_problem(p->links, p, p->rpc_addr, status ? problem : "the host name has no addresses");
         retry_later(p);
     }
 }
@@ -383,7 +384,7 @@ static void on_lookup(uv_getaddrinfo_t *req, int status, struct addrinfo *list) 
     struct kl__peer *p = req->data;
     p->looking_up = false;
     if (!p->links->stopped) {
-        take_addresses(p, status, status ? uv_strerror(status) : "", list);
+        store_addresses(p, status, status ? uv_strerror(status) : "", list);
     }
     uv_freeaddrinfo(list);
 }
@@ -411,7 +412,7 @@ static void look_up(struct kl__peer *p) {
     struct addrinfo hints = {.ai_socktype = SOCK_STREAM, .ai_flags = AI_NUMERICHOST | AI_NUMERICSERV}, *list = NULL;
     KL_ASSERT(kl__split_address(p->rpc_addr, host, port));
     if (getaddrinfo(host, port, &hints, &list) == 0) {
-        take_addresses(p, 0, "", list);
+        store_addresses(p, 0, "", list);
         freeaddrinfo(list);
         return;
     }
@@ -425,12 +426,12 @@ static void look_up(struct kl__peer *p) {
  * peers immediately, because it must find out before an election whether they have continued without it. */
 static bool may_dial(const struct kl__peer *p, int64_t now_ms) {
     const struct kl__hello *self = p->links->o.self;
-    return p->node > self->node || (self->incarnation.number && !p->tried && !p->heard_ms) ||
-           now_ms - KL_MAX(p->heard_ms, p->links->started_ms) > UNASKED_MS;
+    return p->node > self->node || (self->incarnation.number && !p->tried && !p->last_received_ms) ||
+           now_ms - KL_MAX(p->last_received_ms, p->links->started_ms) > REVERSE_DIAL_MS;
 }
 
 static void dial_when_due(struct kl__peer *p, int64_t now_ms) {
-    if (p->open || p->dialling || p->looking_up || !p->rpc_addr[0] || !may_dial(p, now_ms)) {
+    if (p->open || p->dialing || p->looking_up || !p->rpc_addr[0] || !may_dial(p, now_ms)) {
         return;
     }
     if (p->next_address < p->n_addresses) {
@@ -450,7 +451,7 @@ static void check_conn(struct kl__conn *c, int64_t now_ms) {
         if (now_ms > c->deadline_ms) {
             kl__link_drop(c, KL_E_TIMEOUT, "timed out establishing the connection");
         }
-    } else if (now_ms - c->heard_ms > SILENT_MS) {
+    } else if (now_ms - c->last_received_ms > SILENT_MS) {
         kl__link_drop(c, KL_E_TIMEOUT, "the peer is not responding");
     } else if (now_ms - c->ping_ms >= PING_MS) {
         c->ping_ms = now_ms;
@@ -460,7 +461,7 @@ static void check_conn(struct kl__conn *c, int64_t now_ms) {
 
 /* Evicts the oldest unauthenticated connection. Real nodes identify themselves within milliseconds, so idle connections
  * cannot lock them out. */
-static void drop_oldest_stranger(struct kl__links *l) {
+static void drop_oldest_unauthenticated(struct kl__links *l) {
     struct kl__conn *oldest = NULL;
     for (struct kl__conn *c = l->conns; c; c = c->next) { /* the list is ordered from newest to oldest */
         oldest = c->peer ? oldest : c;
@@ -478,8 +479,8 @@ static void on_connection(uv_poll_t *poll, int status, int events) {
     (void)events;
     while ((fd = accept4(l->listen_fd, (struct sockaddr *)&a, &len, SOCK_NONBLOCK | SOCK_CLOEXEC)) >= 0) {
         struct kl__conn *c = kl__conn_new(&l->o, l->tls, fd, (struct sockaddr *)&a);
-        if (l->strangers == STRANGERS_MAX) {
-            drop_oldest_stranger(l);
+        if (l->n_unauthenticated == UNAUTHENTICATED_MAX) {
+            drop_oldest_unauthenticated(l);
         }
         if (c) {
             add_conn(l, c, NULL);
@@ -487,7 +488,7 @@ static void on_connection(uv_poll_t *poll, int status, int events) {
         len = sizeof a;
     }
     if (errno != EAGAIN && errno != EINTR && errno != ECONNABORTED) {
-        l->full = true;
+        l->accept_paused = true;
         uv_poll_stop(poll);
     }
 }
@@ -501,14 +502,14 @@ static void on_tick(struct kl_task *t) {
     l->tick_ms = now_ms;
     for (struct kl__conn *c = l->conns, *next; c; c = next) {
         next = c->next;
-        c->heard_ms = slept ? now_ms : c->heard_ms;
+        c->last_received_ms = slept ? now_ms : c->last_received_ms;
         check_conn(c, now_ms);
     }
     for (size_t i = 0; i < l->n_peers; i++) {
         dial_when_due(&l->peers[i], now_ms);
     }
-    if (l->full) {
-        l->full = false;
+    if (l->accept_paused) {
+        l->accept_paused = false;
         uv_poll_start(&l->listen, UV_READABLE, on_connection);
     }
     kl_loop_post_later(l->o.loop, &l->tick, TICK_MS);
@@ -590,7 +591,7 @@ void kl__links_add(struct kl__links *l, uint16_t node) {
 
 bool kl__links_replace(struct kl__links *l, uint16_t old, uint16_t node) {
     struct kl__peer *p = find_peer(l, old);
-    if (p->open || p->dialling || p->looking_up || p->heard_ms) {
+    if (p->open || p->dialing || p->looking_up || p->last_received_ms) {
         return false;
     }
     free(p->rpc_addr);
@@ -605,7 +606,7 @@ void kl__links_dial(struct kl__links *l, uint16_t node, const char *rpc_addr) {
         p->rpc_addr = kl_xstrdup(rpc_addr);
         p->n_addresses = p->next_address = 0;
         p->retry_ms = p->pause_ms = 0;
-        p->shown.problem[0] = 0;
+        p->state.problem[0] = 0;
     }
 }
 
@@ -637,7 +638,7 @@ void kl__links_start(struct kl__links *l) {
 
 void kl__links_stop(struct kl__links *l) {
     l->stopped = true;
-    kl_loop_take_back(l->o.loop, &l->tick);
+    kl_loop_cancel(l->o.loop, &l->tick);
     uv_close((uv_handle_t *)&l->listen, NULL);
     while (l->conns) {
         l->conns->state = REFUSING; /* suppresses the log message */
@@ -662,9 +663,9 @@ void kl__links_free(struct kl__links *l) {
 void kl__links_state(const struct kl__links *l, uint16_t node, struct kl__link_state *ret) {
     const struct kl__peer *p = find_peer(l, node);
     KL_ASSERT(p);
-    int64_t heard_ms = p->open ? p->open->heard_ms : p->heard_ms;
-    *ret = p->shown;
+    int64_t last_received_ms = p->open ? p->open->last_received_ms : p->last_received_ms;
+    *ret = p->state;
     ret->connected = p->open != NULL;
     ret->offset_us = ret->rtt_us ? p->boot_time_us - kl__boot_time_us() : 0;
-    ret->silent_ms = heard_ms ? kl__now_ms() - heard_ms : -1;
+    ret->silent_ms = last_received_ms ? kl__now_ms() - last_received_ms : -1;
 }

@@ -19,9 +19,9 @@
 /* ---- hello.c: keys, the plaintext greeting, TLS, and the hello frame ---- */
 
 #define KL__KEY_BYTES 32
-#define KL__NAME_BYTES 8
+#define KL__KEY_DIGEST_BYTES 8
 struct kl__key {
-    uint8_t bytes[KL__KEY_BYTES], name[KL__NAME_BYTES], secret_name[KL__NAME_BYTES];
+    uint8_t bytes[KL__KEY_BYTES], name[KL__KEY_DIGEST_BYTES], secret_name[KL__KEY_DIGEST_BYTES];
 };
 struct kl__keys {
     struct kl__key list[2]; /* keys derived from the current and the previous secret */
@@ -32,16 +32,16 @@ void kl__keys_init(struct kl__keys *k, const char *cluster_id, struct kl_slice s
 void kl__keys_deinit(struct kl__keys *k);
 
 #define KL__GREETING_BYTES 40
-#define KL__VERDICT_BYTES 8
+#define KL__GREETING_REPLY_BYTES 8
 /* Appends the plaintext greeting that the dialing node sends first. */
 void kl__greeting_put(struct kl_buf *b, const struct kl__keys *k);
 /* Checks a greeting and selects the key to use. Appends the reply to `b` even on failure, unless the greeting is not
  * from KalamDB. On failure, `err` describes the mismatch. */
-enum kl_rc kl__greeting_answer(const struct kl__keys *k, struct kl_slice greeting, struct kl_buf *b,
+enum kl_rc kl__greeting_reply(const struct kl__keys *k, struct kl_slice greeting, struct kl_buf *b,
     const struct kl__key **ret, struct kl_err *err);
 /* Parses the reply to a greeting, and returns the key that it selects. On failure, `err` describes the mismatch. */
-enum kl_rc kl__verdict_read(
-    const struct kl__keys *k, struct kl_slice verdict, const struct kl__key **ret, struct kl_err *err);
+enum kl_rc kl__greeting_read_reply(
+    const struct kl__keys *k, struct kl_slice reply, const struct kl__key **ret, struct kl_err *err);
 
 /* Creates a TLS context for both dialing and accepting. Give each connection its struct kl__key with
  * SSL_set_app_data(). Returns NULL if OpenSSL fails. */
@@ -75,9 +75,9 @@ enum kl__frame_type {
     KL__FRAME_REFUSED = 2, /* body: the reason why the connection is rejected */
     KL__FRAME_PING = 3,
     KL__FRAME_PONG = 4,
-    KL__FRAME_PART = 5,    /* body: further bytes of the preceding AppendEntries message */
-    KL__FRAME_CHANNEL = 6, /* body: a hello to request a blocking channel, or empty to accept one */
-    KL__FRAME_TWIN = 7,    /* body: a warning that another server uses the receiver's node id */
+    KL__FRAME_PART = 5,           /* body: further bytes of the preceding AppendEntries message */
+    KL__FRAME_CHANNEL = 6,        /* body: a hello to request a blocking channel, or empty to accept one */
+    KL__FRAME_DUPLICATE_NODE = 7, /* body: a warning that another server uses the receiver's node id */
     /* A Raft message has the frame type 16 + raft_message_type. */
     KL__FRAME_RAFT = 16,
     /* Types in this range are defined by node.h. */

@@ -18,11 +18,11 @@
 #define VERSION 1
 #define FILE_MAX 4096
 
-static char *path_of(const char *folder) { return kl_xprintf("%s/member", folder); }
+static char *path_of(const char *dir) { return kl_xprintf("%s/member", dir); }
 
 enum kl_rc kl__identity_save(
-    const char *folder, const char *cluster_id, const struct kl__identity *i, struct kl_err *err) {
-    kl_autofree char *path = path_of(folder);
+    const char *dir, const char *cluster_id, const struct kl__identity *i, struct kl_err *err) {
+    kl_autofree char *path = path_of(dir);
     struct kl_buf b = {0};
     kl_buf_puts(&b, MAGIC);
     kl_buf_u8(&b, VERSION);
@@ -61,14 +61,14 @@ static enum kl_rc decode(struct kl_slice file, const char *path, const char *clu
 }
 
 enum kl_rc kl__identity_load(
-    const char *folder, const char *cluster_id, uint16_t node, struct kl__identity *ret, struct kl_err *err) {
-    kl_autofree char *path = path_of(folder);
+    const char *dir, const char *cluster_id, uint16_t node, struct kl__identity *ret, struct kl_err *err) {
+    kl_autofree char *path = path_of(dir);
     struct kl_buf file;
     if (!kl_path_exists(path)) {
         uint64_t random;
         kl_random_bytes(&random, sizeof random);
         *ret = (struct kl__identity){.id = (random << 14 >> 4) | node};
-        return kl__identity_save(folder, cluster_id, ret, err);
+        return kl__identity_save(dir, cluster_id, ret, err);
     }
     kl_buf_init(&file, FILE_MAX);
     enum kl_rc rc = kl_file_read(path, FILE_MAX, &file, err);
@@ -79,32 +79,32 @@ enum kl_rc kl__identity_load(
 
 struct kl_incarnation kl_cluster_incarnation(struct kl_cluster *c) {
     pthread_mutex_lock(&c->lock);
-    struct kl__incarnation own = c->shown_hello.incarnation;
+    struct kl__incarnation own = c->published_hello.incarnation;
     pthread_mutex_unlock(&c->lock);
     return (struct kl_incarnation){kl__cluster_of(&own), own.number};
 }
 
 /* ---- permanently retired members ---- */
 
-enum kl_rc kl__identity_check_retired(const char *folder, struct kl_err *err) {
-    kl_autofree char *path = kl_xprintf("%s/retired", folder);
-    struct kl_buf why;
+enum kl_rc kl__identity_check_retired(const char *dir, struct kl_err *err) {
+    kl_autofree char *path = kl_xprintf("%s/retired", dir);
+    struct kl_buf reason;
     if (!kl_path_exists(path)) {
         return KL_OK;
     }
-    kl_buf_init(&why, FILE_MAX);
-    enum kl_rc rc = kl_file_read(path, FILE_MAX, &why, err);
-    rc = rc == KL_OK ? kl_fail(err, KL_E_PERMISSION_DENIED, "%.*s", KL_FMT(kl_slice_trim(kl_buf_view(&why)))) : rc;
-    kl_buf_deinit(&why);
+    kl_buf_init(&reason, FILE_MAX);
+    enum kl_rc rc = kl_file_read(path, FILE_MAX, &reason, err);
+    rc = rc == KL_OK ? kl_fail(err, KL_E_PERMISSION_DENIED, "%.*s", KL_FMT(kl_slice_trim(kl_buf_view(&reason)))) : rc;
+    kl_buf_deinit(&reason);
     return rc;
 }
 
-void kl__node_retire(struct kl_cluster *c, const struct kl_err *why) {
-    kl_autofree char *path = kl_xprintf("%s/retired", c->folder), *line = kl_xprintf("%s\n", why->msg);
+void kl__node_retire(struct kl_cluster *c, const struct kl_err *reason) {
+    kl_autofree char *path = kl_xprintf("%s/retired", c->dir), *line = kl_xprintf("%s\n", reason->msg);
     struct kl_err err;
-    if (!c->out && kl_file_write_atomic(path, kl_slice_str(line), 0600, &err) != KL_OK) {
+    if (!c->halted && kl_file_write_atomic(path, kl_slice_str(line), 0600, &err) != KL_OK) {
         kl_log_error(
             "cluster", "cannot mark the data directory as retired; do not start this node with it again: %s", err.msg);
     }
-    kl__node_drop_out(c, why);
+    kl__node_halt(c, reason);
 }

@@ -9,7 +9,8 @@
 #include "cluster/cluster.h"
 
 /* Transfers leadership to `node`, or to any other node if `node` is 0. Returns once the new leader is known. */
-enum kl_rc kl_cluster_hand_over(struct kl_cluster *c, uint16_t node, uint16_t *ret_leader, struct kl_err *err);
+enum kl_rc kl_cluster_transfer_leadership(
+    struct kl_cluster *c, uint16_t node, uint16_t *ret_leader, struct kl_err *err);
 /* Adds a node, and returns once it is a member. It becomes a voter later, when it has caught up. Idempotent. */
 enum kl_rc kl_cluster_add(struct kl_cluster *c, const struct kl_cluster_peer *peer, struct kl_err *err);
 /* Removes a node, and returns once the removal is committed. The node cannot rejoin automatically. Idempotent. Returns
@@ -23,14 +24,14 @@ enum kl_rc kl_cluster_purge(struct kl_cluster *c, uint64_t upto, uint64_t *ret, 
 
 /* Number and size of the checkpoints that kl_cluster_clear found and removed. */
 struct kl_cleared {
-    bool has_folder;
+    bool has_dir;
     uint64_t found, found_bytes, cleared, cleared_bytes;
 };
 /* Removes the checkpoints that this node has created for others. Fails if a snapshot transfer may still need them.
  * Works on any node. */
 enum kl_rc kl_cluster_clear(struct kl_cluster *c, struct kl_cleared *ret, struct kl_err *err);
 /* Returns the directory of the checkpoints for other nodes. The string is owned by the cluster. */
-const char *kl_cluster_checkpoints_folder(const struct kl_cluster *c);
+const char *kl_cluster_checkpoints_dir(const struct kl_cluster *c);
 
 /* ---- recovery from permanent loss of quorum ---- */
 
@@ -55,12 +56,12 @@ enum kl_rc kl_cluster_check_majority(struct kl_cluster *c, struct kl_err *err);
 /* Returns the element of s->members with the given node id, or NULL. */
 const struct kl_cluster_member *kl_cluster_find(const struct kl_cluster_state *s, uint16_t node);
 /* Returns true if the node is connected and has sent data within KL_CLUSTER_SILENT_MS. */
-bool kl_cluster_is_heard(const struct kl_cluster_member *m);
+bool kl_cluster_is_responsive(const struct kl_cluster_member *m);
 /* Returns true if the node's status is "active": it is responsive, caught up and a voter. */
 bool kl_cluster_is_active(const struct kl_cluster_state *s, const struct kl_cluster_member *m);
 /* Returns the kl_clock_mono_ms time at which this node became the leader. Returns 0 if it is not the leader, or has had
  * no contact with a quorum for KL_CLUSTER_SILENT_MS, so that another node may have been elected. */
-int64_t kl_cluster_led_since_ms(struct kl_cluster *c);
+int64_t kl_cluster_leader_since_ms(struct kl_cluster *c);
 struct kl_incarnation {
     uint32_t cluster; /* cluster identifier, chosen at bootstrap and preserved by a recovery */
     uint32_t number;  /* starts at 1 and increases with each recovery; 0 if this node is not in a cluster yet */

@@ -9,69 +9,69 @@
  * engine acts as a follower until the entry's outcome is known.
  *
  * open.c starts the thread, and bootstrap.c creates the core of a new member. */
-#include "cluster/fill.h"
+#include "cluster/snapshot_transfer.h"
 
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
 
-#define GIVE_AT_ONCE 64
+#define DELIVERY_BATCH 64
 #define UNAPPLIED_MAX (64u << 20)
 
-static void drop_out_by_log(struct kl_cluster *c) {
+static void halt_on_log_error(struct kl_cluster *c) {
     pthread_mutex_lock(&c->lock);
     struct kl_err err = c->log_error;
     pthread_mutex_unlock(&c->lock);
-    kl__node_drop_out(c, &err);
+    kl__node_halt(c, &err);
 }
 
 /* ---- callbacks of the core ---- */
 
-static struct kl__told *find_told(struct kl_cluster *c, uint64_t member) {
+static struct kl__sent_commit *find_sent_commit(struct kl_cluster *c, uint64_t member) {
     size_t i = 0;
-    while (i < c->n_told && c->told[i].member != member) {
+    while (i < c->n_sent_commits && c->sent_commits[i].member != member) {
         i++;
     }
-    if (i == c->n_told) {
+    if (i == c->n_sent_commits) {
         /* if the table is full, reuse slot 0; most slots belong to former members */
-        i = c->n_told < KL_LEN(c->told) ? c->n_told++ : 0;
-        c->told[i] = (struct kl__told){member, 0};
+        i = c->n_sent_commits < KL_LEN(c->sent_commits) ? c->n_sent_commits++ : 0;
+        c->sent_commits[i] = (struct kl__sent_commit){member, 0};
     }
-    return &c->told[i];
+    return &c->sent_commits[i];
 }
 
 /* Returns the commit index to send to followers, which is capped at what the leader's writer has applied. Otherwise a
  * read on a follower could see a row that a later lease read on the leader does not. */
-static uint64_t commit_to_tell(const struct kl_cluster *c, uint64_t commit_index) {
-    return c->told_term ? KL_MIN(commit_index, atomic_load(&c->applied)) : commit_index;
+static uint64_t commit_to_send(const struct kl_cluster *c, uint64_t commit_index) {
+    return c->engine_term ? KL_MIN(commit_index, atomic_load(&c->applied)) : commit_index;
 }
 
 static void core_send(void *ctx, const struct kl__message *m) {
     struct kl_cluster *c = ctx;
     struct kl__message sent = *m;
     struct raft_append_entries *a = &sent.raft.append_entries;
-    if (c->out || c->vote_waits) {
+    if (c->halted || c->vote_waits) {
         return;
     }
     if (m->raft.type == RAFT_APPEND_ENTRIES) {
-        struct kl__told *told = find_told(c, m->raft.server_id);
-        a->leader_commit = commit_to_tell(c, a->leader_commit);
-        told->commit = KL_MAX(told->commit, KL_MIN(a->leader_commit, a->prev_log_index + a->n_entries));
+        struct kl__sent_commit *sent_commit = find_sent_commit(c, m->raft.server_id);
+        a->leader_commit = commit_to_send(c, a->leader_commit);
+        sent_commit->commit = KL_MAX(sent_commit->commit, KL_MIN(a->leader_commit, a->prev_log_index + a->n_entries));
     }
     kl__links_send(c->links, &sent);
 }
 
 static void core_vote(void *ctx, uint64_t term, uint64_t vote) {
     struct kl_cluster *c = ctx;
-    c->vote_waits = !c->out && !kl__raft_log_vote(c->log, term, vote);
+    c->vote_waits = !c->halted && !kl__raft_log_vote(c->log, term, vote);
     if (c->vote_waits && atomic_load(&c->log_failed)) {
-        drop_out_by_log(c); /* halt before any message that depends on the vote is sent */
+        halt_on_log_error(c); /* halt before any message that depends on the vote is sent */
     }
 }
 
 static void core_append(void *ctx, uint64_t number, struct kl__entry *const *entries, unsigned n) {
     struct kl_cluster *c = ctx;
-    kl__fill_end(c->fill);
+    kl__transfer_cancel(c->transfer);
     kl__raft_log_append(c->log, number, entries, n, c->commit_index);
 }
 
@@ -86,9 +86,9 @@ static unsigned core_read(void *ctx, uint64_t index, struct kl__entry **ret_entr
     return got;
 }
 
-static void core_behind(void *ctx, uint64_t leader) {
+static void core_needs_snapshot(void *ctx, uint64_t leader) {
     struct kl_cluster *c = ctx;
-    kl__fill_begin(c->fill, leader & KL__NODE_MAX);
+    kl__transfer_begin(c->transfer, leader & KL__NODE_MAX);
 }
 
 static void core_stale(void *ctx, uint64_t member) {
@@ -102,7 +102,8 @@ static void core_stale(void *ctx, uint64_t member) {
     kl__links_frame(c->links, member, KL__FRAME_STALE, KL_S(""));
 }
 
-static const struct kl__core_ops core_ops = {core_send, core_vote, core_append, core_read, core_behind, core_stale};
+static const struct kl__core_ops core_ops = {
+    core_send, core_vote, core_append, core_read, core_needs_snapshot, core_stale};
 
 /* ---- handling the results of an event ---- */
 
@@ -114,23 +115,23 @@ static bool is_proposed(struct kl_cluster *c, const struct kl__entry *e) {
 
 /* Delivers committed entries to the writer in batches, until UNAPPLIED_MAX bytes are outstanding, and completes the
  * pending proposal. */
-static void give_committed(struct kl_cluster *c, uint64_t applied) {
-    struct kl_log_entry *batch[GIVE_AT_ONCE];
+static void deliver_committed(struct kl_cluster *c, uint64_t applied) {
+    struct kl_log_entry *batch[DELIVERY_BATCH];
     size_t n = 0;
     struct kl__entry *e = NULL;
-    if (applied >= c->given) {
+    if (applied >= c->delivered) {
         c->unapplied_bytes = 0;
     }
     while (c->unapplied_bytes < UNAPPLIED_MAX && (e = kl__core_committed(c->core))) {
-        c->given = e->shown.at.index;
+        c->delivered = e->shown.at.index;
         if (is_proposed(c, e)) {
-            kl__node_decide(c, KL_OK);
+            kl__node_finish_proposal(c, KL_OK);
             kl__entry_unref(e);
             continue;
         }
         c->unapplied_bytes += e->shown.bytes.len;
         batch[n++] = &e->shown;
-        if (n == GIVE_AT_ONCE) {
+        if (n == DELIVERY_BATCH) {
             c->ops->committed(c->ctx, batch, n);
             n = 0;
         }
@@ -148,22 +149,22 @@ static bool is_overdue(struct kl_cluster *c) {
 
 /* Notifies the engine when it gains or loses leadership. After a commit times out, the engine stays a follower until
  * that entry is committed or the term changes. */
-static void tell_role(struct kl_cluster *c) {
-    uint64_t term = kl__core_leads(c->core);
-    if (term == c->told_term && is_overdue(c)) {
+static void notify_role(struct kl_cluster *c) {
+    uint64_t term = kl__core_leader_term(c->core);
+    if (term == c->engine_term && is_overdue(c)) {
         c->unknown = c->proposed->shown.at;
     }
-    if (c->unknown.term != term || c->given >= c->unknown.index) {
+    if (c->unknown.term != term || c->delivered >= c->unknown.index) {
         c->unknown = (struct kl_position){0};
     }
     term = c->unknown.index ? 0 : term;
-    if (c->told_term != term) {
-        kl__node_end_lead(c);
+    if (c->engine_term != term) {
+        kl__node_step_down(c);
     }
-    if (term && !c->told_term && kl__node_may_begin_lead(c, kl__now_ms())) {
-        c->told_term = term;
-        c->led_since_ms = kl_clock_mono_ms();
-        c->lead_from = c->given;
+    if (term && !c->engine_term && kl__node_may_assume_leadership(c, kl__now_ms())) {
+        c->engine_term = term;
+        c->leader_since_ms = kl_clock_mono_ms();
+        c->leader_ready_index = c->delivered;
         c->ops->role(c->ctx, true, term);
     }
 }
@@ -171,29 +172,29 @@ static void tell_role(struct kl_cluster *c) {
 /* Advances the waiting read barriers. Returns true if it must be called again in a millisecond. */
 static bool advance_reads(struct kl_cluster *c, const struct kl__core_state *s, uint64_t applied, int64_t now_ms) {
     struct kl__reads_view v = {.now_ms = now_ms, .applied = applied, .commit_index = s->commit_index};
-    if (c->state.leader && kl_cluster_is_filling(&c->state)) {
-        kl__reads_end(&c->reads);
+    if (c->state.leader && kl_cluster_needs_snapshot(&c->state)) {
+        kl__reads_fail_all(&c->reads);
     }
     if (c->core) {
-        v.leads = kl__core_leads(c->core) != 0;
+        v.is_leader = kl__core_leader_term(c->core) != 0;
         v.leader = s->leader == c->identity.id ? 0 : s->leader;
         v.lease_ms = c->no_lease ? 0 : kl__core_lease_ms(c->core);
-        v.heard_ms = kl__core_heard_ms(c->core);
-        v.is_full = c->room == KL_ROOM_NONE && !v.leads;
+        v.quorum_ack_ms = kl__core_quorum_ack_ms(c->core);
+        v.is_full = c->space == KL_SPACE_NONE && !v.is_leader;
     }
-    return kl__reads_wait(&c->reads) && kl__reads_advance(&c->reads, &v);
+    return kl__reads_pending(&c->reads) && kl__reads_advance(&c->reads, &v);
 }
 
 /* Returns true if a follower has entries that it does not know to be committed, and marks the commit index as sent to
  * it. This can happen repeatedly, because a slow follower acknowledges entries later than the quorum. */
-static bool take_untold(struct kl_cluster *c, uint64_t commit_index) {
+static bool mark_commit_sent(struct kl_cluster *c, uint64_t commit_index) {
     struct kl__member members[KL__MAX_MEMBERS];
     bool any = false;
     for (size_t i = kl__core_members(c->core, members); i-- > 0;) {
         uint64_t id = members[i].id, known = KL_MIN(kl__core_match(c->core, id), commit_index);
-        struct kl__told *told = id != c->identity.id ? find_told(c, id) : NULL;
-        if (told && told->commit < known) {
-            told->commit = known;
+        struct kl__sent_commit *sent_commit = id != c->identity.id ? find_sent_commit(c, id) : NULL;
+        if (sent_commit && sent_commit->commit < known) {
+            sent_commit->commit = known;
             any = true;
         }
     }
@@ -202,40 +203,40 @@ static bool take_untold(struct kl_cluster *c, uint64_t commit_index) {
 
 /* Propagates the commit index. Followers normally learn it with the next entries; if none follow, an extra heartbeat
  * avoids a lag of one heartbeat interval. Returns true if it must be called again in a millisecond. */
-static bool spread_commit(struct kl_cluster *c, uint64_t commit_index, int64_t now_ms) {
+static bool propagate_commit(struct kl_cluster *c, uint64_t commit_index, int64_t now_ms) {
     if (commit_index != c->commit_index) {
         c->commit_index = commit_index;
         c->commit_ms = now_ms;
     }
-    if (!c->told_term || now_ms <= c->commit_ms) {
-        return c->told_term != 0;
+    if (!c->engine_term || now_ms <= c->commit_ms) {
+        return c->engine_term != 0;
     }
-    uint64_t tellable = commit_to_tell(c, commit_index);
-    if (take_untold(c, tellable)) {
-        kl__core_ask_all(c->core, now_ms);
+    uint64_t sendable = commit_to_send(c, commit_index);
+    if (mark_commit_sent(c, sendable)) {
+        kl__core_send_heartbeats(c->core, now_ms);
     }
-    return tellable < commit_index;
+    return sendable < commit_index;
 }
 
 static void arm_timer(struct kl_cluster *c, int64_t due_ms, int64_t now_ms) {
     if (due_ms < c->timer_ms) {
-        kl_loop_take_back(c->loop, &c->timer);
+        kl_loop_cancel(c->loop, &c->timer);
         c->timer_ms = due_ms;
         kl_loop_post_later(c->loop, &c->timer, KL_MAX(due_ms - now_ms, 1));
     }
 }
 
-static void post_news(struct kl_cluster *c) {
-    if (!atomic_exchange(&c->news_posted, true)) {
-        kl_loop_post(c->loop, &c->news);
+static void post_wakeup(struct kl_cluster *c) {
+    if (!atomic_exchange(&c->wakeup_posted, true)) {
+        kl_loop_post(c->loop, &c->wakeup);
     }
 }
 
-void kl__node_settle(struct kl_cluster *c) {
+void kl__node_after_event(struct kl_cluster *c) {
     int64_t now_ms = kl__now_ms();
     uint64_t applied = atomic_load(&c->applied);
-    if (c->out) {
-        kl__reads_end(&c->reads);
+    if (c->halted) {
+        kl__reads_fail_all(&c->reads);
         return;
     }
     struct kl__core_state s = {0};
@@ -243,18 +244,18 @@ void kl__node_settle(struct kl_cluster *c) {
         advance_reads(c, &s, applied, now_ms);
         return;
     }
-    give_committed(c, applied);
-    tell_role(c);
+    deliver_committed(c, applied);
+    notify_role(c);
     kl__core_state(c->core, &s);
     bool soon = advance_reads(c, &s, applied, now_ms);
-    soon = spread_commit(c, s.commit_index, now_ms) || soon;
-    bool serves = c->told_term && applied >= c->lead_from;
-    bool wants = kl__reads_wait(&c->reads) || c->unapplied_bytes >= UNAPPLIED_MAX || (c->told_term && !serves);
+    soon = propagate_commit(c, s.commit_index, now_ms) || soon;
+    bool serves = c->engine_term && applied >= c->leader_ready_index;
+    bool wants = kl__reads_pending(&c->reads) || c->unapplied_bytes >= UNAPPLIED_MAX || (c->engine_term && !serves);
     atomic_store(&c->lease_ms, serves && !c->no_lease ? kl__core_lease_ms(c->core) : 0);
     atomic_store(&c->wants_applied, wants);
     if (wants && atomic_load(&c->applied) != applied) {
         /* `applied` changed before the writer could see wants_applied */
-        post_news(c);
+        post_wakeup(c);
     }
     arm_timer(c, soon ? now_ms + 1 : kl__core_deadline_ms(c->core), now_ms);
 }
@@ -263,33 +264,33 @@ static void on_timer(struct kl_task *t) {
     struct kl_cluster *c = KL_CONTAINER_OF(t, struct kl_cluster, timer.task);
     int64_t now_ms = kl__now_ms();
     c->timer_ms = INT64_MAX;
-    if (c->core && !c->out && now_ms >= kl__core_deadline_ms(c->core)) {
+    if (c->core && !c->halted && now_ms >= kl__core_deadline_ms(c->core)) {
         kl__core_timeout(c->core, now_ms);
     }
-    kl__node_settle(c);
+    kl__node_after_event(c);
 }
 
 /* ---- notifications from other threads ---- */
 
-static void on_news(struct kl_task *t) {
-    struct kl_cluster *c = KL_CONTAINER_OF(t, struct kl_cluster, news);
+static void on_wakeup(struct kl_task *t) {
+    struct kl_cluster *c = KL_CONTAINER_OF(t, struct kl_cluster, wakeup);
     /* clear the flag before reading, so that a later change posts the task again */
-    atomic_store(&c->news_posted, false);
+    atomic_store(&c->wakeup_posted, false);
     uint64_t synced = atomic_load(&c->synced);
     if (atomic_load(&c->log_failed)) {
-        drop_out_by_log(c);
+        halt_on_log_error(c);
     }
-    if (c->core && !c->out && synced > c->told_synced) {
-        c->told_synced = synced;
+    if (c->core && !c->halted && synced > c->core_synced) {
+        c->core_synced = synced;
         kl__core_persisted(c->core, kl__now_ms(), synced);
     }
-    kl__node_settle(c);
+    kl__node_after_event(c);
 }
 
 static void log_synced(void *ctx, uint64_t number) {
     struct kl_cluster *c = ctx;
     atomic_store(&c->synced, number);
-    post_news(c);
+    post_wakeup(c);
 }
 
 static void log_failed(void *ctx, const struct kl_err *err) {
@@ -298,13 +299,13 @@ static void log_failed(void *ctx, const struct kl_err *err) {
     c->log_error = *err;
     pthread_mutex_unlock(&c->lock);
     atomic_store(&c->log_failed, true);
-    post_news(c);
+    post_wakeup(c);
 }
 
 void kl_cluster_applied(struct kl_cluster *c, struct kl_position p) {
     atomic_store(&c->applied, p.index);
     if (atomic_load(&c->wants_applied)) {
-        post_news(c);
+        post_wakeup(c);
     }
 }
 
@@ -313,15 +314,15 @@ void kl_cluster_applied(struct kl_cluster *c, struct kl_position p) {
 static void on_propose(struct kl_task *t) {
     struct kl_cluster *c = KL_CONTAINER_OF(t, struct kl_cluster, propose);
     int64_t now_ms = kl__now_ms();
-    kl__node_give_way(c, now_ms); /* a safe time to transfer leadership, because no proposal is pending */
-    if (!c->told_term || !kl__core_submit(c->core, now_ms, c->proposal)) {
-        c->verdict = KL_E_NOT_LEADER;
+    kl__node_yield_leadership(c, now_ms); /* a safe time to transfer leadership, because no proposal is pending */
+    if (!c->engine_term || !kl__core_submit(c->core, now_ms, c->proposal)) {
+        c->proposal_result = KL_E_NOT_LEADER;
         sem_post(&c->decided);
         return;
     }
     c->proposed = c->proposal;
     c->proposed_ns = kl_clock_mono_ns();
-    kl__node_settle(c);
+    kl__node_after_event(c);
 }
 
 enum kl_rc kl_cluster_commit(struct kl_cluster *c, struct kl_buf *entry, struct kl_position *ret, struct kl_err *err) {
@@ -331,7 +332,7 @@ enum kl_rc kl_cluster_commit(struct kl_cluster *c, struct kl_buf *entry, struct 
     if (kl__node_post(c, &c->propose)) {
         while (sem_wait(&c->decided) != 0) {
         }
-        rc = c->verdict;
+        rc = c->proposal_result;
         *ret = rc == KL_OK ? e->shown.at : *ret;
     }
     kl__entry_unref(e);
@@ -358,10 +359,10 @@ static void on_read(struct kl_task *t) {
     struct kl_cluster *c = r->c;
     kl__reads_add(&c->reads, r->loop, r->then, r->for_leader, r->ret_ok, kl__now_ms());
     free(r);
-    kl__node_settle(c);
+    kl__node_after_event(c);
 }
 
-void kl_cluster_when_read(
+void kl_cluster_read_barrier(
     struct kl_cluster *c, struct kl_loop *loop, struct kl_task *t, bool for_leader, bool *ret_ok) {
     struct read_call *r = kl_xmalloc(sizeof *r);
     *r = (struct read_call){
@@ -375,47 +376,47 @@ void kl_cluster_when_read(
 
 /* ---- read index messages ---- */
 
-static void ask_how_far(void *ctx, uint64_t leader, uint64_t ticket) {
+static void request_read_index(void *ctx, uint64_t leader, uint64_t ticket) {
     struct kl_cluster *c = ctx;
-    char room[16];
-    struct kl_buf b = kl_buf_on(room, sizeof room);
+    char storage[16];
+    struct kl_buf b = kl_buf_on(storage, sizeof storage);
     kl_buf_le64(&b, ticket);
-    kl__links_frame(c->links, leader, KL__FRAME_HOW_FAR, kl_buf_view(&b));
+    kl__links_frame(c->links, leader, KL__FRAME_READ_INDEX, kl_buf_view(&b));
 }
 
-static void answer_so_far(void *ctx, uint64_t to, uint64_t ticket, uint64_t index) {
+static void send_read_index(void *ctx, uint64_t to, uint64_t ticket, uint64_t index) {
     struct kl_cluster *c = ctx;
-    char room[32];
-    struct kl_buf b = kl_buf_on(room, sizeof room);
+    char storage[32];
+    struct kl_buf b = kl_buf_on(storage, sizeof storage);
     kl_buf_le64(&b, ticket);
     kl_buf_le64(&b, index);
-    kl_buf_le64(&b, c->told_beside);
-    kl__links_frame(c->links, to, KL__FRAME_SO_FAR, kl_buf_view(&b));
+    kl_buf_le64(&b, c->relay_seq);
+    kl__links_frame(c->links, to, KL__FRAME_READ_INDEX_RESULT, kl_buf_view(&b));
 }
 
-static void ask_all(void *ctx) {
+static void send_heartbeats(void *ctx) {
     struct kl_cluster *c = ctx;
-    kl__core_ask_all(c->core, kl__now_ms());
+    kl__core_send_heartbeats(c->core, kl__now_ms());
 }
 
-static const struct kl__reads_ops reads_ops = {ask_how_far, answer_so_far, ask_all, kl_loop_post};
+static const struct kl__reads_ops reads_ops = {request_read_index, send_read_index, send_heartbeats, kl_loop_post};
 
 /* ---- startup ---- */
 
-static void log_found(void *ctx, enum kl__entry_type type, struct kl_position at, struct kl_slice bytes) {
+static void replay_entry(void *ctx, enum kl__entry_type type, struct kl_position at, struct kl_slice bytes) {
     struct kl_cluster *c = ctx;
     c->log_first = KL_MIN(c->log_first, at.index);
     if (type) {
         kl__core_recovered(c->core, type, at, bytes);
     } else {
-        kl__core_recovered_cut(c->core, at.index);
+        kl__core_recovered_truncate(c->core, at.index);
     }
 }
 
-static void ignore_found(void *ctx, enum kl__entry_type type, struct kl_position at, struct kl_slice bytes) {}
+static void ignore_entry(void *ctx, enum kl__entry_type type, struct kl_position at, struct kl_slice bytes) {}
 
 /* Creates the Raft core from the log's persistent state, without starting it. */
-static void make_core(struct kl_cluster *c, const struct kl__raft_log_found *f) {
+static void create_core(struct kl_cluster *c, const struct kl__raft_log_state *f) {
     if (c->has_data) {
         atomic_store(&c->applied, KL__DATA_INDEX);
     }
@@ -433,32 +434,32 @@ static void make_core(struct kl_cluster *c, const struct kl__raft_log_found *f) 
         .members_index = f->base.members_index,
         .applied = atomic_load(&c->applied)};
     c->core = kl__core_new(&o);
-    c->given = o.applied;
+    c->delivered = o.applied;
 }
 
 enum kl_rc kl__node_begin(
-    struct kl_cluster *c, const struct kl__raft_log_found *log, struct kl_slice members, struct kl_err *err) {
-    make_core(c, log);
+    struct kl_cluster *c, const struct kl__raft_log_state *log, struct kl_slice members, struct kl_err *err) {
+    create_core(c, log);
     if (members.len) {
-        log_found(c, KL__ENTRY_MEMBERS, (struct kl_position){1, 1}, members);
+        replay_entry(c, KL__ENTRY_MEMBERS, (struct kl_position){1, 1}, members);
     }
     return kl__core_start(c->core, kl__now_ms(), err);
 }
 
 enum kl_rc kl__node_open_log(struct kl_cluster *c, struct kl_err *err) {
-    struct kl__raft_log_options o = {.folder = c->folder, .synced = log_synced, .failed = log_failed, .ctx = c};
-    struct kl__raft_log_found found = {0};
+    struct kl__raft_log_options o = {.dir = c->dir, .synced = log_synced, .failed = log_failed, .ctx = c};
+    struct kl__raft_log_state found = {0};
     KL_TRY(kl__raft_log_open(&o, &found, &c->log, err));
     if (c->identity.incarnation.number) {
-        make_core(c, &found);
+        create_core(c, &found);
     }
     kl_buf_deinit(&found.base.members);
     if (c->core && c->has_data && found.base.at.index != KL__DATA_INDEX) {
         return kl_fail(err, KL_E_CORRUPT,
             "the store belongs to a standalone server, but the Raft log in \"%s\" belongs to a different cluster",
-            c->folder);
+            c->dir);
     }
-    KL_TRY(kl__raft_log_replay(c->log, c->core ? log_found : ignore_found, c, err));
+    KL_TRY(kl__raft_log_replay(c->log, c->core ? replay_entry : ignore_entry, c, err));
     if (!c->core) {
         return KL_OK;
     }
@@ -468,7 +469,7 @@ enum kl_rc kl__node_open_log(struct kl_cluster *c, struct kl_err *err) {
 
 void kl__node_init(struct kl_cluster *c) {
     c->timer_ms = INT64_MAX;
-    c->news.run = on_news;
+    c->wakeup.run = on_wakeup;
     c->propose.run = on_propose;
     c->timer.task.run = on_timer;
     kl__reads_init(&c->reads, c->commit_timeout_ms, &reads_ops, c);

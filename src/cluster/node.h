@@ -17,32 +17,31 @@ struct kl__identity {
 /* Loads the identity, or creates a new one if the file does not exist. Returns KL_E_CORRUPT if the file is corrupt, or
  * KL_E_INVALID_INPUT if it belongs to another cluster or node. */
 enum kl_rc kl__identity_load(
-    const char *folder, const char *cluster_id, uint16_t node, struct kl__identity *ret, struct kl_err *err);
+    const char *dir, const char *cluster_id, uint16_t node, struct kl__identity *ret, struct kl_err *err);
 /* Writes the identity file atomically. */
-enum kl_rc kl__identity_save(
-    const char *folder, const char *cluster_id, const struct kl__identity *i, struct kl_err *err);
+enum kl_rc kl__identity_save(const char *dir, const char *cluster_id, const struct kl__identity *i, struct kl_err *err);
 
 /* Returns KL_E_PERMISSION_DENIED, with the recorded reason, if this data directory was retired and must never
  * participate in the cluster again. */
-enum kl_rc kl__identity_check_retired(const char *folder, struct kl_err *err);
+enum kl_rc kl__identity_check_retired(const char *dir, struct kl_err *err);
 /* Marks the data directory as permanently retired, records the reason, and stops the node's participation. */
-void kl__node_retire(struct kl_cluster *c, const struct kl_err *why);
+void kl__node_retire(struct kl_cluster *c, const struct kl_err *reason);
 
 /* ---- reads.c: read barriers, which wait until this node has applied everything committed before the read ---- */
 
-struct kl__reads_ops {                                        /* Callbacks that kl__reads_advance invokes. */
-    void (*ask)(void *ctx, uint64_t leader, uint64_t ticket); /* requests the read index from the leader */
-    void (*answer)(void *ctx, uint64_t to, uint64_t ticket, uint64_t index);
-    void (*ask_all)(void *ctx);                               /* sends a round of heartbeats */
+struct kl__reads_ops {                                                  /* Callbacks that kl__reads_advance invokes. */
+    void (*request_index)(void *ctx, uint64_t leader, uint64_t ticket); /* requests the read index from the leader */
+    void (*send_index)(void *ctx, uint64_t to, uint64_t ticket, uint64_t index);
+    void (*send_heartbeats)(void *ctx);                       /* sends a round of heartbeats */
     void (*post)(struct kl_loop *loop, struct kl_task *then); /* posts the task of a completed or failed read */
 };
 
 /* The node's current state, as input for kl__reads_advance. */
 struct kl__reads_view {
     int64_t now_ms;
-    bool leads;                 /* this node is the leader and knows all committed entries */
-    uint64_t leader;            /* Raft id of the leader if that is another node; otherwise 0 */
-    int64_t lease_ms, heard_ms; /* results of kl__core_lease_ms and kl__core_quorum_ack_ms */
+    bool is_leader;                  /* this node is the leader and knows all committed entries */
+    uint64_t leader;                 /* Raft id of the leader if that is another node; otherwise 0 */
+    int64_t lease_ms, quorum_ack_ms; /* results of kl__core_lease_ms and kl__core_quorum_ack_ms */
     uint64_t commit_index, applied;
     bool is_full; /* the disk is full, so a read that needs unapplied entries fails immediately */
 };
@@ -51,16 +50,16 @@ struct kl__read;
 struct kl__reads {
     struct kl__read *first, **end;
     /* latest ticket sent, highest ticket with a response, and the latest request's recipient */
-    uint64_t ticket, answered, leader;
-    int64_t asked_ms, round_ms;
-    int64_t patience_ms; /* time after which a waiting read fails */
+    uint64_t ticket, acked_ticket, leader;
+    int64_t requested_ms, round_ms;
+    int64_t timeout_ms; /* time after which a waiting read fails */
     struct kl_histogram took_ns;
-    _Atomic int64_t fresh_ms; /* arrival time of the newest successful read; 0 if there was none */
+    _Atomic int64_t caught_up_ms; /* arrival time of the newest successful read; 0 if there was none */
     const struct kl__reads_ops *ops;
     void *ctx;
 };
 /* Initializes an empty queue of reads. Borrows `ops` and `ctx`. */
-void kl__reads_init(struct kl__reads *r, int64_t patience_ms, const struct kl__reads_ops *ops, void *ctx);
+void kl__reads_init(struct kl__reads *r, int64_t timeout_ms, const struct kl__reads_ops *ops, void *ctx);
 /* Queues a local read barrier; see kl_cluster_read_barrier. When it finishes, `*ret_ok` is set and `then` is posted to
  * `loop`. */
 void kl__reads_add(
@@ -68,25 +67,31 @@ void kl__reads_add(
 /* Queues an internal read if needed to keep caught_up_ms recent while there are no readers. Call periodically. */
 void kl__reads_refresh(struct kl__reads *r, int64_t now_ms);
 /* Queues a read index request from the member `from`. */
-void kl__reads_question(struct kl__reads *r, uint64_t from, uint64_t ticket, int64_t now_ms);
+void kl__reads_on_request(struct kl__reads *r, uint64_t from, uint64_t ticket, int64_t now_ms);
 /* Assigns the read index from the leader's response to the waiting reads that `ticket` covers. */
-void kl__reads_answer(struct kl__reads *r, uint64_t ticket, uint64_t index);
+void kl__reads_on_response(struct kl__reads *r, uint64_t ticket, uint64_t index);
 /* Completes the reads that are ready or have timed out. Call this after each event and periodically. Returns true if it
  * must be called again in a millisecond. */
 bool kl__reads_advance(struct kl__reads *r, const struct kl__reads_view *v);
-bool kl__reads_wait(const struct kl__reads *r); /* Returns true if any reads are waiting. */
-void kl__reads_end(struct kl__reads *r);        /* Fails all waiting reads. */
+bool kl__reads_pending(const struct kl__reads *r); /* Returns true if any reads are waiting. */
+void kl__reads_fail_all(struct kl__reads *r);      /* Fails all waiting reads. */
 
 /* ---- node state ---- */
 
-enum { KL__FRAME_FOUNDED = KL__FRAME_NODE, KL__FRAME_HOW_FAR, KL__FRAME_SO_FAR, KL__FRAME_KEEP, KL__FRAME_REPORT };
+enum {
+    KL__FRAME_BOOTSTRAP = KL__FRAME_NODE,
+    KL__FRAME_READ_INDEX,
+    KL__FRAME_READ_INDEX_RESULT,
+    KL__FRAME_RETAIN,
+    KL__FRAME_REPORT
+};
 enum { KL__FRAME_PEERS = KL__FRAME_NODE + 24, KL__FRAME_REMOVED }; /* frames that peers.c handles */
 /* Sent by the leader, without a body, to a member that has lost acknowledged entries. Older servers ignore it. */
 enum { KL__FRAME_STALE = KL__FRAME_NODE + 26 };
 
 #define KL__CORRUPT_LOG_HINT                                                                                           \
     "If a majority of the other nodes is intact, move this data directory away and start the node with an empty one. " \
-    "Do not delete single log files. See docs/operating/cluster-repair.md."
+    "Do not delete single log files. See docs/operating/cluster-recovery.md."
 
 /* In a cluster that is bootstrapped from a standalone server, this entry represents the existing data, and the log
  * starts after it. It cannot be entry 1, because libraft assumes that a log with base 1 still contains that entry. */
@@ -94,7 +99,7 @@ enum { KL__FRAME_STALE = KL__FRAME_NODE + 26 };
 
 struct kl_cluster {
     /* Fields that are constant after kl_cluster_open. */
-    char *folder, *cluster_id;
+    char *dir, *cluster_id;
     struct kl_cluster_peer self;
     const struct kl_cluster_ops *ops;
     void *ctx;
@@ -108,7 +113,7 @@ struct kl_cluster {
     struct kl_task start, stop;
     struct kl__bulk *bulk;
     struct kl__checkpoints *checkpoints; /* see snapshot_transfer.h */
-    struct kl__fill *fill;
+    struct kl__transfer *transfer;
     bool has_data;
 
     struct kl__identity identity;
@@ -116,13 +121,13 @@ struct kl_cluster {
     struct kl__identity seen[KL__PEERS_MAX]; /* identity from each peer's latest hello */
     bool seen_data[KL__PEERS_MAX];           /* has_data flag from each peer's latest hello */
     struct kl__core *core;                   /* NULL while the node is not a member of a cluster */
-    bool out;                                /* the node has stopped participating in the cluster */
+    bool halted;                             /* the node has stopped participating in the cluster */
     bool is_unreadable;                      /* the last read from the log failed */
     int64_t stop_ms;                         /* deadline for shutting down; 0 if the node is not stopping */
     struct kl_delayed timer;                 /* fires at the core's next deadline */
     struct kl_delayed tick;
     int64_t timer_ms;
-    uint64_t told_synced;
+    uint64_t core_synced;
     uint64_t stale_member; /* the last member that was logged as having lost entries */
 
     /* State of peers.c. */
@@ -130,23 +135,23 @@ struct kl_cluster {
     struct kl_cluster_peer peers[KL__PEERS_MAX];
     size_t n_peers, n_configured, n_active;
     uint16_t invited; /* node that CLUSTER JOIN is currently adding */
-    int64_t invited_until_ms, peers_told_ms;
+    int64_t invited_until_ms, peers_sent_ms;
     _Atomic int64_t balance_until_ms; /* end of the client rebalancing period; any thread */
 
     /* State of recover.c. */
-    int64_t started_ms, no_majority_said_ms;
+    int64_t started_ms, no_majority_logged_ms;
     char no_majority[448]; /* error message while quorum is lost, otherwise empty; written under lock */
 
     /* State of compaction.c. */
-    uint64_t given_up;  /* set by CLUSTER PURGE: entries up to this index are not retained for offline nodes */
-    uint64_t needed;    /* first entry that another node may need, according to the leader */
-    uint64_t log_first; /* entries before this index may have been compacted */
+    uint64_t purge_index; /* set by CLUSTER PURGE: entries up to this index are not retained for offline nodes */
+    uint64_t needed;      /* first entry that another node may need, according to the leader */
+    uint64_t log_first;   /* entries before this index may have been compacted */
     struct {
         uint16_t node;
         uint64_t term;
         int64_t at_ms;
-    } keeper; /* the leader that sent the latest KL__FRAME_RETAIN */
-    int64_t kept_ms;
+    } retain_sender; /* the leader that sent the latest KL__FRAME_RETAIN */
+    int64_t compacted_ms;
 
     /* State of join.c. */
     int64_t present_ms[KL__PEERS_MAX]; /* on the leader, when the member with each peer's node id was last connected */
@@ -156,13 +161,13 @@ struct kl_cluster {
     int64_t reported_ms;                             /* when the last report was sent; 0 forces the next one */
     struct kl_cluster_setting settings[KL_CLUSTER_SETTINGS_MAX]; /* settings to compare with peers; constant */
     size_t n_settings;
-    uint32_t other_settings[KL__PEERS_MAX];
+    uint32_t differing_settings[KL__PEERS_MAX];
 
     /* State of disk_space.c. */
-    enum kl_room room;                  /* free space level of this node */
-    bool vote_waits;                    /* a vote is waiting for space in the log, so no Raft message may be sent */
-    _Atomic enum kl_room majority_room; /* free space level of the quorum; any thread may read it */
-    _Atomic bool falls_behind;          /* see kl_cluster_falls_behind; any thread may read it */
+    enum kl_disk_space space; /* free space level of this node */
+    bool vote_waits;          /* a vote is waiting for space in the log, so no Raft message may be sent */
+    _Atomic enum kl_disk_space quorum_space; /* free space level of the quorum; any thread may read it */
+    _Atomic bool falls_behind;               /* see kl_cluster_falls_behind; any thread may read it */
 
     /* State of clock.c. */
     int64_t time_base_us;    /* cluster wall-clock time at which this machine booted */
@@ -172,20 +177,20 @@ struct kl_cluster {
     /* State of fitness.c. */
     uint64_t successor;  /* on the leader, a member that is better suited to be leader; 0 if none */
     int64_t follower_ms; /* last time at which this node was not the leader */
-    int64_t gave_way_ms;
+    int64_t yielded_ms;
 
     /* State that has been passed to the writer thread. */
-    uint64_t told_term;    /* term in which the engine acts as leader; 0 if it is a follower */
-    uint64_t lead_from;    /* index that the writer must apply before the leader can serve reads */
-    uint64_t given;        /* index of the last entry delivered to the writer */
-    uint64_t commit_index; /* commit index after the last event */
-    int64_t commit_ms;     /* when commit_index last changed */
-    struct kl__told {
+    uint64_t engine_term;        /* term in which the engine acts as leader; 0 if it is a follower */
+    uint64_t leader_ready_index; /* index that the writer must apply before the leader can serve reads */
+    uint64_t delivered;          /* index of the last entry delivered to the writer */
+    uint64_t commit_index;       /* commit index after the last event */
+    int64_t commit_ms;           /* when commit_index last changed */
+    struct kl__sent_commit {
         uint64_t member, commit;
         /* for each member, the highest commit index sent to it, capped at the entries sent to it */
-    } told[KL__MAX_MEMBERS];
-    size_t n_told;
-    uint64_t heard_commit;  /* highest commit index received from a leader; may exceed the local log */
+    } sent_commits[KL__MAX_MEMBERS];
+    size_t n_sent_commits;
+    uint64_t leader_commit; /* highest commit index received from a leader; may exceed the local log */
     size_t unapplied_bytes; /* upper bound on the size of the delivered entries that are not applied yet */
 
     /* The entry that the writer thread is waiting for. */
@@ -197,26 +202,26 @@ struct kl_cluster {
     /* Shared by the writer thread and the cluster thread. The semaphore determines which of them owns these fields. */
     struct kl_task propose;
     struct kl__entry *proposal;
-    enum kl_rc verdict;
+    enum kl_rc proposal_result;
     sem_t decided;
 
     /* Fields that any thread may access. */
-    struct kl_task news; /* posted when `synced` or `applied` has changed */
-    _Atomic bool news_posted, wants_applied, log_failed;
+    struct kl_task wakeup; /* posted when `synced` or `applied` has changed */
+    _Atomic bool wakeup_posted, wants_applied, log_failed;
     _Atomic uint64_t synced, applied, durable;
     _Atomic uint64_t first_wanted;               /* see kl_cluster_retain_log */
     _Atomic uint64_t elections, unknown_commits; /* statistics; written only by the cluster thread */
     struct kl_histogram commit_ns;               /* commit latency; written only by the cluster thread */
     _Atomic int64_t lease_ms;                    /* time until which this node may serve reads without a read barrier */
     /* kl_clock_mono_ms time at which this node became leader; 0 if it is not the leader */
-    _Atomic int64_t led_since_ms;
-    _Atomic uint64_t told_beside, heard_beside;
+    _Atomic int64_t leader_since_ms;
+    _Atomic uint64_t relay_seq, leader_relay_seq;
     pthread_mutex_t lock;
-    bool closed;                   /* no further tasks can be posted; protected by lock */
-    struct kl_cluster_state state; /* copy of the state for other threads; protected by lock */
-    struct kl__hello shown_hello;  /* copy of `hello` for other threads; protected by lock */
-    struct kl_err log_error;       /* error from the log thread; protected by lock */
-    struct kl_cluster_report own;  /* report set by kl_cluster_set_report; protected by lock */
+    bool closed;                      /* no further tasks can be posted; protected by lock */
+    struct kl_cluster_state state;    /* copy of the state for other threads; protected by lock */
+    struct kl__hello published_hello; /* copy of `hello` for other threads; protected by lock */
+    struct kl_err log_error;          /* error from the log thread; protected by lock */
+    struct kl_cluster_report own;     /* report set by kl_cluster_set_report; protected by lock */
 };
 
 /* ---- state.c: any thread ---- */
@@ -229,12 +234,12 @@ enum kl_rc kl__node_not_leader(struct kl_cluster *c, struct kl_err *err);
 /* ---- step_down.c: ending a proposal, leadership, or participation ---- */
 
 /* Completes the pending proposal, if any, with the given result and wakes the writer thread. */
-void kl__node_decide(struct kl_cluster *c, enum kl_rc verdict);
+void kl__node_finish_proposal(struct kl_cluster *c, enum kl_rc result);
 /* Revokes the lease, notifies the engine that it is a follower, and fails a pending proposal with
  * KL_E_COMMIT_UNKNOWN. */
-void kl__node_end_lead(struct kl_cluster *c);
+void kl__node_step_down(struct kl_cluster *c);
 /* Stops participating in the cluster after a fatal error, and invokes the `failed` callback. Idempotent. */
-void kl__node_drop_out(struct kl_cluster *c, const struct kl_err *err);
+void kl__node_halt(struct kl_cluster *c, const struct kl_err *err);
 
 /* ---- node.c: connects the core, the log and the writer thread ---- */
 
@@ -244,20 +249,20 @@ void kl__node_init(struct kl_cluster *c);
  * starts. */
 enum kl_rc kl__node_open_log(struct kl_cluster *c, struct kl_err *err);
 /* Delivers committed entries and updates the role, reads, lease and timer. Call this after each event. */
-void kl__node_settle(struct kl_cluster *c);
+void kl__node_after_event(struct kl_cluster *c);
 /* Creates and starts the core for a newly initialized log. `members` is the payload of entry 1, or empty. */
 enum kl_rc kl__node_begin(
-    struct kl_cluster *c, const struct kl__raft_log_found *log, struct kl_slice members, struct kl_err *err);
+    struct kl_cluster *c, const struct kl__raft_log_state *log, struct kl_slice members, struct kl_err *err);
 
 /* ---- compaction.c: log compaction ---- */
 
 /* Handles a KL__FRAME_RETAIN frame from the leader. */
-void kl__node_take_keep(struct kl_cluster *c, uint64_t from, struct kl_slice body);
+void kl__node_on_retain(struct kl_cluster *c, uint64_t from, struct kl_slice body);
 /* Compacts the log as far as possible; the leader also announces what to retain. Call periodically. */
-void kl__node_forget(struct kl_cluster *c, int64_t now_ms);
+void kl__node_compact(struct kl_cluster *c, int64_t now_ms);
 /* Returns true if this node takes no part in replication, because it has no log or is about to restart, but knows from
  * c->retain_sender which node is the leader. */
-bool kl__node_waits_outside(const struct kl_cluster *c);
+bool kl__node_awaits_snapshot(const struct kl_cluster *c);
 
 /* ---- report.c: status reports between nodes ---- */
 
@@ -266,27 +271,27 @@ struct kl_cluster_report kl__node_own_report(struct kl_cluster *c, uint64_t comm
 /* Sends this node's report to all peers if one is due. Call periodically. */
 void kl__node_report(struct kl_cluster *c, int64_t now_ms);
 /* Handles a KL__FRAME_REPORT frame from a peer. */
-void kl__node_take_report(struct kl_cluster *c, uint64_t from, struct kl_slice body);
+void kl__node_on_report(struct kl_cluster *c, uint64_t from, struct kl_slice body);
 
 /* ---- disk_space.c, clock.c, fitness.c: full disks, clock skew and leader preference, based on `state` ---- */
 
 /* Updates the free space levels of this node and of the quorum. Call periodically. */
-void kl__node_look_at_room(struct kl_cluster *c);
+void kl__node_check_disk_space(struct kl_cluster *c);
 /* Initializes the node's wall clock. Call this before the cluster thread starts. */
 void kl__node_start_clock(struct kl_cluster *c);
 /* Compares the system clock with the quorum's time, and adjusts the process clock. Call periodically. */
-void kl__node_look_at_clocks(struct kl_cluster *c);
+void kl__node_check_clocks(struct kl_cluster *c);
 /* Yields leadership, or delays candidacy, if another node is better suited. Call periodically. */
-void kl__node_look_at_fitness(struct kl_cluster *c, int64_t now_ms);
+void kl__node_check_fitness(struct kl_cluster *c, int64_t now_ms);
 /* Returns a penalty for a full disk or a skewed clock. Nodes with a lower penalty are preferred as leader; 0 is
  * best. */
 int kl__unfitness(const struct kl_cluster_member *m);
 /* On the leader, returns the Raft id of the best successor, or 0 if no node could take over now. */
 uint64_t kl__node_fittest_other(const struct kl_cluster *c);
 /* Transfers leadership to c->successor, if there is one and no transfer was attempted recently. */
-void kl__node_give_way(struct kl_cluster *c, int64_t now_ms);
+void kl__node_yield_leadership(struct kl_cluster *c, int64_t now_ms);
 /* Returns true if this newly elected node may notify the engine that it is the leader. */
-bool kl__node_may_begin_lead(const struct kl_cluster *c, int64_t now_ms);
+bool kl__node_may_assume_leadership(const struct kl_cluster *c, int64_t now_ms);
 
 /* ---- peers.c: known peers and their membership ---- */
 
@@ -297,11 +302,11 @@ uint64_t kl__peers_committed(const struct kl_cluster *c, uint16_t node, bool rem
 /* Returns true if `node` is a member or is allowed to become one. */
 bool kl__peers_may_join(const struct kl_cluster *c, uint16_t node);
 /* Returns true if c->peers[i] should be listed in kl_cluster_state. */
-bool kl__peers_is_shown(const struct kl_cluster *c, size_t i);
+bool kl__peers_is_listed(const struct kl_cluster *c, size_t i);
 struct kl__voter {
     uint16_t node;
     /* element of c->state; NULL if a server with different data now has this node id */
-    const struct kl_cluster_member *shown;
+    const struct kl_cluster_member *member;
 };
 /* Copies the voters of the latest membership, sorted by node id. Returns the count. */
 size_t kl__peers_voters(const struct kl_cluster *c, struct kl__voter ret[KL__MAX_MEMBERS]);
@@ -314,9 +319,9 @@ enum kl_rc kl__peers_admit(struct kl_cluster *c, const struct kl__hello *peer, s
 /* Records the addresses from a peer's hello, unless cluster.peers configures them. */
 void kl__peers_connected(struct kl_cluster *c, const struct kl__hello *peer);
 /* Handles a KL__FRAME_PEERS frame by recording the addresses of unconfigured, disconnected peers. */
-void kl__peers_take_list(struct kl_cluster *c, struct kl_slice body);
+void kl__peers_on_list(struct kl_cluster *c, struct kl_slice body);
 /* Handles a KL__FRAME_REMOVED frame by retiring this node. */
-void kl__peers_take_removed(struct kl_cluster *c, uint64_t from);
+void kl__peers_on_removed(struct kl_cluster *c, uint64_t from);
 /* Synchronizes the peers and their dial addresses with the membership, and sends the peer list when due. Call
  * periodically. */
 void kl__peers_tick(struct kl_cluster *c, int64_t now_ms);
@@ -337,7 +342,7 @@ void kl__node_retire_stale(struct kl_cluster *c, uint64_t leader);
 /* On the leader, advances each joining node by one membership change. Call periodically. */
 void kl__node_join(struct kl_cluster *c, int64_t now_ms);
 /* Sends the incarnation, and the initial membership if it is still current, to the new member `to`. */
-void kl__node_send_founded(struct kl_cluster *c, uint64_t to);
+void kl__node_send_bootstrap(struct kl_cluster *c, uint64_t to);
 
 /* ---- bulk.c: file transfers and requests between nodes ---- */
 
@@ -347,7 +352,7 @@ void kl__bulk_stop(struct kl__bulk *b); /* Stops serving incoming calls. Outgoin
 /* Closes the idle connections and frees the state. */
 void kl__bulk_free(struct kl__bulk *b);
 /* Takes ownership of an accepted channel and serves it on the pool. Implements kl__links_ops.channel. */
-void kl__bulk_take(void *ctx, uint16_t from, int fd, SSL *ssl);
+void kl__bulk_accept(void *ctx, uint16_t from, int fd, SSL *ssl);
 
 /* ---- bootstrap.c: bootstrapping the cluster and admitting peers ---- */
 
@@ -357,9 +362,9 @@ enum kl_rc kl__node_hello(void *ctx, const struct kl__hello *peer, struct kl_err
  * kl__links_ops.connected. */
 void kl__node_connected(void *ctx, const struct kl__hello *peer);
 /* Bootstraps the cluster if all peers are connected, none is in a cluster, and this node is the designated founder. */
-void kl__node_found(struct kl_cluster *c);
+void kl__node_try_bootstrap(struct kl_cluster *c);
 /* Handles a KL__FRAME_BOOTSTRAP frame by initializing the log and starting the core. */
-void kl__node_founded(struct kl_cluster *c, struct kl_slice body);
-void kl__node_describe(struct kl_cluster *c); /* Publishes the current state for kl_cluster_state. */
+void kl__node_on_bootstrap(struct kl_cluster *c, struct kl_slice body);
+void kl__node_publish_state(struct kl_cluster *c); /* Publishes the current state for kl_cluster_state. */
 
 #endif

@@ -1,7 +1,7 @@
 /* Opens and closes a node, and dispatches incoming frames and periodic ticks to the other files.
  *
  * Opening and closing run on the owner's thread, and everything else on the cluster thread. */
-#include "cluster/fill.h"
+#include "cluster/snapshot_transfer.h"
 
 #include <stdlib.h>
 #include <sys/resource.h>
@@ -15,11 +15,11 @@
 static void on_message(void *ctx, const struct kl__message *m) {
     struct kl_cluster *c = ctx;
     struct kl_err err;
-    if (!c->core || c->out) {
+    if (!c->core || c->halted) {
         return;
     }
     if (m->raft.type == RAFT_APPEND_ENTRIES) {
-        c->heard_commit = KL_MAX(c->heard_commit, KL_MAX(m->commit_index, m->raft.append_entries.leader_commit));
+        c->leader_commit = KL_MAX(c->leader_commit, KL_MAX(m->commit_index, m->raft.append_entries.leader_commit));
     }
     enum kl_rc rc = kl__core_receive(c->core, kl__now_ms(), m, &err);
     if (rc == KL_E_INVALID_INPUT) {
@@ -28,62 +28,63 @@ static void on_message(void *ctx, const struct kl__message *m) {
     } else if (rc != KL_OK) {
         kl__node_retire_conflict(c, m->raft.server_id, &err);
     }
-    kl__node_settle(c);
+    kl__node_after_event(c);
 }
 
 /* Handles the leader's read index response. A truncated response is ignored, because it would decode as index 0 and
  * could release reads that must wait. */
-static void take_so_far(struct kl_cluster *c, struct kl_slice body) {
+static void on_read_index_result(struct kl_cluster *c, struct kl_slice body) {
     struct kl_reader r;
     kl_reader_init(&r, body);
-    uint64_t ticket = kl_read_le64(&r), index = kl_read_le64(&r), beside = kl_read_le64(&r);
+    uint64_t ticket = kl_read_le64(&r), index = kl_read_le64(&r), relay_seq = kl_read_le64(&r);
     if (!r.failed) {
-        kl__reads_answer(&c->reads, ticket, index);
-        c->heard_beside = beside;
+        kl__reads_on_response(&c->reads, ticket, index);
+        c->leader_relay_seq = relay_seq;
     }
 }
 
-static void take_how_far(struct kl_cluster *c, uint64_t from, struct kl_slice body) {
+static void on_read_index(struct kl_cluster *c, uint64_t from, struct kl_slice body) {
     struct kl_reader r;
     kl_reader_init(&r, body);
     uint64_t ticket = kl_read_le64(&r);
     if (!r.failed) {
-        kl__reads_question(&c->reads, from, ticket, kl__now_ms());
+        kl__reads_on_request(&c->reads, from, ticket, kl__now_ms());
     }
 }
 
 /* Dispatches a non-Raft frame to its handler. Unknown types are ignored. */
 static void on_frame(void *ctx, uint64_t from, const struct kl__frame *f) {
     struct kl_cluster *c = ctx;
-    if (f->type == KL__FRAME_FOUNDED) {
-        kl__node_founded(c, f->body);
+    if (f->type == KL__FRAME_BOOTSTRAP) {
+        kl__node_on_bootstrap(c, f->body);
     } else if (f->type == KL__FRAME_REPORT) {
-        kl__node_take_report(c, from, f->body);
-    } else if (f->type == KL__FRAME_KEEP) {
-        kl__node_take_keep(c, from, f->body);
+        kl__node_on_report(c, from, f->body);
+    } else if (f->type == KL__FRAME_RETAIN) {
+        kl__node_on_retain(c, from, f->body);
     } else if (f->type == KL__FRAME_PEERS) {
-        kl__peers_take_list(c, f->body);
+        kl__peers_on_list(c, f->body);
     } else if (f->type == KL__FRAME_REMOVED) {
-        kl__peers_take_removed(c, from);
+        kl__peers_on_removed(c, from);
     } else if (f->type == KL__FRAME_STALE) {
         kl__node_retire_stale(c, from);
-    } else if (f->type == KL__FRAME_HOW_FAR) {
-        take_how_far(c, from, f->body);
-    } else if (f->type == KL__FRAME_SO_FAR) {
-        take_so_far(c, f->body);
+    } else if (f->type == KL__FRAME_READ_INDEX) {
+        on_read_index(c, from, f->body);
+    } else if (f->type == KL__FRAME_READ_INDEX_RESULT) {
+        on_read_index_result(c, f->body);
     }
-    kl__node_settle(c);
+    kl__node_after_event(c);
 }
 
-static const struct kl__links_ops links_ops = {kl__node_hello, kl__node_connected, on_message, on_frame, kl__bulk_take};
+static const struct kl__links_ops links_ops = {
+    kl__node_hello, kl__node_connected, on_message, on_frame, kl__bulk_accept};
 
 /* ---- start and stop ---- */
 
-static void end_here(struct kl_cluster *c) {
-    kl__node_end_lead(c);
-    c->out = true;
-    kl__reads_end(&c->reads);
-    kl_loop_take_back(c->loop, &c->timer);
+static void finish_shutdown(struct kl_cluster *c) {
+    kl__node_step_down(c);
+    c->halted = true;
+    kl__reads_fail_all(&c->reads);
+    kl_loop_cancel(c->loop, &c->timer);
     kl__links_stop(c->links);
     kl_loop_stop(c->loop);
 }
@@ -94,9 +95,9 @@ static void on_stop(struct kl_task *t) {
     struct kl_cluster *c = KL_CONTAINER_OF(t, struct kl_cluster, stop);
     int64_t now_ms = kl__now_ms();
     c->stop_ms = now_ms;
-    if (c->core && !c->out && kl__core_hand_over(c->core, now_ms, kl__node_fittest_other(c))) {
+    if (c->core && !c->halted && kl__core_transfer_leadership(c->core, now_ms, kl__node_fittest_other(c))) {
         c->stop_ms += c->election_ms;
-        kl__node_settle(c);
+        kl__node_after_event(c);
     }
 }
 
@@ -104,18 +105,18 @@ static void on_stop(struct kl_task *t) {
 static void on_tick(struct kl_task *t) {
     struct kl_cluster *c = KL_CONTAINER_OF(t, struct kl_cluster, tick.task);
     kl__reads_refresh(&c->reads, kl__now_ms());
-    kl__node_settle(c);
-    kl__node_describe(c);
+    kl__node_after_event(c);
+    kl__node_publish_state(c);
     kl__peers_tick(c, kl__now_ms());
-    kl__node_look_at_room(c);
-    kl__node_look_at_clocks(c);
-    kl__node_look_at_fitness(c, kl__now_ms());
+    kl__node_check_disk_space(c);
+    kl__node_check_clocks(c);
+    kl__node_check_fitness(c, kl__now_ms());
     kl__node_report(c, kl__now_ms());
-    kl__node_forget(c, kl__now_ms());
+    kl__node_compact(c, kl__now_ms());
     kl__node_join(c, kl__now_ms());
-    kl__fill_tick(c->fill, kl__now_ms());
+    kl__transfer_tick(c->transfer, kl__now_ms());
     if (c->stop_ms && (c->state.role != KL_ROLE_LEADER || kl__now_ms() >= c->stop_ms)) {
-        end_here(c);
+        finish_shutdown(c);
     } else {
         kl_loop_post_later(c->loop, &c->tick, TICK_MS);
     }
@@ -128,7 +129,7 @@ static void on_start(struct kl_task *t) {
     setpriority(PRIO_PROCESS, 0, -5);
     kl__links_start(c->links);
     if (!c->core) {
-        kl__node_found(c); /* a node without peers bootstraps immediately */
+        kl__node_try_bootstrap(c); /* a node without peers bootstraps immediately */
     }
     on_tick(&c->tick.task);
 }
@@ -173,7 +174,7 @@ static enum kl_rc open_links(struct kl_cluster *c, const struct kl_cluster_optio
 /* Allocates a node and initializes it from the options, without opening the log or starting the cluster thread. */
 static struct kl_cluster *new_cluster(const struct kl_cluster_options *o) {
     struct kl_cluster *c = kl_xcalloc(1, sizeof *c);
-    c->folder = kl_xstrdup(o->folder);
+    c->dir = kl_xstrdup(o->dir);
     c->cluster_id = kl_xstrdup(o->cluster_id);
     c->self = copy_peer(&o->self);
     for (; c->n_peers < o->n_peers; c->n_peers++) {
@@ -200,7 +201,7 @@ static struct kl_cluster *new_cluster(const struct kl_cluster_options *o) {
     c->has_data = o->has_data;
     c->bulk = kl__bulk_new(c);
     c->checkpoints = kl__checkpoints_new(c);
-    c->fill = kl__fill_new(c);
+    c->transfer = kl__transfer_new(c);
     c->start.run = on_start;
     c->stop.run = on_stop;
     c->tick.task.run = on_tick;
@@ -216,11 +217,11 @@ enum kl_rc kl_cluster_open(const struct kl_cluster_options *o, struct kl_cluster
     }
     struct kl_cluster *c = new_cluster(o);
     c->loop = kl_loop_new(0);
-    enum kl_rc rc = c->loop ? kl_dir_make(c->folder, 0700, err) : kl_fail(err, KL_E_IO, "out of file descriptors");
+    enum kl_rc rc = c->loop ? kl_dir_create(c->dir, 0700, err) : kl_fail(err, KL_E_IO, "out of file descriptors");
     if (rc == KL_OK) {
-        rc = kl__identity_load(c->folder, c->cluster_id, c->self.node, &c->identity, err);
+        rc = kl__identity_load(c->dir, c->cluster_id, c->self.node, &c->identity, err);
     }
-    rc = rc == KL_OK ? kl__identity_check_retired(c->folder, err) : rc;
+    rc = rc == KL_OK ? kl__identity_check_retired(c->dir, err) : rc;
     rc = rc == KL_OK ? open_links(c, o, err) : rc;
     rc = rc == KL_OK ? kl__node_open_log(c, err) : rc;
     if (rc == KL_OK) {
@@ -246,7 +247,7 @@ void kl_cluster_stop(struct kl_cluster *c) {
     pthread_mutex_unlock(&c->lock);
     if (!closed) {
         kl__bulk_stop(c->bulk);
-        kl__fill_stop(c->fill);
+        kl__transfer_stop(c->transfer);
         kl_loop_post(c->loop, &c->stop);
         kl_loop_join(c->loop);
     }
@@ -262,7 +263,7 @@ void kl_cluster_free(struct kl_cluster *c) {
     kl_loop_free(c->loop);
     kl__links_free(c->links);
     kl__bulk_free(c->bulk);
-    kl__fill_free(c->fill);
+    kl__transfer_free(c->transfer);
     kl__checkpoints_free(c->checkpoints);
     kl__keys_deinit(&c->keys);
     free_peer(&c->self);
@@ -271,7 +272,7 @@ void kl_cluster_free(struct kl_cluster *c) {
     }
     sem_destroy(&c->decided);
     pthread_mutex_destroy(&c->lock);
-    free(c->folder);
+    free(c->dir);
     free(c->cluster_id);
     free(c);
 }

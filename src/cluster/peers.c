@@ -15,7 +15,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#define TELL_MS 250
+#define SEND_MS 250
 #define BALANCE_MS (180 * 1000) /* long enough to move a third of all clients twice, at 1% of the clients per second */
 
 /* ---- membership ---- */
@@ -39,7 +39,7 @@ uint64_t kl__peers_member(const struct kl_cluster *c, uint16_t node) {
     return c->core ? find_id(list, kl__core_members(c->core, list), node, false) : 0;
 }
 
-static size_t place_of(const struct kl_cluster *c, uint16_t node) {
+static size_t slot_of(const struct kl_cluster *c, uint16_t node) {
     size_t i = 0;
     while (i < c->n_peers && c->peers[i].node != node) {
         i++;
@@ -50,12 +50,12 @@ static size_t place_of(const struct kl_cluster *c, uint16_t node) {
 bool kl__peers_may_join(const struct kl_cluster *c, uint16_t node) {
     return kl__peers_member(c, node) || kl__peers_committed(c, node, false) ||
            (node == c->invited && kl__now_ms() < c->invited_until_ms) ||
-           (place_of(c, node) < c->n_configured && !kl__peers_committed(c, node, true));
+           (slot_of(c, node) < c->n_configured && !kl__peers_committed(c, node, true));
 }
 
 /* Connected cluster nodes are listed even if they are not in the local membership, because a lagging node may not know
  * the newest members yet, and one of them may be the leader. */
-bool kl__peers_is_shown(const struct kl_cluster *c, size_t i) {
+bool kl__peers_is_listed(const struct kl_cluster *c, size_t i) {
     struct kl__link_state s;
     uint16_t node = c->peers[i].node;
     kl__links_state(c->links, node, &s);
@@ -73,9 +73,9 @@ size_t kl__peers_voters(const struct kl_cluster *c, struct kl__voter ret[KL__MAX
     for (size_t i = 0; i < all; i++) {
         ret[n] = (struct kl__voter){list[i].id & KL__NODE_MAX, NULL};
         for (size_t k = 0; k < c->state.n_members; k++) {
-            ret[n].shown = c->state.members[k].id == list[i].id ? &c->state.members[k] : ret[n].shown;
+            ret[n].member = c->state.members[k].id == list[i].id ? &c->state.members[k] : ret[n].member;
         }
-        n += list[i].votes;
+        n += list[i].is_voter;
     }
     qsort(ret, n, sizeof *ret, by_node);
     return n;
@@ -92,7 +92,7 @@ static void set_text(const char **text, struct kl_slice to) {
 
 /* Reuses for `node` the slot of a server that was invited but never connected. Returns false if there is no such
  * slot. */
-static bool take_unused_place(struct kl_cluster *c, uint16_t node) {
+static bool reuse_slot(struct kl_cluster *c, uint16_t node) {
     for (size_t i = c->n_configured; i < c->n_peers; i++) {
         struct kl_cluster_peer *p = &c->peers[i];
         if (!kl__peers_may_join(c, p->node) && kl__links_replace(c->links, p->node, node)) {
@@ -107,7 +107,7 @@ static bool take_unused_place(struct kl_cluster *c, uint16_t node) {
 }
 
 enum kl_rc kl__peers_add(struct kl_cluster *c, uint16_t node, struct kl_err *err) {
-    if (place_of(c, node) < c->n_peers || take_unused_place(c, node)) {
+    if (slot_of(c, node) < c->n_peers || reuse_slot(c, node)) {
         return KL_OK;
     }
     if (c->n_peers == KL__PEERS_MAX) {
@@ -124,7 +124,7 @@ enum kl_rc kl__peers_add(struct kl_cluster *c, uint16_t node, struct kl_err *err
 
 bool kl__peers_set_addresses(struct kl_cluster *c, uint16_t node, struct kl_slice rpc_addr, struct kl_slice api_addr) {
     char text[KL__ADDRESS_MAX + 1], host[KL__ADDRESS_MAX + 1], port[8];
-    size_t i = place_of(c, node);
+    size_t i = slot_of(c, node);
     snprintf(text, sizeof text, "%.*s", KL_FMT(rpc_addr));
     if (i == c->n_peers || KL_MAX(rpc_addr.len, api_addr.len) > KL__ADDRESS_MAX ||
         !kl__split_address(text, host, port)) {
@@ -135,7 +135,7 @@ bool kl__peers_set_addresses(struct kl_cluster *c, uint16_t node, struct kl_slic
     return true;
 }
 
-static bool is_learned(const struct kl_cluster *c, uint16_t node) { return place_of(c, node) >= c->n_configured; }
+static bool is_learned(const struct kl_cluster *c, uint16_t node) { return slot_of(c, node) >= c->n_configured; }
 
 enum kl_rc kl__peers_admit(struct kl_cluster *c, const struct kl__hello *peer, struct kl_err *err) {
     /* A peer with an incarnation is either a member, or must be connected in order to learn that it was removed. */
@@ -156,13 +156,13 @@ void kl__peers_connected(struct kl_cluster *c, const struct kl__hello *peer) {
 
 /* ---- frames between peers ---- */
 
-void kl__peers_take_list(struct kl_cluster *c, struct kl_slice body) {
+void kl__peers_on_list(struct kl_cluster *c, struct kl_slice body) {
     struct kl_reader r;
     for (kl_reader_init(&r, body); r.ptr < r.end && !r.failed;) {
         uint16_t node = kl_read_le16(&r);
         struct kl_slice rpc_addr = kl_read_lstr(&r), api_addr = kl_read_lstr(&r);
         struct kl__link_state s;
-        if (r.failed || !is_learned(c, node) || place_of(c, node) == c->n_peers) {
+        if (r.failed || !is_learned(c, node) || slot_of(c, node) == c->n_peers) {
             continue;
         }
         kl__links_state(c->links, node, &s);
@@ -172,7 +172,7 @@ void kl__peers_take_list(struct kl_cluster *c, struct kl_slice body) {
     }
 }
 
-void kl__peers_take_removed(struct kl_cluster *c, uint64_t from) {
+void kl__peers_on_removed(struct kl_cluster *c, uint64_t from) {
     struct kl_err err;
     kl_fail(&err, KL_E_PERMISSION_DENIED,
         "node %u was removed from the cluster, according to node %u. To add it again, start it with an empty data "
@@ -186,11 +186,11 @@ void kl__peers_take_removed(struct kl_cluster *c, uint64_t from) {
 static bool is_removed(const struct kl_cluster *c, size_t i) {
     uint16_t node = c->peers[i].node;
     return c->seen[i].id == kl__peers_committed(c, node, true) ||
-           (c->seen[i].incarnation.number && kl_cluster_may_read(c) && !kl__peers_may_join(c, node));
+           (c->seen[i].incarnation.number && kl_cluster_has_lease(c) && !kl__peers_may_join(c, node));
 }
 
 /* Sends the addresses of all reachable nodes to each peer, or a removal notice to a peer that was removed. */
-static void tell_peers(struct kl_cluster *c) {
+static void send_peer_list(struct kl_cluster *c) {
     struct kl_buf list = {0};
     for (size_t i = 1; i < c->state.n_members; i++) {
         const struct kl_cluster_member *m = &c->state.members[i];
@@ -240,9 +240,9 @@ void kl__peers_tick(struct kl_cluster *c, int64_t now_ms) {
         uint16_t node = c->peers[i].node;
         kl__links_dial(c->links, node, kl__peers_may_join(c, node) ? c->peers[i].rpc_addr : "");
     }
-    if (!c->out && now_ms - c->peers_told_ms >= TELL_MS) {
-        c->peers_told_ms = now_ms;
-        tell_peers(c);
+    if (!c->halted && now_ms - c->peers_sent_ms >= SEND_MS) {
+        c->peers_sent_ms = now_ms;
+        send_peer_list(c);
         note_active(c);
         kl__node_note_majority(c, now_ms);
     }

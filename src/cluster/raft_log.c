@@ -19,13 +19,13 @@
 #define SPARE_SEGMENTS 8 /* the next segment is prepared only if the disk has space for this many segments */
 #define FULL_DISK_MS 200 /* retry interval while the disk is full */
 
-enum job_kind { JOB_APPEND, JOB_VOTE, JOB_FORGET, JOB_SEAL };
+enum job_kind { JOB_APPEND, JOB_VOTE, JOB_COMPACT, JOB_SEAL };
 struct job {
     struct kl_task task;
     enum job_kind kind;
     uint64_t number, commit; /* append number and commit index, for JOB_APPEND */
     uint64_t term, vote;     /* values to persist, for JOB_VOTE */
-    int *answer; /* changes from 0 to 1 when the vote is on disk, or to -1 if it is not; protected by lock */
+    int *result; /* changes from 0 to 1 when the vote is on disk, or to -1 if it is not; protected by lock */
     struct kl__raft_log_base base; /* new base, for JOB_COMPACT */
     uint64_t first;                /* first index to keep for JOB_COMPACT, or the index to seal for JOB_SEAL */
     unsigned n;
@@ -34,10 +34,10 @@ struct job {
 
 static bool is_disk_full(void) { return errno == ENOSPC || errno == EDQUOT; }
 
-static void broken(struct kl__raft_log *l, const char *doing, const char *path) {
+static void fail_log(struct kl__raft_log *l, const char *action, const char *path) {
     if (l->err.rc == KL_OK) {
         enum kl_rc rc = is_disk_full() ? KL_E_DISK_FULL : KL_E_IO;
-        kl_fail(&l->err, rc, "cannot %s \"%s\": %s", doing, path, strerror(errno));
+        kl_fail(&l->err, rc, "cannot %s \"%s\": %s", action, path, strerror(errno));
         l->failed(l->ctx, &l->err);
     }
 }
@@ -54,10 +54,10 @@ static void write_out(struct kl__raft_log *l) {
                         : pwrite(l->fd, l->out.data + done, l->out.len - done, (off_t)(offset + done));
         if (n < 0 && is_disk_full() && !kl_mailbox_closed(&l->jobs)) {
             /* possible on file systems without preallocation */
-            l->room = KL_ROOM_NONE;
+            l->space = KL_SPACE_NONE;
             usleep(FULL_DISK_MS * 1000);
         } else if (n < 0 && errno != EINTR) {
-            broken(l, "write the log in", l->folder);
+            fail_log(l, "write the log in", l->dir);
         }
         done += n > 0 ? (size_t)n : 0;
     }
@@ -71,13 +71,13 @@ static void sync_segment(struct kl__raft_log *l) {
     int64_t since_ns = kl_clock_mono_ns();
     write_out(l);
     if (l->err.rc == KL_OK && (kl_fault("raft_log.sync") ? (errno = EIO, true) : fdatasync(l->fd) != 0)) {
-        broken(l, "sync the log in", l->folder);
+        fail_log(l, "sync the log in", l->dir);
     }
     kl_histogram_ns(&l->sync_ns, kl_clock_mono_ns() - since_ns);
     l->synced_to = kl__position(l->segment, l->at);
 }
 
-static char *next_path(const struct kl__raft_log *l) { return kl_xprintf("%s/next", l->folder); }
+static char *next_path(const struct kl__raft_log *l) { return kl_xprintf("%s/next", l->dir); }
 
 static void drop_next(struct kl__raft_log *l) {
     kl_autofree char *path = next_path(l);
@@ -99,17 +99,17 @@ static bool open_next(struct kl__raft_log *l) {
 
 static uint64_t free_bytes(const struct kl__raft_log *l) {
     struct statvfs fs;
-    return fstatvfs(l->folder_fd, &fs) == 0 && fs.f_blocks > 0 ? (uint64_t)fs.f_bavail * fs.f_frsize : UINT64_MAX;
+    return fstatvfs(l->dir_fd, &fs) == 0 && fs.f_blocks > 0 ? (uint64_t)fs.f_bavail * fs.f_frsize : UINT64_MAX;
 }
 
-static bool has_spare_room(const struct kl__raft_log *l) { return free_bytes(l) / SPARE_SEGMENTS >= l->segment_bytes; }
+static bool has_spare_space(const struct kl__raft_log *l) { return free_bytes(l) / SPARE_SEGMENTS >= l->segment_bytes; }
 
 /* Zero-fills part of the next segment while the current one is being written, because a file that already has its final
  * size syncs faster. If disk space is short, the file is instead created on demand. */
-static void fill_next(struct kl__raft_log *l) {
+static void prefill_next(struct kl__raft_log *l) {
     static const char zeros[WRITE_BYTES];
     size_t n = KL_MIN(WRITE_BYTES, l->segment_bytes - KL_MIN(l->segment_bytes, l->next_bytes));
-    if (n == 0 || l->next_bytes > 2 * l->at || !has_spare_room(l)) {
+    if (n == 0 || l->next_bytes > 2 * l->at || !has_spare_space(l)) {
         return;
     }
     bool ok = open_next(l) && pwrite(l->next_fd, zeros, n, (off_t)l->next_bytes) == (ssize_t)n;
@@ -122,11 +122,11 @@ static void fill_next(struct kl__raft_log *l) {
 
 /* Recycles an obsolete segment as the next one, since it already has the full size, or deletes it. Its old records are
  * harmless, because their checksums are seeded with a different segment number. */
-static void use_again(struct kl__raft_log *l, uint32_t segment) {
-    kl_autofree char *old = kl__segment_path(l->folder, segment), *path = next_path(l);
+static void recycle_segment(struct kl__raft_log *l, uint32_t segment) {
+    kl_autofree char *old = kl__segment_path(l->dir, segment), *path = next_path(l);
     struct stat st;
     if (l->next_bytes >= l->segment_bytes || stat(old, &st) != 0 || (size_t)st.st_size < l->segment_bytes ||
-        !has_spare_room(l) || segment < l->sealed_segment) {
+        !has_spare_space(l) || segment < l->sealed_segment) {
         unlink(old);
         return;
     }
@@ -183,7 +183,7 @@ static bool allocate_next(struct kl__raft_log *l, size_t bytes) {
     l->next_allocated = KL_MAX(l->next_allocated, l->next_bytes);
     if (!open_next(l)) {
         if (!is_disk_full()) {
-            broken(l, "create a file in", l->folder);
+            fail_log(l, "create a file in", l->dir);
         }
         return false;
     }
@@ -194,7 +194,7 @@ static bool allocate_next(struct kl__raft_log *l, size_t bytes) {
 
 /* Syncs and closes the current segment, makes the prepared file the new one, and writes the current vote to it. */
 static void begin_segment(struct kl__raft_log *l) {
-    kl_autofree char *path = kl__segment_path(l->folder, l->segment + 1), *next = next_path(l);
+    kl_autofree char *path = kl__segment_path(l->dir, l->segment + 1), *next = next_path(l);
     struct stat st;
     if (l->fd >= 0) {
         sync_segment(l);
@@ -202,7 +202,7 @@ static void begin_segment(struct kl__raft_log *l) {
     if (l->err.rc != KL_OK || rename(next, path) != 0) {
         l->lacks_reserve = true;
         if (!is_disk_full()) {
-            broken(l, "create", path);
+            fail_log(l, "create", path);
         }
         return;
     }
@@ -215,15 +215,15 @@ static void begin_segment(struct kl__raft_log *l) {
     l->allocated = l->next_allocated;
     l->next_fd = -1;
     l->next_bytes = l->next_allocated = l->at = 0;
-    if (fsync(l->folder_fd) != 0) {
-        broken(l, "create", path);
+    if (fsync(l->dir_fd) != 0) {
+        fail_log(l, "create", path);
     }
     put(l, (struct kl__record){.kind = KL__RECORD_VOTE, .term = l->term, .index = l->vote});
 }
 
 /* Ensures space for `bytes` of records, starting a new segment if needed. Returns false if less than `spare` would
  * remain. If there is no space for a new segment, the current one keeps growing. */
-static bool make_room(struct kl__raft_log *l, size_t bytes, size_t spare) {
+static bool reserve_space(struct kl__raft_log *l, size_t bytes, size_t spare) {
     if (l->fd >= 0 && (l->at + bytes <= l->segment_bytes || l->at <= KL__RECORD_BYTES)) {
         keep_reserve(l, l->fd, &l->allocated, l->at + bytes);
     } else if (l->err.rc == KL_OK && allocate_next(l, bytes)) {
@@ -235,9 +235,9 @@ static bool make_room(struct kl__raft_log *l, size_t bytes, size_t spare) {
 static void put_entries(struct kl__raft_log *l, const struct job *j) {
     uint64_t index = j->entries[0]->shown.at.index;
     if (index <= l->last) {
-        put(l, (struct kl__record){.kind = KL__RECORD_CUT, .index = index, .commit = j->commit});
+        put(l, (struct kl__record){.kind = KL__RECORD_TRUNCATE, .index = index, .commit = j->commit});
         pthread_mutex_lock(&l->lock);
-        kl__extents_cut(&l->extents, index);
+        kl__extents_truncate(&l->extents, index);
         pthread_mutex_unlock(&l->lock);
     }
     for (unsigned i = 0; i < j->n; i++) {
@@ -251,9 +251,9 @@ static void put_entries(struct kl__raft_log *l, const struct job *j) {
 /* Persists the new base, then removes the segments before j->first. The base must be written first, because a restart
  * would otherwise miss those entries. If it cannot be written, for example on a full disk, nothing is removed until the
  * next attempt. */
-static void forget(struct kl__raft_log *l, struct job *j) {
+static void compact(struct kl__raft_log *l, struct job *j) {
     struct kl_buf bytes = {0};
-    kl_autofree char *path = kl_xprintf("%s/base", l->folder);
+    kl_autofree char *path = kl_xprintf("%s/base", l->dir);
     kl_buf_le64(&bytes, j->base.at.index);
     kl_buf_le64(&bytes, j->base.at.term);
     kl_buf_le64(&bytes, j->base.members_index);
@@ -263,21 +263,21 @@ static void forget(struct kl__raft_log *l, struct job *j) {
     bool written = l->err.rc == KL_OK && kl_file_write_atomic(path, kl_buf_view(&bytes), 0600, &err) == KL_OK;
     kl_buf_deinit(&bytes);
     kl_buf_deinit(&j->base.members);
-    if (err.rc != KL_OK && !l->keeps_all) {
+    if (err.rc != KL_OK && !l->compaction_failed) {
         kl_log_warn("cluster", "cannot compact the Raft log, so it keeps growing: %s", err.msg);
     }
-    l->keeps_all = !written;
+    l->compaction_failed = !written;
     if (!written) {
         return;
     }
     pthread_mutex_lock(&l->lock);
-    kl__extents_forget(&l->extents, j->first);
+    kl__extents_compact(&l->extents, j->first);
     uint32_t first = l->extents.n ? (uint32_t)(l->extents.items[0].from >> 32) : l->segment;
     pthread_mutex_unlock(&l->lock);
     for (; l->first_segment < first; l->first_segment++) {
-        use_again(l, l->first_segment);
+        recycle_segment(l, l->first_segment);
     }
-    if (l->first_segment >= l->sealed_segment && l->scrubbed < l->sealed_index && fsync(l->folder_fd) == 0) {
+    if (l->first_segment >= l->sealed_segment && l->scrubbed < l->sealed_index && fsync(l->dir_fd) == 0) {
         l->scrubbed = l->sealed_index;
     }
 }
@@ -310,13 +310,13 @@ static size_t bytes_of_append(const struct job *j) {
 /* Writes the pending vote and as many queued appends as fit on the disk. Adds the written appends to `done`. */
 static void put_waiting(struct kl__raft_log *l, struct kl_task **done) {
     size_t for_votes = l->segment_bytes / RESERVE_PART / RESERVE_PART;
-    if (l->vote_waits && make_room(l, KL__RECORD_BYTES, 0)) {
+    if (l->vote_waits && reserve_space(l, KL__RECORD_BYTES, 0)) {
         put(l, (struct kl__record){.kind = KL__RECORD_VOTE, .term = l->term, .index = l->vote});
         l->vote_waits = false;
     }
     while (l->appends && !l->vote_waits) {
         struct job *j = KL_CONTAINER_OF(l->appends, struct job, task);
-        if (!make_room(l, bytes_of_append(j), for_votes)) {
+        if (!reserve_space(l, bytes_of_append(j), for_votes)) {
             return;
         }
         put_entries(l, j);
@@ -328,7 +328,7 @@ static void put_waiting(struct kl__raft_log *l, struct kl_task **done) {
 }
 
 /* Queues an append, or processes another job after writing the earlier appends. Adds processed jobs to `done`. */
-static void take_job(struct kl__raft_log *l, struct job *j, struct kl_task **done) {
+static void process_job(struct kl__raft_log *l, struct job *j, struct kl_task **done) {
     if (j->kind == JOB_APPEND) {
         j->task.next = NULL;
         *l->appends_end = &j->task;
@@ -343,7 +343,7 @@ static void take_job(struct kl__raft_log *l, struct job *j, struct kl_task **don
     } else if (j->kind == JOB_SEAL) {
         seal(l, j->first);
     } else {
-        forget(l, j);
+        compact(l, j);
     }
     j->task.next = *done;
     *done = &j->task;
@@ -356,9 +356,9 @@ static uint64_t end_jobs(struct kl__raft_log *l, struct kl_task *first) {
         struct job *j = KL_CONTAINER_OF(first, struct job, task);
         first = first->next;
         number = KL_MAX(number, j->number);
-        if (j->answer) {
+        if (j->result) {
             pthread_mutex_lock(&l->lock);
-            *j->answer = l->err.rc == KL_OK && !l->vote_waits ? 1 : -1;
+            *j->result = l->err.rc == KL_OK && !l->vote_waits ? 1 : -1;
             pthread_cond_broadcast(&l->voted);
             pthread_mutex_unlock(&l->lock);
         }
@@ -374,27 +374,27 @@ static uint64_t end_jobs(struct kl__raft_log *l, struct kl_task *first) {
 static void do_jobs(struct kl__raft_log *l, struct kl_task *first) {
     struct kl_task *done = NULL;
     if (!first) {
-        (void)(l->fd < 0 ? allocate_next(l, 0) : make_room(l, 0, 0));
+        (void)(l->fd < 0 ? allocate_next(l, 0) : reserve_space(l, 0, 0));
     }
     for (struct kl_task *next; first; first = next) {
         next = first->next;
-        take_job(l, KL_CONTAINER_OF(first, struct job, task), &done);
+        process_job(l, KL_CONTAINER_OF(first, struct job, task), &done);
     }
     put_waiting(l, &done);
     if (l->fd >= 0 && l->err.rc == KL_OK && l->synced_to != kl__position(l->segment, l->at)) {
         sync_segment(l);
     }
     if (l->appends || l->vote_waits) {
-        l->room = KL_ROOM_NONE;
+        l->space = KL_SPACE_NONE;
     } else {
-        l->room = l->lacks_reserve ? KL_ROOM_LOW : KL_ROOM_AMPLE;
+        l->space = l->lacks_reserve ? KL_SPACE_LOW : KL_SPACE_AMPLE;
     }
     uint64_t number = end_jobs(l, done);
     if (number && l->err.rc == KL_OK) {
         l->synced(l->ctx, number);
     }
     if (l->err.rc == KL_OK && l->fd >= 0) {
-        fill_next(l);
+        prefill_next(l);
     }
 }
 
@@ -403,7 +403,7 @@ void *kl__raft_log_run(void *arg) {
     kl_thread_name("raft-log");
     do_jobs(l, NULL);
     for (;;) {
-        struct kl_task *jobs = kl_mailbox_wait(&l->jobs, JOBS, l->room == KL_ROOM_AMPLE ? -1 : FULL_DISK_MS);
+        struct kl_task *jobs = kl_mailbox_wait(&l->jobs, JOBS, l->space == KL_SPACE_AMPLE ? -1 : FULL_DISK_MS);
         if (!jobs && kl_mailbox_closed(&l->jobs)) {
             end_jobs(l, l->appends);
             return NULL;
@@ -431,21 +431,21 @@ void kl__raft_log_append(
 }
 
 bool kl__raft_log_vote(struct kl__raft_log *l, uint64_t term, uint64_t vote) {
-    int answer = 0;
-    post(l, (struct job){.kind = JOB_VOTE, .term = term, .vote = vote, .answer = &answer}, NULL);
+    int result = 0;
+    post(l, (struct job){.kind = JOB_VOTE, .term = term, .vote = vote, .result = &result}, NULL);
     pthread_mutex_lock(&l->lock);
-    while (answer == 0) {
+    while (result == 0) {
         pthread_cond_wait(&l->voted, &l->lock);
     }
     pthread_mutex_unlock(&l->lock);
-    return answer > 0;
+    return result > 0;
 }
 
-enum kl_room kl__raft_log_room(const struct kl__raft_log *l) { return l->room; }
+enum kl_disk_space kl__raft_log_disk_space(const struct kl__raft_log *l) { return l->space; }
 
-void kl__raft_log_forget(struct kl__raft_log *l, struct kl__raft_log_base *base, uint64_t first) {
+void kl__raft_log_compact(struct kl__raft_log *l, struct kl__raft_log_base *base, uint64_t first) {
     KL_ASSERT(first <= base->at.index + 1);
-    post(l, (struct job){.kind = JOB_FORGET, .base = *base, .first = first}, NULL);
+    post(l, (struct job){.kind = JOB_COMPACT, .base = *base, .first = first}, NULL);
     kl_buf_init(&base->members, 0);
 }
 
@@ -483,7 +483,7 @@ unsigned kl__raft_log_read(struct kl__raft_log *l, uint64_t index, struct kl__en
         return 0;
     }
     uint32_t segment = (uint32_t)(x.from >> 32);
-    kl_autofree char *path = kl__segment_path(l->folder, segment), *bytes = kl_xmalloc(x.to - x.from);
+    kl_autofree char *path = kl__segment_path(l->dir, segment), *bytes = kl_xmalloc(x.to - x.from);
     int fd = open(path, O_RDONLY | O_CLOEXEC);
     ssize_t had = fd >= 0 ? pread(fd, bytes, x.to - x.from, (off_t)(uint32_t)x.from) : 0;
     struct kl_slice left = kl_slice(bytes, had > 0 ? (size_t)had : 0);
@@ -511,7 +511,7 @@ void kl__raft_log_close(struct kl__raft_log *l) {
         pthread_join(l->thread, NULL);
     }
     drop_next(l);
-    for (int i = 0, fds[] = {l->fd, l->folder_fd}; i < 2; i++) {
+    for (int i = 0, fds[] = {l->fd, l->dir_fd}; i < 2; i++) {
         if (fds[i] >= 0) {
             close(fds[i]);
         }
@@ -521,6 +521,6 @@ void kl__raft_log_close(struct kl__raft_log *l) {
     pthread_cond_destroy(&l->voted);
     kl_buf_deinit(&l->out);
     free(l->extents.items);
-    free(l->folder);
+    free(l->dir);
     free(l);
 }

@@ -11,7 +11,7 @@
 struct kl__raft_log;
 
 struct kl__raft_log_options {
-    const char *folder;   /* log directory; created if it does not exist */
+    const char *dir;      /* log directory; created if it does not exist */
     size_t segment_bytes; /* size of each segment file; 0 means 64 MB */
     /* Called on the log thread when all appends up to `number` are on disk. */
     void (*synced)(void *ctx, uint64_t number);
@@ -21,7 +21,7 @@ struct kl__raft_log_options {
     void *ctx;
 };
 
-struct kl__raft_log_found {
+struct kl__raft_log_state {
     struct kl__raft_log_base base; /* the caller deinitializes base.members */
     uint64_t term, vote;           /* persisted term and vote; 0 if none was ever written */
 };
@@ -29,7 +29,7 @@ struct kl__raft_log_found {
 /* Opens the log and returns its base, term and vote. Replay is a separate step, because a core needs these values
  * before it receives entries. Returns KL_E_CORRUPT if the log is corrupt before its end; the node must not continue
  * with it. */
-enum kl_rc kl__raft_log_open(const struct kl__raft_log_options *o, struct kl__raft_log_found *ret_found,
+enum kl_rc kl__raft_log_open(const struct kl__raft_log_options *o, struct kl__raft_log_state *ret_state,
     struct kl__raft_log **ret, struct kl_err *err);
 /* Receives one replayed entry. A `type` of 0 means that the log was truncated from at.index on. */
 typedef void kl__raft_log_each(void *ctx, enum kl__entry_type type, struct kl_position at, struct kl_slice bytes);
@@ -50,7 +50,7 @@ void kl__raft_log_append(
 bool kl__raft_log_vote(struct kl__raft_log *l, uint64_t term, uint64_t vote);
 /* Returns KL_SPACE_LOW if the log is writing into its reserve, and KL_SPACE_NONE if records are waiting for free space.
  * Any thread. */
-enum kl_room kl__raft_log_room(const struct kl__raft_log *l);
+enum kl_disk_space kl__raft_log_disk_space(const struct kl__raft_log *l);
 /* Reads entries from disk; see `read` in core.h. Each call returns about 64 KB, but at least one entry. Any thread. */
 unsigned kl__raft_log_read(struct kl__raft_log *l, uint64_t index, struct kl__entry **ret_entries, unsigned n);
 /* Returns the newest index that is followed by at least `bytes` of log; see kl__extents_before. Any thread. */
@@ -59,7 +59,7 @@ uint64_t kl__raft_log_before(struct kl__raft_log *l, uint64_t bytes);
 void kl__raft_log_stats(struct kl__raft_log *l, struct kl_cluster_stats *ret);
 /* Persists the base, then deletes or recycles the segments that contain only entries before `first`, which is at most
  * base->at.index + 1. Takes over base->members. Asynchronous. */
-void kl__raft_log_forget(struct kl__raft_log *l, struct kl__raft_log_base *base, uint64_t first);
+void kl__raft_log_compact(struct kl__raft_log *l, struct kl__raft_log_base *base, uint64_t first);
 /* Starts a new segment, at most once for each `index`, which must be an entry in the log. When the older segments are
  * compacted, they are deleted instead of recycled. Asynchronous; any thread. */
 void kl__raft_log_seal(struct kl__raft_log *l, uint64_t index);

@@ -11,7 +11,7 @@
 #define JOBS 1024
 
 struct kl__raft_log {
-    char *folder;
+    char *dir;
     size_t segment_bytes;
     void (*synced)(void *ctx, uint64_t number);
     void (*failed)(void *ctx, const struct kl_err *err);
@@ -23,7 +23,7 @@ struct kl__raft_log {
 
     /* Owned by the log thread, or by the log's owner until that thread starts. */
     uint32_t first_segment, segment; /* numbers of the oldest and the current segment; `segment` is 0 if none exists */
-    int fd, folder_fd;               /* current segment (or -1), and the log directory */
+    int fd, dir_fd;                  /* current segment (or -1), and the log directory */
     int next_fd;                     /* file that will become the next segment, or -1 */
     size_t next_bytes;               /* number of bytes of the next segment's file that are already written */
     size_t at;                       /* end offset of the current segment, including the bytes buffered in `out` */
@@ -35,10 +35,10 @@ struct kl__raft_log {
     uint64_t last, term, vote, synced_to;
     uint32_t sealed_segment; /* first segment that contains no byte of the entries up to sealed_index */
     uint64_t sealed_index;
-    bool keeps_all;    /* the last compaction could not write the base */
-    struct kl_err err; /* first fatal error; once it is set, nothing more is written */
+    bool compaction_failed; /* the last compaction could not write the base */
+    struct kl_err err;      /* first fatal error; once it is set, nothing more is written */
 
-    _Atomic enum kl_room room;
+    _Atomic enum kl_disk_space space;
     _Atomic uint64_t scrubbed;
     struct kl_histogram sync_ns;
     pthread_mutex_t lock;

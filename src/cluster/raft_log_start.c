@@ -15,8 +15,8 @@
 #include <unistd.h>
 #include <xxhash.h>
 
-static enum kl_rc damaged(const struct kl__raft_log *l, uint64_t position, struct kl_err *err) {
-    return kl_fail(err, KL_E_CORRUPT, "%s/log-%08x is corrupt at byte %u, which had been synced to disk", l->folder,
+static enum kl_rc fail_corrupt(const struct kl__raft_log *l, uint64_t position, struct kl_err *err) {
+    return kl_fail(err, KL_E_CORRUPT, "%s/log-%08x is corrupt at byte %u, which had been synced to disk", l->dir,
         (uint32_t)(position >> 32), (uint32_t)position);
 }
 
@@ -30,8 +30,8 @@ static enum kl_rc replay_record(struct kl__raft_log *l, const struct kl__record 
         l->term = r->term;
         l->vote = r->index;
         break;
-    case KL__RECORD_CUT:
-        kl__extents_cut(&l->extents, r->index);
+    case KL__RECORD_TRUNCATE:
+        kl__extents_truncate(&l->extents, r->index);
         l->last = KL_MIN(l->last, r->index - 1);
         each(ctx, 0, (struct kl_position){r->index, 0}, KL_SLICE_NONE);
         break;
@@ -69,15 +69,15 @@ static enum kl_rc replay_segment(struct kl__raft_log *l, uint32_t segment, struc
     for (l->at = 0; (length = kl__record_get(kl_slice_from(bytes, l->at), segment, &r)); l->at += length) {
         uint64_t from = kl__position(segment, l->at);
         if (l->at == 0 && segment > l->first_segment && r.synced != l->synced_to) {
-            return damaged(l, l->synced_to, err);
+            return fail_corrupt(l, l->synced_to, err);
         }
         if (replay_record(l, &r, from, from + length, each, ctx) != KL_OK) {
-            return damaged(l, from, err);
+            return fail_corrupt(l, from, err);
         }
     }
     uint64_t end = kl__position(segment, l->at);
     if (was_synced(bytes, segment, l->at)) {
-        return damaged(l, end, err);
+        return fail_corrupt(l, end, err);
     }
     l->synced_to = l->at > 0 || segment < l->segment ? end : l->synced_to;
     return KL_OK;
@@ -85,7 +85,7 @@ static enum kl_rc replay_segment(struct kl__raft_log *l, uint32_t segment, struc
 
 /* Truncates any torn write from the last segment and syncs the file, so that all replayed records are durable. */
 static enum kl_rc end_last_segment(struct kl__raft_log *l, struct kl_err *err) {
-    kl_autofree char *path = kl__segment_path(l->folder, l->segment);
+    kl_autofree char *path = kl__segment_path(l->dir, l->segment);
     int fd = open(path, O_WRONLY | O_CLOEXEC);
     bool ok = fd >= 0 && ftruncate(fd, (off_t)l->at) == 0 && fsync(fd) == 0;
     if (l->at == 0) { /* the segment is empty, so its number is reused */
@@ -101,7 +101,7 @@ static enum kl_rc end_last_segment(struct kl__raft_log *l, struct kl_err *err) {
 }
 
 static enum kl_rc read_segment(struct kl__raft_log *l, uint32_t segment, struct kl_buf *ret, struct kl_err *err) {
-    kl_autofree char *path = kl__segment_path(l->folder, segment);
+    kl_autofree char *path = kl__segment_path(l->dir, segment);
     kl_buf_clear(ret);
     enum kl_rc rc = kl_file_read(path, LARGEST_SEGMENT, ret, err);
     return rc == KL_E_NOT_FOUND ? kl_fail(err, KL_E_CORRUPT, "log segment \"%s\" is missing", path) : rc;
@@ -129,18 +129,18 @@ enum kl_rc kl__raft_log_replay(struct kl__raft_log *l, kl__raft_log_each *each, 
 uint64_t kl__raft_log_commit(const struct kl__raft_log *l) { return l->replayed_commit; }
 
 /* Reads the latest term and vote. Every segment starts with a vote record, so the last non-empty segment has them. */
-static enum kl_rc find_vote(struct kl__raft_log *l, struct kl__raft_log_found *found, struct kl_err *err) {
+static enum kl_rc find_vote(struct kl__raft_log *l, struct kl__raft_log_state *state, struct kl_err *err) {
     struct kl_buf file;
     struct kl__record r;
     enum kl_rc rc = KL_OK;
     kl_buf_init(&file, LARGEST_SEGMENT);
-    for (uint32_t i = l->segment; rc == KL_OK && found->term == 0 && i >= l->first_segment && i > 0; i--) {
+    for (uint32_t i = l->segment; rc == KL_OK && state->term == 0 && i >= l->first_segment && i > 0; i--) {
         rc = read_segment(l, i, &file, err);
         struct kl_slice left = kl_buf_view(&file);
         for (size_t length; rc == KL_OK && (length = kl__record_get(left, i, &r)); left = kl_slice_from(left, length)) {
             if (r.kind == KL__RECORD_VOTE) {
-                found->term = r.term;
-                found->vote = r.index;
+                state->term = r.term;
+                state->vote = r.index;
             }
         }
     }
@@ -150,7 +150,7 @@ static enum kl_rc find_vote(struct kl__raft_log *l, struct kl__raft_log_found *f
 
 /* Reads and verifies the file `base`. Leaves *base unchanged if the file does not exist. */
 static enum kl_rc find_base(const struct kl__raft_log *l, struct kl__raft_log_base *base, struct kl_err *err) {
-    kl_autofree char *path = kl_xprintf("%s/base", l->folder);
+    kl_autofree char *path = kl_xprintf("%s/base", l->dir);
     struct kl_buf file = {0};
     struct kl_reader r;
     enum kl_rc rc = kl_path_exists(path) ? kl_file_read(path, WRITE_BYTES, &file, err) : KL_E_END;
@@ -171,9 +171,9 @@ static enum kl_rc find_base(const struct kl__raft_log *l, struct kl__raft_log_ba
 
 /* Scans the log directory for the lowest and highest segment numbers. */
 static enum kl_rc find_segments(struct kl__raft_log *l, struct kl_err *err) {
-    DIR *dir = opendir(l->folder);
+    DIR *dir = opendir(l->dir);
     if (!dir) {
-        return kl_fail(err, KL_E_IO, "cannot read \"%s\": %s", l->folder, strerror(errno));
+        return kl_fail(err, KL_E_IO, "cannot read \"%s\": %s", l->dir, strerror(errno));
     }
     for (struct dirent *d; (d = readdir(dir));) {
         char *end = d->d_name;
@@ -187,12 +187,12 @@ static enum kl_rc find_segments(struct kl__raft_log *l, struct kl_err *err) {
     return KL_OK;
 }
 
-enum kl_rc kl__raft_log_open(const struct kl__raft_log_options *o, struct kl__raft_log_found *ret_found,
+enum kl_rc kl__raft_log_open(const struct kl__raft_log_options *o, struct kl__raft_log_state *ret_state,
     struct kl__raft_log **ret, struct kl_err *err) {
-    KL_TRY(kl_dir_make(o->folder, 0700, err));
+    KL_TRY(kl_dir_create(o->dir, 0700, err));
     struct kl__raft_log *l = kl_xcalloc(1, sizeof(*l));
-    struct kl__raft_log_found found = {0};
-    l->folder = kl_xstrdup(o->folder);
+    struct kl__raft_log_state state = {0};
+    l->dir = kl_xstrdup(o->dir);
     l->segment_bytes = o->segment_bytes ? o->segment_bytes : SEGMENT_BYTES;
     l->synced = o->synced;
     l->failed = o->failed;
@@ -200,22 +200,21 @@ enum kl_rc kl__raft_log_open(const struct kl__raft_log_options *o, struct kl__ra
     l->first_segment = 1;
     l->fd = l->next_fd = -1;
     l->appends_end = &l->appends;
-    l->folder_fd = open(o->folder, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    l->dir_fd = open(o->dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     kl_mailbox_init(&l->jobs, JOBS);
     pthread_mutex_init(&l->lock, NULL);
     pthread_cond_init(&l->voted, NULL);
     kl_buf_init(&l->out, LARGEST_SEGMENT);
-    enum kl_rc rc =
-        l->folder_fd < 0 ? kl_fail(err, KL_E_IO, "cannot open \"%s\": %s", o->folder, strerror(errno)) : KL_OK;
+    enum kl_rc rc = l->dir_fd < 0 ? kl_fail(err, KL_E_IO, "cannot open \"%s\": %s", o->dir, strerror(errno)) : KL_OK;
     rc = rc == KL_OK ? find_segments(l, err) : rc;
-    rc = rc == KL_OK ? find_base(l, &found.base, err) : rc;
-    rc = rc == KL_OK ? find_vote(l, &found, err) : rc;
+    rc = rc == KL_OK ? find_base(l, &state.base, err) : rc;
+    rc = rc == KL_OK ? find_vote(l, &state, err) : rc;
     if (rc != KL_OK) {
-        kl_buf_deinit(&found.base.members);
+        kl_buf_deinit(&state.base.members);
         kl__raft_log_close(l);
         return rc;
     }
-    *ret_found = found;
+    *ret_state = state;
     *ret = l;
     return KL_OK;
 }

@@ -10,12 +10,12 @@
 
 #include <stdlib.h>
 
-#define ASK_AGAIN_MS 300
+#define RETRY_MS 300
 #define REFRESH_MS 250
 
 struct kl__read {
     struct kl__read *next;
-    int64_t came_ms, came_ns;
+    int64_t arrived_ms, arrived_ns;
     uint64_t ticket; /* ticket of the read index request that covers this read; 0 if none was sent yet */
     uint64_t index;  /* read index; 0 while unknown */
     uint64_t from;   /* Raft id of the requesting follower; 0 for a local read */
@@ -25,15 +25,15 @@ struct kl__read {
     bool *ret_ok;
 };
 
-void kl__reads_init(struct kl__reads *r, int64_t patience_ms, const struct kl__reads_ops *ops, void *ctx) {
-    *r = (struct kl__reads){.patience_ms = patience_ms, .ops = ops, .ctx = ctx};
+void kl__reads_init(struct kl__reads *r, int64_t timeout_ms, const struct kl__reads_ops *ops, void *ctx) {
+    *r = (struct kl__reads){.timeout_ms = timeout_ms, .ops = ops, .ctx = ctx};
     r->end = &r->first;
 }
 
 static struct kl__read *add(struct kl__reads *r, int64_t now_ms) {
     struct kl__read *read = kl_xcalloc(1, sizeof *read);
-    read->came_ms = now_ms;
-    read->came_ns = kl_clock_mono_ns();
+    read->arrived_ms = now_ms;
+    read->arrived_ns = kl_clock_mono_ns();
     *r->end = read;
     r->end = &read->next;
     return read;
@@ -49,22 +49,22 @@ void kl__reads_add(
 }
 
 void kl__reads_refresh(struct kl__reads *r, int64_t now_ms) {
-    if (!r->first && now_ms - r->fresh_ms >= REFRESH_MS) {
+    if (!r->first && now_ms - r->caught_up_ms >= REFRESH_MS) {
         add(r, now_ms);
     }
 }
 
-void kl__reads_question(struct kl__reads *r, uint64_t from, uint64_t ticket, int64_t now_ms) {
+void kl__reads_on_request(struct kl__reads *r, uint64_t from, uint64_t ticket, int64_t now_ms) {
     struct kl__read *read = add(r, now_ms);
     read->from = from;
     read->ticket = ticket;
 }
 
-void kl__reads_answer(struct kl__reads *r, uint64_t ticket, uint64_t index) {
+void kl__reads_on_response(struct kl__reads *r, uint64_t ticket, uint64_t index) {
     if (ticket > r->ticket) { /* a response to a request from before the machine rebooted */
         return;
     }
-    r->answered = KL_MAX(r->answered, ticket);
+    r->acked_ticket = KL_MAX(r->acked_ticket, ticket);
     for (struct kl__read *read = r->first; read; read = read->next) {
         if (!read->from && read->ticket && (read->ticket <= ticket || kl_fault("reads.later_question"))) {
             read->index = KL_MAX(read->index, index);
@@ -75,20 +75,20 @@ void kl__reads_answer(struct kl__reads *r, uint64_t ticket, uint64_t index) {
 /* Completes the read if it is ready or has failed, by posting its task or responding to the follower. Returns true if
  * the read can be freed. */
 static bool finish(struct kl__reads *r, struct kl__read *read, const struct kl__reads_view *v) {
-    bool late = v->now_ms - read->came_ms >= r->patience_ms || (read->for_leader && !v->leads);
+    bool late = v->now_ms - read->arrived_ms >= r->timeout_ms || (read->for_leader && !v->is_leader);
     if (read->from) {
         if (read->index) {
-            r->ops->answer(r->ctx, read->from, read->ticket, read->index);
+            r->ops->send_index(r->ctx, read->from, read->ticket, read->index);
         }
         return read->index || late;
     }
     bool ok = read->index && read->index <= v->applied;
     late = late || (read->index && v->is_full);
-    if (ok && read->came_ms > r->fresh_ms) {
-        r->fresh_ms = read->came_ms;
+    if (ok && read->arrived_ms > r->caught_up_ms) {
+        r->caught_up_ms = read->arrived_ms;
     }
     if ((ok || late) && read->then) {
-        kl_histogram_ns(&r->took_ns, kl_clock_mono_ns() - read->came_ns);
+        kl_histogram_ns(&r->took_ns, kl_clock_mono_ns() - read->arrived_ns);
         *read->ret_ok = ok;
         r->ops->post(read->loop, read->then);
     }
@@ -98,40 +98,40 @@ static bool finish(struct kl__reads *r, struct kl__read *read, const struct kl__
 /* On the leader, assigns the read index if leadership is confirmed, and otherwise starts a heartbeat round. Returns
  * true if the round must wait for the next millisecond, because messages with the read's timestamp may have been sent
  * before it arrived. */
-static bool settle(struct kl__reads *r, struct kl__read *read, const struct kl__reads_view *v) {
-    if (v->now_ms < v->lease_ms || read->came_ms < v->heard_ms) {
+static bool confirm_leadership(struct kl__reads *r, struct kl__read *read, const struct kl__reads_view *v) {
+    if (v->now_ms < v->lease_ms || read->arrived_ms < v->quorum_ack_ms) {
         read->index = v->commit_index;
-    } else if (read->came_ms == v->now_ms) {
+    } else if (read->arrived_ms == v->now_ms) {
         return true;
-    } else if (r->round_ms <= read->came_ms) {
+    } else if (r->round_ms <= read->arrived_ms) {
         r->round_ms = v->now_ms;
-        r->ops->ask_all(r->ctx);
+        r->ops->send_heartbeats(r->ctx);
     }
     return false;
 }
 
 /* On a follower, requests the read index for all waiting reads. Only one request is in flight at a time. */
-static void ask(struct kl__reads *r, const struct kl__reads_view *v) {
-    bool under_way = r->answered < r->ticket && r->leader == v->leader && v->now_ms - r->asked_ms < ASK_AGAIN_MS;
-    if (under_way || v->leader == 0) {
+static void request_read_index(struct kl__reads *r, const struct kl__reads_view *v) {
+    bool in_flight = r->acked_ticket < r->ticket && r->leader == v->leader && v->now_ms - r->requested_ms < RETRY_MS;
+    if (in_flight || v->leader == 0) {
         return;
     }
     /* exceeds the tickets from before a process restart */
     r->ticket = KL_MAX(r->ticket + 1, (uint64_t)v->now_ms << 16);
     r->leader = v->leader;
-    r->asked_ms = v->now_ms;
+    r->requested_ms = v->now_ms;
     for (struct kl__read *read = r->first; read; read = read->next) {
         read->ticket = read->from || read->index ? read->ticket : r->ticket;
     }
-    r->ops->ask(r->ctx, v->leader, r->ticket);
+    r->ops->request_index(r->ctx, v->leader, r->ticket);
 }
 
 bool kl__reads_advance(struct kl__reads *r, const struct kl__reads_view *v) {
     bool unknown = false, soon = false;
     for (struct kl__read **at = &r->first; *at;) {
         struct kl__read *read = *at;
-        if (!read->index && v->leads) {
-            soon = settle(r, read, v) || soon;
+        if (!read->index && v->is_leader) {
+            soon = confirm_leadership(r, read, v) || soon;
         }
         if (finish(r, read, v)) {
             *at = read->next;
@@ -142,15 +142,15 @@ bool kl__reads_advance(struct kl__reads *r, const struct kl__reads_view *v) {
         }
         r->end = at;
     }
-    if (unknown && !v->leads) {
-        ask(r, v);
+    if (unknown && !v->is_leader) {
+        request_read_index(r, v);
     }
     return soon;
 }
 
-bool kl__reads_wait(const struct kl__reads *r) { return r->first != NULL; }
+bool kl__reads_pending(const struct kl__reads *r) { return r->first != NULL; }
 
-void kl__reads_end(struct kl__reads *r) {
+void kl__reads_fail_all(struct kl__reads *r) {
     while (r->first) {
         struct kl__read *read = r->first;
         r->first = read->next;

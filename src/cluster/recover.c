@@ -12,49 +12,49 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-#define AWAY_MS 3000 /* time until a voter is reported as offline; longer than an election and most restarts */
-#define SAY_AGAIN_MS 60000
-#define ASK_MS 3000
-#define LOOK_BACK 64 /* number of entries to search backward for the last write */
+#define OFFLINE_MS 3000 /* time until a voter is reported as offline; longer than an election and most restarts */
+#define LOG_INTERVAL_MS 60000
+#define PROBE_TIMEOUT_MS 3000
+#define LAST_WRITE_SEARCH 64 /* number of entries to search backward for the last write */
 
 /* ---- detecting loss of quorum ---- */
 
 /* Appends a description of each offline voter. Returns true if the remaining voters do not form a quorum. */
-static bool name_away(const struct kl_cluster *c, int64_t now_ms, struct kl_buf *out) {
+static bool describe_offline_voters(const struct kl_cluster *c, int64_t now_ms, struct kl_buf *out) {
     struct kl__voter voters[KL__MAX_MEMBERS];
-    size_t n = kl__peers_voters(c, voters), away = 0;
+    size_t n = kl__peers_voters(c, voters), offline = 0;
     for (const struct kl__voter *v = voters; v < voters + n; v++) {
-        bool was_heard = v->shown && v->shown->silent_ms >= 0;
-        int64_t silent_ms = was_heard ? v->shown->silent_ms : now_ms - c->started_ms;
+        bool has_connected = v->member && v->member->silent_ms >= 0;
+        int64_t silent_ms = has_connected ? v->member->silent_ms : now_ms - c->started_ms;
         char time[64];
-        if (silent_ms < AWAY_MS) {
+        if (silent_ms < OFFLINE_MS) {
             continue;
         }
         kl_duration_text(silent_ms / 1000, time, sizeof time);
-        kl_buf_printf(out, "%snode %u ", away++ > 0 ? ", " : "", v->node);
-        if (v->shown) {
-            kl_buf_printf(out, "has not responded for %s%s", was_heard ? "" : "at least ", time);
+        kl_buf_printf(out, "%snode %u ", offline++ > 0 ? ", " : "", v->node);
+        if (v->member) {
+            kl_buf_printf(out, "has not responded for %s%s", has_connected ? "" : "at least ", time);
         } else {
             kl_buf_puts(out, "has lost its data");
         }
     }
-    return away > 0 && n - away <= n / 2;
+    return offline > 0 && n - offline <= n / 2;
 }
 
 void kl__node_note_majority(struct kl_cluster *c, int64_t now_ms) {
-    struct kl_buf away = {0};
+    struct kl_buf offline = {0};
     char text[sizeof c->no_majority] = "";
-    if (c->core && !c->state.leader && name_away(c, now_ms, &away)) {
+    if (c->core && !c->state.leader && describe_offline_voters(c, now_ms, &offline)) {
         struct kl_position last = kl__core_last(c->core);
         snprintf(text, sizeof text,
             "the cluster has no quorum: %.*s. Restart these nodes. If they are permanently lost, stop all nodes and "
             "run kalamdb-server --cluster-recover on the one with the highest term, then index: node %u has term "
             "%" PRIu64 ", index %" PRIu64,
-            KL_FMT(kl_slice_head(kl_buf_view(&away), 180)), c->self.node, last.term, last.index);
+            KL_FMT(kl_slice_head(kl_buf_view(&offline), 180)), c->self.node, last.term, last.index);
     }
-    kl_buf_deinit(&away);
-    if (text[0] && (!c->no_majority[0] || now_ms - c->no_majority_said_ms >= SAY_AGAIN_MS)) {
-        c->no_majority_said_ms = now_ms;
+    kl_buf_deinit(&offline);
+    if (text[0] && (!c->no_majority[0] || now_ms - c->no_majority_logged_ms >= LOG_INTERVAL_MS)) {
+        c->no_majority_logged_ms = now_ms;
         kl_log_error("cluster", "%s", text);
     }
     pthread_mutex_lock(&c->lock);
@@ -101,7 +101,7 @@ void kl__node_retire_conflict(struct kl_cluster *c, uint64_t leader, const struc
     kl_fail(&err, KL_E_CORRUPT,
         "the log of node %u conflicts with that of node %u: %s. A node was probably started from an old copy of its "
         "data, such as a virtual machine snapshot. Keep this data directory, because it may hold acknowledged writes "
-        "that the cluster has lost. See docs/operating/cluster-repair.md",
+        "that the cluster has lost. See docs/operating/cluster-recovery.md",
         c->self.node, (unsigned)(leader & KL__NODE_MAX), conflict->msg);
     kl__node_retire(c, &err);
 }
@@ -121,7 +121,7 @@ struct recovery {
     const struct kl_cluster_options *o;
     struct kl__identity identity;
     struct kl__raft_log *log;
-    struct kl__raft_log_found found; /* persistent state of the log, updated with the latest membership */
+    struct kl__raft_log_state state; /* persistent state of the log, updated with the latest membership */
     uint64_t last_index;
     struct kl_err log_error;
 };
@@ -143,12 +143,12 @@ static enum kl_rc check_all_stopped(const struct recovery *r, struct kl_err *err
     kl__keys_init(&keys, o->cluster_id, o->secret, o->previous_secret);
     for (const struct kl_cluster_peer *p = o->peers; rc == KL_OK && p < o->peers + o->n_peers; p++) {
         char host[KL__ADDRESS_MAX + 1], port[8];
-        struct kl__channel ch = {.fd = -1, .patience_ms = ASK_MS, .stopped = &stopped};
-        enum kl_rc said = kl__split_address(p->rpc_addr, host, port)
-                              ? kl__channel_dial(&ch, &(struct kl__dial){p->rpc_addr, tls, &keys, &self}, err)
-                              : KL_E_INVALID_INPUT;
-        kl__channel_end(&ch);
-        if (said == KL_OK || said == KL_E_PERMISSION_DENIED) {
+        struct kl__channel ch = {.fd = -1, .timeout_ms = PROBE_TIMEOUT_MS, .stopped = &stopped};
+        enum kl_rc dial_rc = kl__split_address(p->rpc_addr, host, port)
+                                 ? kl__channel_dial(&ch, &(struct kl__dial){p->rpc_addr, tls, &keys, &self}, err)
+                                 : KL_E_INVALID_INPUT;
+        kl__channel_close(&ch);
+        if (dial_rc == KL_OK || dial_rc == KL_E_PERMISSION_DENIED) {
             rc = kl_fail(err, KL_E_EXEC, "node %u is still running at %s: stop all nodes before a recovery", p->node,
                 p->rpc_addr);
         }
@@ -161,9 +161,9 @@ static enum kl_rc check_all_stopped(const struct recovery *r, struct kl_err *err
 static void note_entry(void *ctx, enum kl__entry_type type, struct kl_position at, struct kl_slice bytes) {
     struct recovery *r = ctx;
     r->last_index = type ? at.index : at.index - 1;
-    if (type == KL__ENTRY_MEMBERS && at.index > r->found.base.members_index) {
-        kl_buf_clear(&r->found.base.members);
-        kl_buf_slice(&r->found.base.members, bytes);
+    if (type == KL__ENTRY_MEMBERS && at.index > r->state.base.members_index) {
+        kl_buf_clear(&r->state.base.members);
+        kl_buf_slice(&r->state.base.members, bytes);
     }
 }
 
@@ -172,13 +172,12 @@ static void note_failure(void *ctx, const struct kl_err *err) { ((struct recover
 
 /* Opens and replays the log, and returns its last position and last write in `ret`. Fails if the log has no data. */
 static enum kl_rc read_log(struct recovery *r, struct kl_recovered *ret, struct kl_err *err) {
-    const struct kl__raft_log_options o = {
-        .folder = r->o->folder, .synced = ignore_synced, .failed = note_failure, .ctx = r};
+    const struct kl__raft_log_options o = {.dir = r->o->dir, .synced = ignore_synced, .failed = note_failure, .ctx = r};
     struct kl__entry *e;
-    KL_TRY(kl__raft_log_open(&o, &r->found, &r->log, err));
+    KL_TRY(kl__raft_log_open(&o, &r->state, &r->log, err));
     KL_TRY(kl__raft_log_replay(r->log, note_entry, r, err));
-    ret->last = r->found.base.at;
-    for (uint64_t i = r->last_index; i > 0 && r->last_index - i < LOOK_BACK && ret->last_write.len == 0; i--) {
+    ret->last = r->state.base.at;
+    for (uint64_t i = r->last_index; i > 0 && r->last_index - i < LAST_WRITE_SEARCH && ret->last_write.len == 0; i--) {
         if (kl__raft_log_read(r->log, i, &e, 1) == 0) {
             break;
         }
@@ -195,9 +194,9 @@ static enum kl_rc read_log(struct recovery *r, struct kl_recovered *ret, struct 
 
 /* Encodes a membership with this node as the only voter. Tombstones of removed members are preserved. */
 static void encode_alone(const struct recovery *r, struct kl_buf *out) {
-    struct kl__member old[KL__MAX_MEMBERS], list[KL__MAX_MEMBERS] = {{.id = r->identity.id, .votes = true}};
+    struct kl__member old[KL__MAX_MEMBERS], list[KL__MAX_MEMBERS] = {{.id = r->identity.id, .is_voter = true}};
     size_t n_old = 0, n = 1;
-    kl__members_decode(kl_buf_view(&r->found.base.members), old, &n_old);
+    kl__members_decode(kl_buf_view(&r->state.base.members), old, &n_old);
     for (size_t i = 0; i < n_old && n < KL__MAX_MEMBERS; i++) {
         if (old[i].removed && (old[i].id & KL__NODE_MAX) != r->o->self.node) {
             list[n++] = old[i];
@@ -209,12 +208,12 @@ static void encode_alone(const struct recovery *r, struct kl_buf *out) {
 /* Saves the next incarnation, then appends the single-node membership at `index` in a new term and syncs it. */
 static enum kl_rc begin_incarnation(struct recovery *r, uint64_t index, struct kl_err *err) {
     struct kl__incarnation *i = &r->identity.incarnation;
-    const struct kl_position at = {index, r->found.term + 1};
+    const struct kl_position at = {index, r->state.term + 1};
     struct kl_buf members = {0};
     uint32_t random;
     kl_random_bytes(&random, sizeof random);
     *i = (struct kl__incarnation){i->number + 1, (uint64_t)kl__cluster_of(i) << 32 | random};
-    KL_TRY(kl__identity_save(r->o->folder, r->o->cluster_id, &r->identity, err));
+    KL_TRY(kl__identity_save(r->o->dir, r->o->cluster_id, &r->identity, err));
     encode_alone(r, &members);
     struct kl__entry *e = kl__entry_new(KL__ENTRY_MEMBERS, at, &members);
     /* persist the term first, since no entry may have a higher term than the log */
@@ -230,15 +229,15 @@ static enum kl_rc begin_incarnation(struct recovery *r, uint64_t index, struct k
 
 enum kl_rc kl_cluster_recover(const struct kl_cluster_options *o, struct kl_recovered *ret, struct kl_err *err) {
     struct recovery r = {.o = o};
-    kl_autofree char *member = kl_xprintf("%s/member", o->folder);
+    kl_autofree char *member = kl_xprintf("%s/member", o->dir);
     if (kl_path_exists(member)) {
-        KL_TRY(kl__identity_load(o->folder, o->cluster_id, o->self.node, &r.identity, err));
+        KL_TRY(kl__identity_load(o->dir, o->cluster_id, o->self.node, &r.identity, err));
     }
-    KL_TRY(kl__identity_check_retired(o->folder, err));
+    KL_TRY(kl__identity_check_retired(o->dir, err));
     if (!r.identity.incarnation.number) {
         return kl_fail(err, KL_E_EXEC, "this node has never been in a cluster, so there is nothing to recover");
     }
-    if (kl_cluster_is_filled(o->folder)) {
+    if (kl_cluster_has_pending_snapshot(o->dir)) {
         return kl_fail(err, KL_E_EXEC,
             "this node has received a snapshot that is not installed yet: start and stop it once to install it");
     }
@@ -250,6 +249,6 @@ enum kl_rc kl_cluster_recover(const struct kl_cluster_options *o, struct kl_reco
     rc = rc == KL_OK ? begin_incarnation(&r, ret->last.index + 1, err) : rc;
     ret->incarnation = r.identity.incarnation.number;
     kl__raft_log_close(r.log);
-    kl_buf_deinit(&r.found.base.members);
+    kl_buf_deinit(&r.state.base.members);
     return rc;
 }

@@ -6,20 +6,20 @@
  *
  * A node of a different version may send more or fewer metrics. Runs on the cluster thread. */
 #include "cluster/members.h"
-#include "cluster/fill.h"
+#include "cluster/snapshot_transfer.h"
 
 #include <stdio.h>
 
 #define REPORT_MS 500
 
-#define FIGURE(name) offsetof(struct kl_cluster_report, name),
-static const size_t figures[] = {KL_CLUSTER_FIGURES(FIGURE)};
+#define METRIC_OFFSET(name) offsetof(struct kl_cluster_report, name),
+static const size_t metric_offsets[] = {KL_CLUSTER_METRICS(METRIC_OFFSET)};
 #define UNKNOWN(name) .name = -1,
-const struct kl_cluster_report kl_cluster_no_report = {KL_CLUSTER_FIGURES(UNKNOWN)};
+const struct kl_cluster_report kl_cluster_no_report = {KL_CLUSTER_METRICS(UNKNOWN)};
 
-static int64_t *figure_of(struct kl_cluster_report *r, size_t i) { return (int64_t *)((char *)r + figures[i]); }
+static int64_t *metric_at(struct kl_cluster_report *r, size_t i) { return (int64_t *)((char *)r + metric_offsets[i]); }
 
-void kl_cluster_tell(struct kl_cluster *c, const struct kl_cluster_report *r) {
+void kl_cluster_set_report(struct kl_cluster *c, const struct kl_cluster_report *r) {
     pthread_mutex_lock(&c->lock);
     c->own = *r;
     pthread_mutex_unlock(&c->lock);
@@ -27,9 +27,9 @@ void kl_cluster_tell(struct kl_cluster *c, const struct kl_cluster_report *r) {
 
 static void encode_report(struct kl_cluster_report *r, struct kl_buf *b) {
     const char *texts[] = {r->hostname, r->version, r->os, r->arch};
-    kl_buf_putc(b, (char)KL_LEN(figures));
-    for (size_t i = 0; i < KL_LEN(figures); i++) {
-        kl_buf_le64(b, (uint64_t)*figure_of(r, i));
+    kl_buf_putc(b, (char)KL_LEN(metric_offsets));
+    for (size_t i = 0; i < KL_LEN(metric_offsets); i++) {
+        kl_buf_le64(b, (uint64_t)*metric_at(r, i));
     }
     for (size_t i = 0; i < KL_LEN(texts); i++) {
         kl_buf_lstr(b, kl_slice_str(texts[i]));
@@ -58,9 +58,10 @@ static uint32_t compare_settings(const struct kl_cluster *c, struct kl_reader *i
     return other;
 }
 
-void kl_cluster_other_settings(const struct kl_cluster *c, const struct kl_cluster_member *m, struct kl_buf *names) {
+void kl_cluster_differing_settings(
+    const struct kl_cluster *c, const struct kl_cluster_member *m, struct kl_buf *names) {
     for (size_t i = 0, n = 0; i < c->n_settings; i++) {
-        if (m->other_settings >> i & 1) {
+        if (m->differing_settings >> i & 1) {
             kl_buf_printf(names, "%s%s", n++ ? ", " : "", c->settings[i].name);
         }
     }
@@ -68,16 +69,16 @@ void kl_cluster_other_settings(const struct kl_cluster *c, const struct kl_clust
 
 static void note_settings(struct kl_cluster *c, size_t peer, uint32_t other) {
     struct kl_buf names = {0};
-    if (other != c->other_settings[peer] && other != 0) {
-        kl_cluster_other_settings(c, &(struct kl_cluster_member){.other_settings = other}, &names);
+    if (other != c->differing_settings[peer] && other != 0) {
+        kl_cluster_differing_settings(c, &(struct kl_cluster_member){.differing_settings = other}, &names);
         kl_log_warn("cluster", "these settings must be the same on all nodes, but differ on node %u: %.*s",
             c->peers[peer].node, KL_FMT(kl_buf_view(&names)));
     }
-    c->other_settings[peer] = other;
+    c->differing_settings[peer] = other;
     kl_buf_deinit(&names);
 }
 
-static void take_text(struct kl_reader *in, char *out, size_t size) {
+static void read_string(struct kl_reader *in, char *out, size_t size) {
     struct kl_slice s = kl_read_lstr(in);
     snprintf(out, size, "%.*s", (int)KL_MIN(s.len, size), s.len > 0 ? s.ptr : "");
 }
@@ -87,14 +88,14 @@ static bool decode_report(struct kl_reader *in, struct kl_cluster_report *ret) {
     size_t n = kl_read_u8(in);
     for (size_t i = 0; i < n; i++) {
         int64_t value = (int64_t)kl_read_le64(in);
-        if (i < KL_LEN(figures)) {
-            *figure_of(ret, i) = value;
+        if (i < KL_LEN(metric_offsets)) {
+            *metric_at(ret, i) = value;
         }
     }
-    take_text(in, ret->hostname, sizeof ret->hostname);
-    take_text(in, ret->version, sizeof ret->version);
-    take_text(in, ret->os, sizeof ret->os);
-    take_text(in, ret->arch, sizeof ret->arch);
+    read_string(in, ret->hostname, sizeof ret->hostname);
+    read_string(in, ret->version, sizeof ret->version);
+    read_string(in, ret->os, sizeof ret->os);
+    read_string(in, ret->arch, sizeof ret->arch);
     return !in->failed;
 }
 
@@ -102,11 +103,11 @@ struct kl_cluster_report kl__node_own_report(struct kl_cluster *c, uint64_t comm
     pthread_mutex_lock(&c->lock);
     struct kl_cluster_report r = c->own;
     pthread_mutex_unlock(&c->lock);
-    r.fill_percent = KL_MAX(kl__fill_percent(c->fill), kl__node_waits_outside(c) ? 0 : -1);
+    r.transfer_percent = KL_MAX(kl__transfer_percent(c->transfer), kl__node_awaits_snapshot(c) ? 0 : -1);
     r.applied_index = (int64_t)atomic_load(&c->applied);
     r.durable_index = (int64_t)atomic_load(&c->durable);
     r.lag_entries = KL_MAX((int64_t)commit_index - r.applied_index, 0);
-    r.room = c->room;
+    r.room = c->space;
     r.clock_error_ms = c->clock_error_ms;
     return r;
 }
@@ -126,7 +127,7 @@ void kl__node_report(struct kl_cluster *c, int64_t now_ms) {
     kl_buf_deinit(&b);
 }
 
-void kl__node_take_report(struct kl_cluster *c, uint64_t from, struct kl_slice body) {
+void kl__node_on_report(struct kl_cluster *c, uint64_t from, struct kl_slice body) {
     struct kl_cluster_report r;
     struct kl_reader in;
     kl_reader_init(&in, body);
@@ -140,12 +141,12 @@ void kl__node_take_report(struct kl_cluster *c, uint64_t from, struct kl_slice b
 
 /* ---- derived status, for monitoring ---- */
 
-bool kl_cluster_is_heard(const struct kl_cluster_member *m) {
+bool kl_cluster_is_responsive(const struct kl_cluster_member *m) {
     return m->reachable && m->silent_ms < KL_CLUSTER_SILENT_MS;
 }
 
 int64_t kl_cluster_lag(const struct kl_cluster_state *s, const struct kl_cluster_member *m) {
-    if (kl_cluster_is_heard(m) && m->report.lag_entries >= 0) {
+    if (kl_cluster_is_responsive(m) && m->report.lag_entries >= 0) {
         return m->report.lag_entries; /* computed from an applied index and a commit index that were read together */
     }
     int64_t has = KL_MAX(m->report.applied_index, (int64_t)m->last_index);
@@ -154,10 +155,10 @@ int64_t kl_cluster_lag(const struct kl_cluster_state *s, const struct kl_cluster
 
 int kl_cluster_progress(const struct kl_cluster_state *s, const struct kl_cluster_member *m) {
     int64_t lag = kl_cluster_lag(s, m);
-    if (m->report.fill_percent >= 0) {
-        return (int)m->report.fill_percent;
+    if (m->report.transfer_percent >= 0) {
+        return (int)m->report.transfer_percent;
     }
-    int64_t max_lag = m->report.room == KL_ROOM_NONE ? 0 : KL_CLUSTER_BEHIND;
+    int64_t max_lag = m->report.room == KL_SPACE_NONE ? 0 : KL_CLUSTER_MAX_LAG;
     if (lag <= max_lag) {
         return -1;
     }
@@ -165,52 +166,54 @@ int kl_cluster_progress(const struct kl_cluster_state *s, const struct kl_cluste
 }
 
 const char *kl_cluster_status(const struct kl_cluster_state *s, const struct kl_cluster_member *m) {
-    if (!kl_cluster_is_heard(m)) {
+    if (!kl_cluster_is_responsive(m)) {
         return "offline";
     }
     if (kl_cluster_progress(s, m) >= 0) {
         return "catching_up";
     }
-    return m->votes ? "active" : "joining";
+    return m->is_voter ? "active" : "joining";
 }
 
 bool kl_cluster_is_active(const struct kl_cluster_state *s, const struct kl_cluster_member *m) {
-    return kl_cluster_is_heard(m) && kl_cluster_progress(s, m) < 0 && m->votes;
+    return kl_cluster_is_responsive(m) && kl_cluster_progress(s, m) < 0 && m->is_voter;
 }
 
-void kl_cluster_keep_running(const struct kl_cluster_state *s, const struct kl_cluster_member *m, struct kl_buf *why) {
+void kl_cluster_explain_stop_risk(
+    const struct kl_cluster_state *s, const struct kl_cluster_member *m, struct kl_buf *reason) {
     size_t voters = 0, others = 0;
     const struct kl_cluster_member *missing = NULL, *lacking = NULL;
-    if (!kl_cluster_is_heard(m) || !m->votes) {
+    if (!kl_cluster_is_responsive(m) || !m->is_voter) {
         return;
     }
     if (s->leader == 0) {
-        kl_buf_puts(why, "the cluster has no leader: wait until one is elected");
+        kl_buf_puts(reason, "the cluster has no leader: wait until one is elected");
         return;
     }
     for (size_t i = 0; i < s->n_members; i++) {
         const struct kl_cluster_member *x = &s->members[i];
-        bool is_current = kl_cluster_is_heard(x) && kl_cluster_progress(s, x) < 0 && x->report.room <= KL_ROOM_AMPLE;
-        voters += x->votes;
-        others += x->votes && x != m && is_current;
+        bool is_current =
+            kl_cluster_is_responsive(x) && kl_cluster_progress(s, x) < 0 && x->report.room <= KL_SPACE_AMPLE;
+        voters += x->is_voter;
+        others += x->is_voter && x != m && is_current;
         missing = x != m && !is_current ? x : missing;
-        lacking = x != m && kl_cluster_is_heard(x) && x->report.files_missing != 0 ? x : lacking;
+        lacking = x != m && kl_cluster_is_responsive(x) && x->report.files_missing != 0 ? x : lacking;
     }
     if (others <= voters / 2 && missing != NULL) {
         const char *problem = "is still catching up";
-        if (!kl_cluster_is_heard(missing)) {
+        if (!kl_cluster_is_responsive(missing)) {
             problem = "is not responding";
-        } else if (missing->report.room > KL_ROOM_AMPLE) {
+        } else if (missing->report.room > KL_SPACE_AMPLE) {
             problem = "has a full disk";
         }
-        kl_buf_printf(why, "node %u %s: stopping this node too would leave no quorum", missing->node, problem);
+        kl_buf_printf(reason, "node %u %s: stopping this node too would leave no quorum", missing->node, problem);
     } else if (others <= voters / 2) {
-        kl_buf_puts(
-            why, "stopping this node would leave no quorum: a cluster needs three voters to tolerate the loss of one");
+        kl_buf_puts(reason,
+            "stopping this node would leave no quorum: a cluster needs three voters to tolerate the loss of one");
     } else if (lacking != NULL && lacking->report.files_missing < 0) {
-        kl_buf_printf(why, "node %u has just started and has not yet checked for missing files", lacking->node);
+        kl_buf_printf(reason, "node %u has just started and has not yet checked for missing files", lacking->node);
     } else if (lacking != NULL) {
-        kl_buf_printf(why, "node %u is still missing %lld files that may exist only on this node", lacking->node,
+        kl_buf_printf(reason, "node %u is still missing %lld files that may exist only on this node", lacking->node,
             (long long)lacking->report.files_missing);
     }
 }
@@ -219,12 +222,12 @@ int64_t kl_cluster_quorum_silence_ms(const struct kl_cluster_state *s) {
     int64_t least = -1;
     for (size_t i = 0; i < s->n_members; i++) {
         int64_t silent_ms = s->members[i].silent_ms;
-        size_t voters = 0, heard = 0;
+        size_t voters = 0, responsive = 0;
         for (const struct kl_cluster_member *m = s->members; m < s->members + s->n_members; m++) {
-            voters += m->votes;
-            heard += m->votes && m->silent_ms >= 0 && m->silent_ms <= silent_ms;
+            voters += m->is_voter;
+            responsive += m->is_voter && m->silent_ms >= 0 && m->silent_ms <= silent_ms;
         }
-        least = silent_ms >= 0 && heard > voters / 2 && (least < 0 || silent_ms < least) ? silent_ms : least;
+        least = silent_ms >= 0 && responsive > voters / 2 && (least < 0 || silent_ms < least) ? silent_ms : least;
     }
     return least;
 }
@@ -232,13 +235,13 @@ int64_t kl_cluster_quorum_silence_ms(const struct kl_cluster_state *s) {
 /* ---- staleness of the local state; any thread ---- */
 
 int64_t kl_cluster_staleness_ms(const struct kl_cluster *c) {
-    int64_t fresh_ms = c->reads.fresh_ms;
-    return fresh_ms ? kl__now_ms() - fresh_ms + 1 : INT64_MAX; /* add 1 because both times are rounded down */
+    int64_t caught_up_ms = c->reads.caught_up_ms;
+    return caught_up_ms ? kl__now_ms() - caught_up_ms + 1 : INT64_MAX; /* add 1 because both times are rounded down */
 }
 
-int64_t kl_cluster_led_since_ms(struct kl_cluster *c) {
-    return kl_cluster_may_read(c) || kl_cluster_staleness_ms(c) < KL_CLUSTER_SILENT_MS ? c->led_since_ms : 0;
+int64_t kl_cluster_leader_since_ms(struct kl_cluster *c) {
+    return kl_cluster_has_lease(c) || kl_cluster_staleness_ms(c) < KL_CLUSTER_SILENT_MS ? c->leader_since_ms : 0;
 }
 
-void kl_cluster_tell_beside(struct kl_cluster *c, uint64_t number) { c->told_beside = number; }
-uint64_t kl_cluster_heard_beside(const struct kl_cluster *c) { return c->heard_beside; }
+void kl_cluster_set_relay_seq(struct kl_cluster *c, uint64_t number) { c->relay_seq = number; }
+uint64_t kl_cluster_leader_relay_seq(const struct kl_cluster *c) { return c->leader_relay_seq; }

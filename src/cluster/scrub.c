@@ -5,7 +5,7 @@
  * nodes, and snapshot_transfer.c deletes a downloaded one once log entries arrive.
  *
  * Runs on any thread that may block. */
-#include "cluster/fill.h"
+#include "cluster/snapshot_transfer.h"
 
 #include <stdlib.h>
 #include <unistd.h>
@@ -15,23 +15,23 @@
 void kl_cluster_scrub_begin(struct kl_cluster *c, uint64_t index) { kl__raft_log_seal(c->log, index); }
 
 static bool has_checkpoint(const struct kl_cluster *c) {
-    static const char *const folders[] = {"in", "out", "old"};
+    static const char *const dirs[] = {"in", "out", "old"};
     bool has = false;
-    for (size_t i = 0; i < KL_LEN(folders); i++) {
-        kl_autofree char *path = kl_xprintf("%s/%s", c->folder, folders[i]);
+    for (size_t i = 0; i < KL_LEN(dirs); i++) {
+        kl_autofree char *path = kl_xprintf("%s/%s", c->dir, dirs[i]);
         has = has || kl_path_exists(path);
     }
     return has;
 }
 
-enum kl_rc kl_cluster_scrub(struct kl_cluster *c, uint64_t index, const struct kl_until *until, struct kl_err *err) {
+enum kl_rc kl_cluster_scrub(struct kl_cluster *c, uint64_t index, const struct kl_deadline *until, struct kl_err *err) {
     kl_cluster_scrub_begin(c, index); /* repeat the call, since the server may have restarted in the meantime */
     kl__checkpoints_clear(c->checkpoints);
     while (kl__raft_log_scrubbed(c->log) < index || has_checkpoint(c)) {
-        enum kl_rc rc = kl_until_over(until);
+        enum kl_rc rc = kl_deadline_status(until);
         if (rc != KL_OK) {
             return kl_fail(err, rc, "the %s in \"%s\" cannot be removed yet",
-                has_checkpoint(c) ? "checkpoints" : "old log segments", c->folder);
+                has_checkpoint(c) ? "checkpoints" : "old log segments", c->dir);
         }
         usleep(POLL_MS * 1000);
     }

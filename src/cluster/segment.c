@@ -27,7 +27,8 @@ void kl__record_put(struct kl_buf *out, const struct kl__record *r, uint32_t seg
  * every byte offset after a torn record. */
 static bool may_be_record(const struct kl__record *r, uint16_t group) {
     bool is_entry = r->kind == KL__RECORD_ENTRY;
-    return r->kind >= KL__RECORD_ENTRY && r->kind <= KL__RECORD_CUT && group == 0 && (is_entry || r->bytes.len == 0) &&
+    return r->kind >= KL__RECORD_ENTRY && r->kind <= KL__RECORD_TRUNCATE && group == 0 &&
+           (is_entry || r->bytes.len == 0) &&
            (is_entry ? r->type >= KL__ENTRY_COMMAND && r->type <= KL__ENTRY_MEMBERS : r->type == 0);
 }
 
@@ -52,7 +53,7 @@ size_t kl__record_get(struct kl_slice from, uint32_t segment, struct kl__record 
     return length;
 }
 
-char *kl__segment_path(const char *folder, uint32_t segment) { return kl_xprintf("%s/log-%08x", folder, segment); }
+char *kl__segment_path(const char *dir, uint32_t segment) { return kl_xprintf("%s/log-%08x", dir, segment); }
 
 /* ---- extents ---- */
 
@@ -69,7 +70,7 @@ void kl__extents_add(struct kl__extents *x, uint64_t index, uint64_t from, uint6
     x->items[x->n++] = (struct kl__extent){index, index, from, to};
 }
 
-void kl__extents_cut(struct kl__extents *x, uint64_t index) {
+void kl__extents_truncate(struct kl__extents *x, uint64_t index) {
     while (x->n && x->items[x->n - 1].first >= index) {
         x->n--;
     }
@@ -78,7 +79,7 @@ void kl__extents_cut(struct kl__extents *x, uint64_t index) {
     }
 }
 
-void kl__extents_forget(struct kl__extents *x, uint64_t first) {
+void kl__extents_compact(struct kl__extents *x, uint64_t first) {
     size_t n = 0;
     while (n < x->n && x->items[n].last < first) {
         n++;
@@ -90,9 +91,9 @@ void kl__extents_forget(struct kl__extents *x, uint64_t first) {
 }
 
 uint64_t kl__extents_before(const struct kl__extents *x, uint64_t bytes) {
-    uint64_t behind = 0;
-    for (size_t i = x->n; i-- > 0; behind += x->items[i].to - x->items[i].from) {
-        if (behind >= bytes) {
+    uint64_t bytes_after = 0;
+    for (size_t i = x->n; i-- > 0; bytes_after += x->items[i].to - x->items[i].from) {
+        if (bytes_after >= bytes) {
             return x->items[i].last;
         }
     }

@@ -20,7 +20,7 @@
 
 #define KL__RECORD_BYTES 48 /* size of a record without its payload */
 
-enum kl__record_kind { KL__RECORD_ENTRY = 1, KL__RECORD_VOTE = 2, KL__RECORD_CUT = 3 };
+enum kl__record_kind { KL__RECORD_ENTRY = 1, KL__RECORD_VOTE = 2, KL__RECORD_TRUNCATE = 3 };
 struct kl__record {
     enum kl__record_kind kind;
     enum kl__entry_type type;
@@ -35,7 +35,7 @@ size_t kl__record_get(struct kl_slice from, uint32_t segment, struct kl__record 
 /* Combines a segment number and a byte offset into one ordered position. */
 static inline uint64_t kl__position(uint32_t segment, size_t offset) { return (uint64_t)segment << 32 | offset; }
 /* Returns the path of a segment file. The caller frees it. */
-char *kl__segment_path(const char *folder, uint32_t segment);
+char *kl__segment_path(const char *dir, uint32_t segment);
 
 /* A run of entries that are stored contiguously in one segment, about 64 KB long. */
 struct kl__extent {
@@ -48,9 +48,9 @@ struct kl__extents {
 };
 /* Records that the entry `index`, which must follow the last one, is stored between the positions `from` and `to`. */
 void kl__extents_add(struct kl__extents *x, uint64_t index, uint64_t from, uint64_t to);
-void kl__extents_cut(struct kl__extents *x, uint64_t index); /* Removes the entries from `index` on. */
+void kl__extents_truncate(struct kl__extents *x, uint64_t index); /* Removes the entries from `index` on. */
 /* Removes the extents that end before the entry `first`. */
-void kl__extents_forget(struct kl__extents *x, uint64_t first);
+void kl__extents_compact(struct kl__extents *x, uint64_t first);
 /* Returns the newest index that is followed by at least `bytes` of log, accurate to one extent, or 0 if there is
  * none. */
 uint64_t kl__extents_before(const struct kl__extents *x, uint64_t bytes);

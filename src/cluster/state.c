@@ -19,7 +19,7 @@ const struct kl_cluster_member *kl_cluster_find(const struct kl_cluster_state *s
 
 const struct kl_cluster_member *kl_cluster_leader(const struct kl_cluster_state *s) {
     for (size_t i = 0; i < s->n_members; i++) {
-        if (s->members[i].leads) {
+        if (s->members[i].is_leader) {
             return &s->members[i];
         }
     }
@@ -52,4 +52,4 @@ enum kl_rc kl__node_not_leader(struct kl_cluster *c, struct kl_err *err) {
                : kl_fail(err, KL_E_NOT_LEADER, "the cluster currently has no leader");
 }
 
-bool kl_cluster_may_read(const struct kl_cluster *c) { return kl__now_ms() < atomic_load(&c->lease_ms); }
+bool kl_cluster_has_lease(const struct kl_cluster *c) { return kl__now_ms() < atomic_load(&c->lease_ms); }

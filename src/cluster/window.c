@@ -8,7 +8,7 @@ void kl__window_init(struct kl__window *w, uint64_t first) {
 }
 
 void kl__window_deinit(struct kl__window *w) {
-    kl__window_cut(w, w->first);
+    kl__window_truncate(w, w->first);
     free(w->entries);
 }
 
@@ -32,15 +32,15 @@ void kl__window_add(struct kl__window *w, struct kl__entry *e) {
     w->bytes += kl__entry_bytes(e);
 }
 
-static void let_go(struct kl__window *w, uint64_t index) {
+static void release_entry(struct kl__window *w, uint64_t index) {
     struct kl__entry *e = kl__window_at(w, index);
     w->bytes -= kl__entry_bytes(e);
     kl__entry_unref(e);
 }
 
-void kl__window_cut(struct kl__window *w, uint64_t index) {
+void kl__window_truncate(struct kl__window *w, uint64_t index) {
     for (; w->last >= index && w->last >= w->first; w->last--) {
-        let_go(w, w->last);
+        release_entry(w, w->last);
     }
     if (w->last >= index) { /* the truncation starts before the first cached entry */
         w->first = index;
@@ -50,6 +50,6 @@ void kl__window_cut(struct kl__window *w, uint64_t index) {
 
 void kl__window_shrink(struct kl__window *w, uint64_t last, size_t bytes) {
     for (; w->bytes > bytes && w->first <= KL_MIN(last, w->last); w->first++) {
-        let_go(w, w->first);
+        release_entry(w, w->first);
     }
 }

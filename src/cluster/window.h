@@ -16,7 +16,7 @@ void kl__window_init(struct kl__window *w, uint64_t first);
 void kl__window_deinit(struct kl__window *w);
 /* Appends the entry with index last + 1, and takes a reference to it. */
 void kl__window_add(struct kl__window *w, struct kl__entry *e);
-void kl__window_cut(struct kl__window *w, uint64_t index); /* Removes the entries from `index` on. */
+void kl__window_truncate(struct kl__window *w, uint64_t index); /* Removes the entries from `index` on. */
 /* Evicts the oldest entries, up to index `last`, until the remaining ones use at most `bytes`. */
 void kl__window_shrink(struct kl__window *w, uint64_t last, size_t bytes);
 /* Returns the entry at `index`, which must be between first and last. Does not add a reference. */

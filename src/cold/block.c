@@ -18,7 +18,7 @@ void kl_block_release(struct kl_block *b) {
         return;
     }
     kl_buf_deinit(&b->rows);
-    free(b->places);
+    free(b->entries);
     free(b);
 }
 
@@ -26,16 +26,16 @@ size_t kl_block_rows(const struct kl_block *b) { return b->n_rows; }
 
 struct kl_slice kl_block_row(const struct kl_block *b, size_t i, int64_t *ret_seq) {
     KL_ASSERT(i < b->n_rows);
-    size_t start = i > 0 ? b->places[i - 1].end : 0;
-    *ret_seq = b->places[i].seq;
-    return kl_slice(b->rows.data + start, b->places[i].end - start);
+    size_t start = i > 0 ? b->entries[i - 1].end : 0;
+    *ret_seq = b->entries[i].seq;
+    return kl_slice(b->rows.data + start, b->entries[i].end - start);
 }
 
 size_t kl_block_find(const struct kl_block *b, int64_t seq) {
     size_t from = 0, to = b->n_rows;
     while (from < to) {
         size_t middle = from + (to - from) / 2;
-        if (b->places[middle].seq < seq) {
+        if (b->entries[middle].seq < seq) {
             from = middle + 1;
         } else {
             to = middle;
@@ -44,7 +44,7 @@ size_t kl_block_find(const struct kl_block *b, int64_t seq) {
     return from;
 }
 
-size_t kl_block_bytes(const struct kl_block *b) { return sizeof(*b) + b->rows.cap + b->n_rows * sizeof(*b->places); }
+size_t kl_block_bytes(const struct kl_block *b) { return sizeof(*b) + b->rows.cap + b->n_rows * sizeof(*b->entries); }
 
 /* ---- the cache ---- */
 
@@ -119,8 +119,8 @@ struct kl_block *kl_cold__cache_put(
     size_t bytes = kl_block_bytes(b);
     pthread_mutex_lock(&c->lock);
     c->misses++;
-    struct kl_block *theirs = find(c, &b->key);
-    if (!theirs && bytes <= c->max_bytes) {
+    struct kl_block *existing = find(c, &b->key);
+    if (!existing && bytes <= c->max_bytes) {
         while (c->bytes + bytes > c->max_bytes) {
             drop_oldest(c);
         }
@@ -130,9 +130,9 @@ struct kl_block *kl_cold__cache_put(
         kl_block_ref(b);
     }
     pthread_mutex_unlock(&c->lock);
-    if (theirs) {
+    if (existing) {
         kl_block_release(b);
-        return theirs;
+        return existing;
     }
     return b;
 }

@@ -15,10 +15,10 @@ const struct kl_sink_col kl_cold__head[KL_COLD__FIRST] = {
 
 struct kl_cold *kl_cold_new(const struct kl_cold_options *o) {
     struct kl_cold *c = kl_xcalloc(1, sizeof(*c));
-    c->folders = kl_xcalloc(o->n_folders + 1, sizeof(*c->folders));
-    for (size_t i = 0; i < o->n_folders; i++) {
-        KL_ASSERT(o->folders[i][0] == '/');
-        c->folders[c->n_folders++] = kl_xstrdup(o->folders[i]);
+    c->directories = kl_xcalloc(o->n_directories + 1, sizeof(*c->directories));
+    for (size_t i = 0; i < o->n_directories; i++) {
+        KL_ASSERT(o->directories[i][0] == '/');
+        c->directories[c->n_directories++] = kl_xstrdup(o->directories[i]);
     }
     c->memory_bytes = o->memory_bytes ? o->memory_bytes : (size_t)256 << 20;
     pthread_mutex_init(&c->lock, NULL);
@@ -31,26 +31,26 @@ void kl_cold_free(struct kl_cold *c) {
     if (!c) {
         return;
     }
-    KL_ASSERT(c->n_lent == 0);
+    KL_ASSERT(c->n_borrowed == 0);
     while (c->n_idle > 0) {
         kl_duck_free(c->idle[--c->n_idle]);
     }
     kl_cold__cache_deinit(&c->cache);
     pthread_cond_destroy(&c->returned);
     pthread_mutex_destroy(&c->lock);
-    for (size_t i = 0; i < c->n_folders; i++) {
-        free(c->folders[i]);
+    for (size_t i = 0; i < c->n_directories; i++) {
+        free(c->directories[i]);
     }
-    free(c->folders);
+    free(c->directories);
     free(c);
 }
 
 enum kl_rc kl_cold__borrow(struct kl_cold *c, struct kl_duck **ret, struct kl_err *err) {
     pthread_mutex_lock(&c->lock);
-    while (c->n_lent == KL_COLD__INSTANCES) {
+    while (c->n_borrowed == KL_COLD__INSTANCES) {
         pthread_cond_wait(&c->returned, &c->lock);
     }
-    c->n_lent++;
+    c->n_borrowed++;
     struct kl_duck *d = c->n_idle > 0 ? c->idle[--c->n_idle] : NULL;
     pthread_mutex_unlock(&c->lock);
     if (d) {
@@ -59,20 +59,20 @@ enum kl_rc kl_cold__borrow(struct kl_cold *c, struct kl_duck **ret, struct kl_er
     }
     struct kl_duck_options options = {
         .memory_bytes = c->memory_bytes,
-        .folders = (const char *const *)c->folders,
-        .n_folders = c->n_folders,
-        .copies = true,
+        .directories = (const char *const *)c->directories,
+        .n_directories = c->n_directories,
+        .copy_only = true,
     };
     enum kl_rc rc = kl_duck_new(&options, ret, err);
     if (rc != KL_OK) {
-        kl_cold__give_back(c, NULL);
+        kl_cold__return(c, NULL);
     }
     return rc;
 }
 
-void kl_cold__give_back(struct kl_cold *c, struct kl_duck *d) {
+void kl_cold__return(struct kl_cold *c, struct kl_duck *d) {
     pthread_mutex_lock(&c->lock);
-    c->n_lent--;
+    c->n_borrowed--;
     if (d) {
         c->idle[c->n_idle++] = d;
     }

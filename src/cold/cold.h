@@ -65,8 +65,8 @@ bool kl_segment_column(
 /* ---- writing and reading ---- */
 struct kl_cold;
 struct kl_cold_options {
-    const char *const *folders; /* absolute paths of the only directories under which files may be accessed */
-    size_t n_folders;
+    const char *const *directories; /* absolute paths of the only directories under which files may be accessed */
+    size_t n_directories;
     size_t memory_bytes; /* memory limit of one DuckDB instance; 0 means 256 MiB */
     size_t cache_bytes;  /* size of the block cache; with 0, a block is freed as soon as its last user releases it */
 };
@@ -132,7 +132,7 @@ struct kl_cold_stats {
 /* Gets the size and the hit and miss counters of the block cache. */
 void kl_cold_stats(struct kl_cold *c, struct kl_cold_stats *ret);
 
-/* ---- manifest.json, for users and external tools; see "Archived rows" in docs/sql.md ---- */
+/* ---- manifest.json, for users and external tools; see docs/concepts/storage-tiers.md ---- */
 struct kl_manifest {
     const struct kl_table *table;
     struct kl_slice user;              /* owner of the partition; empty for a SHARED table */

@@ -128,14 +128,14 @@ static bool read_deltas(struct kl_reader *r, int64_t *out, size_t n) {
 }
 
 /* Decodes the DELTA_LENGTH_BYTE_ARRAY encoding: delta-encoded lengths, followed by the concatenated bytes. */
-static bool read_texts(struct kl_reader *r, struct values *v) {
+static bool read_byte_arrays(struct kl_reader *r, struct values *v) {
     v->numbers[0] = 0;
     if (!read_deltas(r, v->numbers + 1, v->n)) {
         return false;
     }
-    int64_t end = 0, room = r->end - r->ptr;
+    int64_t end = 0, available = r->end - r->ptr;
     for (size_t i = 1; i <= v->n; i++) {
-        if (v->numbers[i] < 0 || v->numbers[i] > room - end) {
+        if (v->numbers[i] < 0 || v->numbers[i] > available - end) {
             return false;
         }
         v->numbers[i] = end += v->numbers[i];
@@ -173,7 +173,7 @@ static bool read_values(
     case INT64:
         return encoding == DELTA_BINARY_PACKED && read_deltas(r, v->numbers, v->n);
     case BYTE_ARRAY:
-        return encoding == DELTA_LENGTH_BYTE_ARRAY && read_texts(r, v);
+        return encoding == DELTA_LENGTH_BYTE_ARRAY && read_byte_arrays(r, v);
     case FLOAT:
     case DOUBLE:
         return encoding == BYTE_STREAM_SPLIT && read_split(r, v, physical == FLOAT ? 4 : 8, arena);
@@ -249,7 +249,8 @@ static bool read_header(struct kl_reader *r, struct header *ret) {
     return is_data && !in.failed && !r->failed;
 }
 
-static bool unpack(struct kl_reader *r, const struct header *h, struct kl_arena *arena, struct kl_reader *ret) {
+static bool decompress_page(
+    struct kl_reader *r, const struct header *h, struct kl_arena *arena, struct kl_reader *ret) {
     struct kl_slice packed = kl_read_bytes(r, h->packed_bytes);
     char *page = r->failed || h->bytes > INT32_MAX ? NULL : kl_arena_alloc(arena, h->bytes + SLACK);
     if (!page || ZSTD_decompress(page, h->bytes, packed.ptr, packed.len) != h->bytes) {
@@ -301,7 +302,7 @@ static bool read_page(
     struct values v = {0};
     uint8_t *levels;
     if (!read_header(r, &h) || h.n_levels == 0 || h.n_levels / each > c->n_rows - first ||
-        !unpack(r, &h, arena, &page) || !read_rows(&page, c, h.n_levels, arena, &levels, &rows, &v.n) ||
+        !decompress_page(r, &h, arena, &page) || !read_rows(&page, c, h.n_levels, arena, &levels, &rows, &v.n) ||
         rows > c->n_rows - first) {
         return false;
     }
@@ -310,9 +311,9 @@ static bool read_page(
         return false;
     }
     for (size_t i = 0; i < rows; i++) {
-        bool there = levels[i] != 0 && v.n - at >= each;
-        c->vals[first + i] = there ? value_at(c->type, &v, at) : kl_val_null(c->type.id);
-        at += there ? each : 0;
+        bool has_value = levels[i] != 0 && v.n - at >= each;
+        c->vals[first + i] = has_value ? value_at(c->type, &v, at) : kl_val_null(c->type.id);
+        at += has_value ? each : 0;
     }
     *ret_rows = rows;
     return at == v.n;

@@ -62,7 +62,8 @@ struct sums {
 
 /* Adds a range of the file to the checksum of the whole file and, if `part` is set, to that of the current row
  * group. */
-static enum kl_rc add(const struct sums *sums, int fd, uint64_t from, uint64_t bytes, bool part, struct kl_err *err) {
+static enum kl_rc hash_range(
+    const struct sums *sums, int fd, uint64_t from, uint64_t bytes, bool part, struct kl_err *err) {
     char step[STEP_BYTES];
     while (bytes > 0) {
         size_t n = KL_MIN(bytes, sizeof(step));
@@ -78,24 +79,24 @@ static enum kl_rc add(const struct sums *sums, int fd, uint64_t from, uint64_t b
 }
 
 /* Computes the checksums of all row groups and of the whole file in one pass. */
-static enum kl_rc sum_up(const struct sums *sums, int fd, struct kl_slice footer, struct kl_segment_part *parts,
-    struct kl_segment *s, struct kl_err *err) {
+static enum kl_rc compute_checksums(const struct sums *sums, int fd, struct kl_slice footer,
+    struct kl_segment_part *parts, struct kl_segment *s, struct kl_err *err) {
     const char *entry = footer.ptr + footer.len - parts[s->n_groups].footer_bytes;
     for (size_t i = 0; i < s->n_groups; i++) {
         entry -= parts[i].footer_bytes;
     }
     uint64_t from = KL_COLD__MAGIC;
     XXH3_64bits_reset(sums->whole);
-    KL_TRY(add(sums, fd, 0, from, false, err));
+    KL_TRY(hash_range(sums, fd, 0, from, false, err));
     for (size_t i = 0; i < s->n_groups; i++) {
         XXH3_64bits_reset(sums->part);
-        KL_TRY(add(sums, fd, from, parts[i].bytes, true, err));
+        KL_TRY(hash_range(sums, fd, from, parts[i].bytes, true, err));
         XXH3_64bits_update(sums->part, entry, parts[i].footer_bytes);
         parts[i].checksum = XXH3_64bits_digest(sums->part);
         from += parts[i].bytes;
         entry += parts[i].footer_bytes;
     }
-    KL_TRY(add(sums, fd, from, s->bytes - from, false, err));
+    KL_TRY(hash_range(sums, fd, from, s->bytes - from, false, err));
     s->checksum = XXH3_64bits_digest(sums->whole);
     return KL_OK;
 }
@@ -120,7 +121,7 @@ static enum kl_rc describe(int fd, struct kl_arena *arena, struct kl_segment *s,
     KL_TRY(kl_cold__read_footer(kl_slice(footer, len), start, arena, s, &parts, err));
     struct sums sums = {XXH3_createState(), XXH3_createState()};
     KL_ASSERT(sums.whole && sums.part);
-    enum kl_rc rc = sum_up(&sums, fd, kl_slice(footer, len), parts, s, err);
+    enum kl_rc rc = compute_checksums(&sums, fd, kl_slice(footer, len), parts, s, err);
     XXH3_freeState(sums.whole);
     XXH3_freeState(sums.part);
     return rc;
@@ -141,16 +142,16 @@ enum kl_rc kl_cold__seal(const char *file, struct kl_arena *arena, struct kl_seg
 
 /* ---- reading a row group ---- */
 
-static enum kl_rc check_size(uint64_t have, uint64_t want, struct kl_err *err) {
-    if (have != want) {
-        return kl_fail(
-            err, KL_E_CORRUPT, "the file has %llu bytes, not %llu", (unsigned long long)have, (unsigned long long)want);
+static enum kl_rc check_size(uint64_t actual, uint64_t expected, struct kl_err *err) {
+    if (actual != expected) {
+        return kl_fail(err, KL_E_CORRUPT, "the file has %llu bytes, not %llu", (unsigned long long)actual,
+            (unsigned long long)expected);
     }
     return KL_OK;
 }
 
-static enum kl_rc check_sum(uint64_t have, uint64_t want, struct kl_err *err) {
-    return have == want ? KL_OK : kl_fail(err, KL_E_CORRUPT, "the file is corrupt: checksum mismatch");
+static enum kl_rc check_sum(uint64_t actual, uint64_t expected, struct kl_err *err) {
+    return actual == expected ? KL_OK : kl_fail(err, KL_E_CORRUPT, "the file is corrupt: checksum mismatch");
 }
 
 enum kl_rc kl_cold__read_group(
@@ -184,14 +185,14 @@ enum kl_rc kl_cold__read_group(
 
 /* ---- verifying a whole file ---- */
 
-static enum kl_rc verify(int fd, uint64_t bytes, uint64_t want, struct kl_err *err) {
+static enum kl_rc verify(int fd, uint64_t bytes, uint64_t expected, struct kl_err *err) {
     struct sums sums = {.whole = XXH3_createState()};
     KL_ASSERT(sums.whole);
     XXH3_64bits_reset(sums.whole);
-    enum kl_rc rc = add(&sums, fd, 0, bytes, false, err);
-    uint64_t have = XXH3_64bits_digest(sums.whole);
+    enum kl_rc rc = hash_range(&sums, fd, 0, bytes, false, err);
+    uint64_t actual = XXH3_64bits_digest(sums.whole);
     XXH3_freeState(sums.whole);
-    return rc == KL_OK ? check_sum(have, want, err) : rc;
+    return rc == KL_OK ? check_sum(actual, expected, err) : rc;
 }
 
 enum kl_rc kl_cold_verify(const struct kl_segment *s, const char *file, struct kl_err *err) {

@@ -16,18 +16,18 @@ struct kl_cold__cache {
     uint64_t hits, misses;
 };
 struct kl_cold {
-    char **folders; /* directories that DuckDB may access; immutable after kl_cold_new */
-    size_t n_folders, memory_bytes;
+    char **directories; /* directories that DuckDB may access; immutable after kl_cold_new */
+    size_t n_directories, memory_bytes;
     pthread_mutex_t lock;
     pthread_cond_t returned;
     struct kl_duck *idle[KL_COLD__INSTANCES]; /* the idle instances and the two counters below are protected by lock */
-    size_t n_idle, n_lent;
+    size_t n_idle, n_borrowed;
     struct kl_cold__cache cache;
 };
 /* Gets an idle DuckDB instance or creates one. Blocks while KL_COLD__INSTANCES instances are in use. */
 enum kl_rc kl_cold__borrow(struct kl_cold *c, struct kl_duck **ret, struct kl_err *err);
 /* Returns a borrowed instance to the pool. `d` is NULL if creating the instance failed. */
-void kl_cold__give_back(struct kl_cold *c, struct kl_duck *d);
+void kl_cold__return(struct kl_cold *c, struct kl_duck *d);
 
 /* The system columns that precede the table's columns in a file. */
 enum { KL_COLD__SEQ, KL_COLD__DELETED, KL_COLD__ORIGIN, KL_COLD__PREV, KL_COLD__FIRST };
@@ -94,10 +94,10 @@ struct kl_block {
     _Atomic uint32_t refs; /* reference count; the cache holds one reference while the block is cached */
     struct kl_buf rows;
     size_t n_rows;
-    struct kl_cold__place {
+    struct kl_cold__row_entry {
         int64_t seq;
         size_t end; /* end offset of the row's bytes in `rows` */
-    } * places;
+    } * entries;
     struct kl_block *newer, *older; /* LRU list links; these and `key` are protected by the cache's lock */
     struct kl_cold__key key;
 };

@@ -58,7 +58,7 @@ static struct kl_sink_col column_at(const struct kl_table_version *v, size_t i) 
     return c ? (struct kl_sink_col){.name = kl_slice_str(c->name), .type = c->type} : kl_cold__head[i];
 }
 
-struct reading {
+struct group_reader {
     const struct kl_table_version *version;
     struct kl_cold__group group;
     struct kl_arena arena; /* holds the decompressed pages */
@@ -66,29 +66,29 @@ struct reading {
     struct kl_val *vals; /* values in column-major order, followed by scratch space for one row */
 };
 
-static enum kl_rc other_columns(const struct reading *r, struct kl_err *err) {
+static enum kl_rc fail_column_mismatch(const struct group_reader *r, struct kl_err *err) {
     return kl_fail(
         err, KL_E_CORRUPT, "the columns of the file do not match version %u of the table", r->version->version);
 }
 
-static enum kl_rc damaged_entry(struct kl_err *err) {
+static enum kl_rc fail_corrupt_entry(struct kl_err *err) {
     return kl_fail(err, KL_E_CORRUPT, "the row group's entry in the footer is corrupt");
 }
 
-static enum kl_rc read_column(struct reading *r, const struct chunk *c, size_t i, struct kl_err *err) {
+static enum kl_rc read_column(struct group_reader *r, const struct chunk *c, size_t i, struct kl_err *err) {
     struct kl_sink_col col = column_at(r->version, i);
     if (!kl_slice_eq(c->name, col.name) || c->physical != kl_cold__physical(col.type)) {
-        return other_columns(r, err);
+        return fail_column_mismatch(r, err);
     }
-    uint64_t from = c->at - r->group.at, room = r->group.pages.len;
+    uint64_t from = c->at - r->group.at, available = r->group.pages.len;
     struct kl_cold__column column = {.type = col.type, .n_rows = r->n_rows, .vals = r->vals + i * r->n_rows};
-    bool ok = c->codec == ZSTD_CODEC && c->at >= r->group.at && from <= room && c->bytes <= room - from &&
+    bool ok = c->codec == ZSTD_CODEC && c->at >= r->group.at && from <= available && c->bytes <= available - from &&
               kl_cold__read_column(&column, kl_slice(r->group.pages.ptr + from, c->bytes), &r->arena);
     return ok ? KL_OK : kl_fail(err, KL_E_CORRUPT, "cannot read column \"%.*s\"", KL_FMT(col.name));
 }
 
 /* Parses the row group's footer entry and decodes all columns into r->vals, which the caller frees. */
-static enum kl_rc read_columns(struct reading *r, struct kl_err *err) {
+static enum kl_rc read_columns(struct group_reader *r, struct kl_err *err) {
     struct kl_thrift_field f = {0};
     struct kl_reader entry;
     unsigned type;
@@ -100,16 +100,16 @@ static enum kl_rc read_columns(struct reading *r, struct kl_err *err) {
     kl_thrift__enter(&entry, &f, 3, KL_THRIFT_I64);
     r->n_rows = kl_thrift__size(&entry);
     if (entry.failed || type != KL_THRIFT_STRUCT || r->n_rows == 0 || r->n_rows > KL_COLD_GROUP_ROWS) {
-        return damaged_entry(err);
+        return fail_corrupt_entry(err);
     }
     if (n != r->n_cols) {
-        return other_columns(r, err);
+        return fail_column_mismatch(r, err);
     }
     r->vals = kl_xmalloc((r->n_rows + 1) * r->n_cols * sizeof(*r->vals));
     for (size_t i = 0; i < r->n_cols; i++) {
         struct chunk c;
         if (!read_chunk(&columns, &c)) {
-            return damaged_entry(err);
+            return fail_corrupt_entry(err);
         }
         KL_TRY(read_column(r, &c, i, err));
     }
@@ -118,7 +118,7 @@ static enum kl_rc read_columns(struct reading *r, struct kl_err *err) {
 
 /* ---- encoding rows ---- */
 
-static bool read_head(const struct reading *r, const struct kl_val *vals, struct kl_row_head *ret) {
+static bool read_head(const struct group_reader *r, const struct kl_val *vals, struct kl_row_head *ret) {
     const struct kl_val *seq = &vals[KL_COLD__SEQ], *deleted = &vals[KL_COLD__DELETED];
     const struct kl_val *origin = &vals[KL_COLD__ORIGIN], *prev = &vals[KL_COLD__PREV];
     *ret = (struct kl_row_head){
@@ -133,19 +133,19 @@ static bool read_head(const struct reading *r, const struct kl_val *vals, struct
 }
 
 /* Encodes the decoded columns as rows of the block, checking that the _seq values ascend. */
-static enum kl_rc make_rows(const struct reading *r, struct kl_block *b, struct kl_err *err) {
+static enum kl_rc encode_rows(const struct group_reader *r, struct kl_block *b, struct kl_err *err) {
     struct kl_val *vals = r->vals + r->n_rows * r->n_cols;
-    b->places = kl_xmalloc(r->n_rows * sizeof(*b->places));
+    b->entries = kl_xmalloc(r->n_rows * sizeof(*b->entries));
     for (size_t i = 0; i < r->n_rows; i++) {
         struct kl_row_head head;
         for (size_t c = 0; c < r->n_cols; c++) {
             vals[c] = r->vals[c * r->n_rows + i];
         }
-        if (!read_head(r, vals, &head) || (i > 0 && b->places[i - 1].seq >= head.seq)) {
+        if (!read_head(r, vals, &head) || (i > 0 && b->entries[i - 1].seq >= head.seq)) {
             return kl_fail(err, KL_E_CORRUPT, "row %lld is corrupt", (long long)vals[KL_COLD__SEQ].i);
         }
         KL_TRY(kl_row_encode(&r->version->layout, &head, vals + KL_COLD__FIRST, &b->rows, err));
-        b->places[b->n_rows++] = (struct kl_cold__place){head.seq, b->rows.len};
+        b->entries[b->n_rows++] = (struct kl_cold__row_entry){head.seq, b->rows.len};
     }
     /* shrink the buffer, because a block can stay in the cache for a long time */
     b->rows.data = kl_xrealloc(b->rows.data, b->rows.len);
@@ -165,7 +165,7 @@ static struct kl_block *new_block(void) {
 /* Reads a row group from a file into a new block, which the caller releases. */
 static enum kl_rc read_group(const struct kl_table *table, const struct kl_segment *s, const char *file, size_t group,
     struct kl_block **ret, struct kl_err *err) {
-    struct reading r = {.version = kl_cold__version(table, s->schema_version)};
+    struct group_reader r = {.version = kl_cold__version(table, s->schema_version)};
     if (!r.version) {
         return kl_fail(err, KL_E_CORRUPT, "the table has no version %u", s->schema_version);
     }
@@ -174,8 +174,8 @@ static enum kl_rc read_group(const struct kl_table *table, const struct kl_segme
     r.n_cols = KL_COLD__FIRST + r.version->n_cols;
     kl_arena_init(&r.arena, BLOCK_BYTES_MAX);
     enum kl_rc rc = read_columns(&r, err);
-    rc = rc == KL_OK ? make_rows(&r, b, err) : rc;
-    if (rc == KL_OK && b->places[b->n_rows - 1].seq != s->group_ends[group]) {
+    rc = rc == KL_OK ? encode_rows(&r, b, err) : rc;
+    if (rc == KL_OK && b->entries[b->n_rows - 1].seq != s->group_ends[group]) {
         rc = kl_fail(err, KL_E_CORRUPT, "rows are missing");
     }
     kl_arena_deinit(&r.arena);

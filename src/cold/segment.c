@@ -109,11 +109,11 @@ static enum kl_rc decode_cols(struct kl_reader *r, struct kl_arena *arena, struc
     }
     uint64_t id = 0;
     for (size_t i = 0; i < s->n_cols; i++) {
-        uint64_t more = kl_read_varint(r);
-        if (more == 0 || more > UINT32_MAX - id || !decode_col(r, &cols[i]) || cols[i].nulls > s->rows) {
+        uint64_t delta = kl_read_varint(r);
+        if (delta == 0 || delta > UINT32_MAX - id || !decode_col(r, &cols[i]) || cols[i].nulls > s->rows) {
             return KL_E_CORRUPT;
         }
-        id += more;
+        id += delta;
         cols[i].column_id = (uint32_t)id;
     }
     s->cols = cols;
@@ -133,22 +133,22 @@ static enum kl_rc decode_parts(struct kl_reader *r, struct kl_arena *arena, stru
         return KL_E_TOO_LARGE;
     }
     int64_t at = s->first_seq;
-    uint64_t room = s->bytes; /* parts do not overlap, so their total size cannot exceed the file size */
+    uint64_t remaining = s->bytes; /* parts do not overlap, so their total size cannot exceed the file size */
     for (size_t i = 0; i <= s->n_groups; i++) {
         if (i < s->n_groups) {
-            uint64_t more = kl_read_varint(r);
-            if (more > (uint64_t)(s->last_seq - at) || (more == 0 && i > 0)) {
+            uint64_t delta = kl_read_varint(r);
+            if (delta > (uint64_t)(s->last_seq - at) || (delta == 0 && i > 0)) {
                 return KL_E_CORRUPT;
             }
-            ends[i] = at += (int64_t)more;
+            ends[i] = at += (int64_t)delta;
         }
         parts[i].bytes = kl_read_varint(r);
         parts[i].footer_bytes = kl_read_varint(r);
         parts[i].checksum = kl_read_le64(r);
-        if (parts[i].bytes == 0 || parts[i].bytes > room || parts[i].footer_bytes > room - parts[i].bytes) {
+        if (parts[i].bytes == 0 || parts[i].bytes > remaining || parts[i].footer_bytes > remaining - parts[i].bytes) {
             return KL_E_CORRUPT;
         }
-        room -= parts[i].bytes + parts[i].footer_bytes;
+        remaining -= parts[i].bytes + parts[i].footer_bytes;
     }
     s->group_ends = ends;
     s->parts = parts;

@@ -15,7 +15,7 @@ void kl_cold__stats_init(struct kl_cold__stats *s, struct kl_type type) {
     s->min = s->max = kl_val_null(type.id);
 }
 
-static void keep(struct kl_val *bound, char *bytes, struct kl_slice s) {
+static void set_bound(struct kl_val *bound, char *bytes, struct kl_slice s) {
     if (s.len > 0) {
         memcpy(bytes, s.ptr, s.len);
     }
@@ -30,10 +30,10 @@ static void add_bytes(struct kl_cold__stats *s, const struct kl_val *v) {
     int low = s->any ? kl_slice_cmp(head, kl_val_slice(&s->min)) : -1;
     int high = s->any ? kl_slice_cmp(head, kl_val_slice(&s->max)) : 1;
     if (low < 0) {
-        keep(&s->min, s->min_bytes, head);
+        set_bound(&s->min, s->min_bytes, head);
     }
     if (high > 0) {
-        keep(&s->max, s->max_bytes, head);
+        set_bound(&s->max, s->max_bytes, head);
     }
     s->min_cut = low < 0 ? cut : s->min_cut || (low == 0 && cut);
     s->max_cut = high > 0 ? cut : s->max_cut || (high == 0 && cut);
@@ -84,12 +84,12 @@ static bool raise_text(char *s, uint32_t *len) {
         uint32_t code;
         kl_utf8_char(kl_slice(s + at, *len - at), &code);
         code = code == 0xD7FF ? 0xE000 : code + 1; /* skip the surrogate range */
-        struct kl_buf room = kl_buf_on(s + at, KL_COLD_BOUND_BYTES + 1 - at);
+        struct kl_buf tail = kl_buf_on(s + at, KL_COLD_BOUND_BYTES + 1 - at);
         *len = (uint32_t)at;
         if (code <= 0x10FFFF) {
-            kl_utf8_put(&room, code);
-            if (!room.failed) {
-                *len += (uint32_t)room.len;
+            kl_utf8_put(&tail, code);
+            if (!tail.failed) {
+                *len += (uint32_t)tail.len;
                 return true;
             }
         }
@@ -109,7 +109,7 @@ static bool raise_bytes(char *s, uint32_t *len) {
 }
 
 /* Turns truncated text or bytes prefixes into valid bounds. The maximum becomes NULL if there is no upper bound. */
-static void close_bytes(struct kl_cold__stats *s) {
+static void finish_bounds(struct kl_cold__stats *s) {
     bool text = s->type.id == KL_T_TEXT;
     if (text && s->min_cut) {
         s->min.len = whole_chars(s->min_bytes, s->min.len);
@@ -129,7 +129,7 @@ static void close_bytes(struct kl_cold__stats *s) {
 bool kl_cold__stats_end(
     struct kl_cold__stats *s, uint32_t column_id, struct kl_arena *arena, struct kl_segment_col *ret) {
     if (s->any && is_bytes(s->type.id)) {
-        close_bytes(s);
+        finish_bounds(s);
     }
     ret->column_id = column_id;
     ret->nulls = s->nulls;

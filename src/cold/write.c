@@ -11,7 +11,7 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-struct notes {
+struct collector {
     struct kl_source base;
     const struct kl_cold_write *w;
     struct kl_cold__stats *stats; /* one element per column of the table */
@@ -23,7 +23,7 @@ struct notes {
 
 /* Replaces default lineage values with NULL, which takes no space in Parquet. An origin of 0 is kept in a tombstone,
  * where it has a meaning (store.h). Returns false if the lineage is inconsistent with the row's _seq. */
-static bool shorten_lineage(struct kl_val *row) {
+static bool normalize_lineage(struct kl_val *row) {
     int64_t seq = row[KL_COLD__SEQ].i;
     struct kl_val *origin = &row[KL_COLD__ORIGIN], *prev = &row[KL_COLD__PREV];
     origin->null = origin->null || (origin->i == 0 && !row[KL_COLD__DELETED].b) || origin->i == seq;
@@ -33,13 +33,13 @@ static bool shorten_lineage(struct kl_val *row) {
 
 /* Reads the next input row, validates its order and lineage, and adds it to the statistics. */
 static enum kl_rc next(struct kl_source *base, struct kl_val *row, struct kl_err *err) {
-    struct notes *n = (struct notes *)base;
+    struct collector *n = (struct collector *)base;
     KL_TRY(n->w->rows->next(n->w->rows, row, err));
     int64_t seq = row[KL_COLD__SEQ].i;
     if (seq < 0 || (n->rows > 0 && seq <= n->last_seq)) {
         return kl_fail(err, KL_E_CORRUPT, "row %lld comes after row %lld", (long long)seq, (long long)n->last_seq);
     }
-    if (!shorten_lineage(row)) {
+    if (!normalize_lineage(row)) {
         return kl_fail(err, KL_E_CORRUPT, "the lineage of row %lld is corrupt", (long long)seq);
     }
     for (size_t i = 0; i < n->w->table->n_cols; i++) {
@@ -57,13 +57,13 @@ static void leave_open(struct kl_source *base) {}
 
 static enum kl_rc open_rows(
     void *ctx, size_t scan, const unsigned *needed, size_t n, struct kl_source **ret, struct kl_err *err) {
-    struct notes *notes = ctx;
+    struct collector *collector = ctx;
     for (size_t i = 0; i < n; i++) {
         if (needed[i] != i) {
             return kl_fail(err, KL_E_INTERNAL, "the columns of a segment are out of order");
         }
     }
-    *ret = &notes->base;
+    *ret = &collector->base;
     return KL_OK;
 }
 
@@ -102,10 +102,10 @@ static void put_file(struct kl_buf *sql, const char *file) {
 }
 
 /* Writes all input rows to the file with a COPY statement on a borrowed DuckDB instance, and checks the row count. */
-static enum kl_rc copy_rows(struct kl_cold *c, struct notes *notes, struct kl_err *err) {
+static enum kl_rc copy_rows(struct kl_cold *c, struct collector *collector, struct kl_err *err) {
     struct kl_duck *d;
     KL_TRY(kl_cold__borrow(c, &d, err));
-    const struct kl_table *t = notes->w->table;
+    const struct kl_table *t = collector->w->table;
     struct kl_sink_col *cols = kl_xcalloc(KL_COLD__FIRST + t->n_cols, sizeof(*cols));
     memcpy(cols, kl_cold__head, sizeof(kl_cold__head));
     for (size_t i = 0; i < t->n_cols; i++) {
@@ -116,7 +116,7 @@ static enum kl_rc copy_rows(struct kl_cold *c, struct notes *notes, struct kl_er
     kl_buf_puts(&sql, "COPY (");
     kl_duck_copy_select(cols, KL_COLD__FIRST + t->n_cols, false, &sql);
     kl_buf_puts(&sql, ") TO ");
-    put_file(&sql, notes->w->file);
+    put_file(&sql, collector->w->file);
     kl_buf_puts(&sql, " (FORMAT parquet, PARQUET_VERSION V2, COMPRESSION zstd, COMPRESSION_LEVEL 2, ROW_GROUP_SIZE 1, "
                       "DICTIONARY_SIZE_LIMIT 0)");
     struct kl_duck_query q = {
@@ -124,13 +124,13 @@ static enum kl_rc copy_rows(struct kl_cold *c, struct notes *notes, struct kl_er
         .scans = &(struct kl_duck_scan){cols, KL_COLD__FIRST + t->n_cols},
         .n_scans = 1,
         .open = open_rows,
-        .ctx = notes,
-        .until.cancelled = notes->w->cancelled,
+        .ctx = collector,
+        .until.cancelled = collector->w->cancelled,
     };
     struct count count = {.base = {count_begin, count_row, count_end, count_message}};
     enum kl_rc rc = kl_duck_run(d, &q, &count.base, err);
-    kl_cold__give_back(c, d);
-    if (rc == KL_OK && count.rows != notes->rows) {
+    kl_cold__return(c, d);
+    if (rc == KL_OK && count.rows != collector->rows) {
         rc = kl_fail(err, KL_E_INTERNAL, "not every row was written");
     }
     free(cols);
@@ -141,19 +141,20 @@ static enum kl_rc copy_rows(struct kl_cold *c, struct notes *notes, struct kl_er
 /* ---- writing a segment ---- */
 
 /* Copies the collected counts and column statistics into the segment's metadata. */
-static enum kl_rc describe(struct notes *notes, struct kl_arena *arena, struct kl_segment *s, struct kl_err *err) {
-    const struct kl_table *t = notes->w->table;
+static enum kl_rc describe(
+    struct collector *collector, struct kl_arena *arena, struct kl_segment *s, struct kl_err *err) {
+    const struct kl_table *t = collector->w->table;
     struct kl_segment_col *cols = KL_ARENA_ARRAY(arena, struct kl_segment_col, t->n_cols);
     for (size_t i = 0; i < t->n_cols; i++) {
-        if (!cols || !kl_cold__stats_end(&notes->stats[i], t->cols[i].id, arena, &cols[i])) {
+        if (!cols || !kl_cold__stats_end(&collector->stats[i], t->cols[i].id, arena, &cols[i])) {
             return kl_fail(err, KL_E_TOO_LARGE, "the segment has too many columns");
         }
     }
-    s->first_seq = notes->first_seq;
-    s->last_seq = notes->last_seq;
+    s->first_seq = collector->first_seq;
+    s->last_seq = collector->last_seq;
     s->schema_version = t->version;
-    s->rows = notes->rows;
-    s->tombstones = notes->tombstones;
+    s->rows = collector->rows;
+    s->tombstones = collector->tombstones;
     s->cols = cols;
     s->n_cols = t->n_cols;
     return KL_OK;
@@ -162,14 +163,14 @@ static enum kl_rc describe(struct notes *notes, struct kl_arena *arena, struct k
 /* Writes and syncs the file, and fills in the segment's metadata. Returns KL_E_END if there are no rows. The caller
  * deletes the file after a failure. */
 static enum kl_rc write_segment(
-    struct kl_cold *c, struct notes *notes, struct kl_arena *arena, struct kl_segment *s, struct kl_err *err) {
-    const struct kl_cold_write *w = notes->w;
-    KL_TRY(copy_rows(c, notes, err));
-    if (notes->rows == 0) {
+    struct kl_cold *c, struct collector *collector, struct kl_arena *arena, struct kl_segment *s, struct kl_err *err) {
+    const struct kl_cold_write *w = collector->w;
+    KL_TRY(copy_rows(c, collector, err));
+    if (collector->rows == 0) {
         return KL_E_END;
     }
     KL_TRY(kl_cold__seal(w->file, arena, s, err));
-    KL_TRY(describe(notes, arena, s, err));
+    KL_TRY(describe(collector, arena, s, err));
     if (s->group_ends[s->n_groups - 1] != s->last_seq) {
         return kl_fail(err, KL_E_INTERNAL, "the last row group does not end with the last row");
     }
@@ -184,14 +185,14 @@ enum kl_rc kl_cold_write(struct kl_cold *c, const struct kl_cold_write *w, struc
     if (kl_path_exists(w->file)) {
         return kl_fail(err, KL_E_EXISTS, "file \"%s\" already exists", w->file);
     }
-    struct notes notes = {.base = {.next = next, .close = leave_open}, .w = w};
-    notes.stats = kl_xcalloc(w->table->n_cols + 1, sizeof(*notes.stats));
+    struct collector collector = {.base = {.next = next, .close = leave_open}, .w = w};
+    collector.stats = kl_xcalloc(w->table->n_cols + 1, sizeof(*collector.stats));
     for (size_t i = 0; i < w->table->n_cols; i++) {
-        kl_cold__stats_init(&notes.stats[i], w->table->cols[i].type);
+        kl_cold__stats_init(&collector.stats[i], w->table->cols[i].type);
     }
     struct kl_segment s = {0};
-    enum kl_rc rc = write_segment(c, &notes, arena, &s, err);
-    free(notes.stats);
+    enum kl_rc rc = write_segment(c, &collector, arena, &s, err);
+    free(collector.stats);
     if (rc == KL_OK) {
         *ret = s;
         return KL_OK;

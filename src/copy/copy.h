@@ -35,21 +35,21 @@ void kl_copy_open_text(struct kl_slice text, const char *name, uint64_t line, st
 void kl_copy_input_deinit(struct kl_copy_input *in);
 /* Makes space for n more bytes after `len`. Discards consumed input unless `keep` is set. Pointers into the buffer
  * become invalid. */
-void kl_copy_room(struct kl_copy_input *in, size_t n);
+void kl_copy_reserve(struct kl_copy_input *in, size_t n);
 /* Appends a chunk of input, and converts it to UTF-8 if an encoding is set. */
-void kl_copy_add(struct kl_copy_input *in, struct kl_slice piece);
+void kl_copy_add(struct kl_copy_input *in, struct kl_slice chunk);
 /* Maps an encoding name such as WIN1252 to iconv's name, which is a constant string, or to NULL for UTF-8. Returns
  * KL_E_INVALID_INPUT for an unknown name. Defined in decode.c. */
 enum kl_rc kl_copy_encoding(struct kl_slice name, const char **ret, struct kl_err *err);
 /* Sets the encoding of all input that is added from now on. `encoding` is a result of kl_copy_encoding. */
 enum kl_rc kl_copy_decode_from(struct kl_copy_input *in, const char *encoding, struct kl_err *err);
 /* Skips a UTF-8 byte order mark at the start of the input. */
-void kl_copy_skip_mark(struct kl_copy_input *in);
+void kl_copy_skip_bom(struct kl_copy_input *in);
 /* Reads more input. Returns KL_E_END at the end of the input, or KL_E_AGAIN if the caller must add more with
  * kl_copy_add. */
 enum kl_rc kl_copy_more(struct kl_copy_input *in, struct kl_err *err);
 /* Consumes n bytes, and updates the line number. */
-void kl_copy_pass(struct kl_copy_input *in, size_t n);
+void kl_copy_consume(struct kl_copy_input *in, size_t n);
 /* Finds the first line terminator at or after offset `from`, and stores its offset in *ret. Both offsets are relative
  * to `at`. If the input ends first, stores the remaining length. Reads more input as needed. */
 enum kl_rc kl_copy_line_end(struct kl_copy_input *in, size_t from, size_t *ret, struct kl_err *err);
@@ -89,7 +89,7 @@ size_t kl_copy_find_column(const struct kl_copy_columns *c, struct kl_slice name
 size_t kl_copy_match_column(const struct kl_copy_columns *c, struct kl_slice name, size_t hint);
 /* Converts a name from a file to a column name, such as order_date. A name without letters or digits becomes column_N,
  * where N is position + 1. The caller frees the result. */
-char *kl_copy_column_name(struct kl_slice name, size_t place);
+char *kl_copy_column_name(struct kl_slice name, size_t position);
 
 /* One parsed row. Its contents are valid until the next row is read. */
 struct kl_copy_row {
@@ -106,10 +106,10 @@ struct kl_copy_reader {
     char quote;                    /* quote character for CSV */
     const char *null_text;         /* the unquoted text that represents NULL */
     struct kl_copy_columns *names; /* the columns, with their types once these are known */
-    bool learns;                   /* for JSON: add a column for each unknown key */
+    bool discovers_columns;        /* for JSON: add a column for each unknown key */
     /* For JSON with fixed columns: maps exact and normalized names to 1-based indexes into `names`. */
-    struct kl_map places;
-    bool whole; /* return only the raw text of rows, without cells and with few checks */
+    struct kl_map column_index;
+    bool raw_only; /* return only the raw text of rows, without cells and with few checks */
     struct kl_copy_seen {
         size_t at, first_line, depth; /* in CSV, depth is the number of quotes so far */
         bool quoted;
@@ -142,7 +142,7 @@ bool kl_copy_count_digits(struct kl_slice text, int64_t *ret_whole, int64_t *ret
 
 /* ---- private to copy/ ---- */
 /* Converts a chunk to UTF-8 with the input's decoder, and appends it to the buffer. */
-void kl_copy__decode(struct kl_copy_input *in, struct kl_slice piece);
+void kl_copy__decode(struct kl_copy_input *in, struct kl_slice chunk);
 /* Frees a decoder. Accepts NULL. */
 void kl_copy__decoder_free(struct kl_copy_decoder *d);
 /* Detects the line terminator of the input, which must precede all other reading. Returns KL_E_AGAIN if more input must

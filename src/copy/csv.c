@@ -52,7 +52,7 @@ static const char *split_plain(struct kl_copy_reader *r, struct kl_slice record)
 
 /* Parses the cell at `at`, which may have quotes anywhere, and copies its unquoted text to *to. Returns the end of the
  * cell. */
-static const char *take_mixed(
+static const char *parse_escaped_cell(
     const struct kl_copy_reader *r, const char *at, const char *end, char **to, bool *ret_quoted) {
     bool inside = false;
     *ret_quoted = false;
@@ -71,7 +71,7 @@ static const char *take_mixed(
 
 /* Parses the cell at `at` without copying, if it has no quotes or only one enclosing pair. Returns the end of the cell,
  * or NULL if it needs unescaping. */
-static const char *take_whole(
+static const char *parse_simple_cell(
     const struct kl_copy_reader *r, const char *at, const char *end, struct kl_slice *ret, bool *ret_quoted) {
     *ret_quoted = at < end && *at == r->quote;
     const char *start = at + *ret_quoted;
@@ -91,14 +91,14 @@ static const char *split_quoted(struct kl_copy_reader *r, struct kl_slice record
     for (bool more = true; more && fault == NULL; at = next + 1) {
         struct kl_slice text;
         bool quoted;
-        next = take_whole(r, at, end, &text, &quoted);
+        next = parse_simple_cell(r, at, end, &text, &quoted);
         if (next == NULL) {
             to = to != NULL ? to : kl_arena_alloc(&r->arena, record.len + 1);
             if (to == NULL) {
                 return "row is longer than 16 MiB";
             }
             char *start = to;
-            next = take_mixed(r, at, end, &to, &quoted);
+            next = parse_escaped_cell(r, at, end, &to, &quoted);
             text = kl_slice(start, (size_t)(to - start));
         }
         fault = add_cell(r, text, quoted);
@@ -108,7 +108,7 @@ static const char *split_quoted(struct kl_copy_reader *r, struct kl_slice record
 }
 
 /* Reads the next record and splits it into cells. Skips empty lines unless there is exactly one column. */
-static enum kl_rc take_record(struct kl_copy_reader *r, struct kl_copy_row *ret, struct kl_err *err) {
+static enum kl_rc read_record(struct kl_copy_reader *r, struct kl_copy_row *ret, struct kl_err *err) {
     struct kl_copy_input *in = r->in;
     size_t end = 0;
     bool quotes = false, closed = true;
@@ -122,14 +122,14 @@ static enum kl_rc take_record(struct kl_copy_reader *r, struct kl_copy_row *ret,
         struct kl_slice raw = kl_slice(in->data + in->at, end);
         raw.len -= raw.len > 0 && raw.ptr[raw.len - 1] == '\r';
         *ret = (struct kl_copy_row){.line = in->line, .raw = raw};
-        kl_copy_pass(in, end + (in->at + end < in->len));
+        kl_copy_consume(in, end + (in->at + end < in->len));
         if (raw.len > 0 || (r->names != NULL && r->names->n == 1)) {
             break;
         }
     }
     if (!closed) {
         ret->fault = "unterminated quoted field";
-    } else if (r->whole) {
+    } else if (r->raw_only) {
         return KL_OK;
     } else if (!kl_utf8_valid(ret->raw)) {
         ret->fault = "row is not valid UTF-8";
@@ -142,7 +142,7 @@ static enum kl_rc take_record(struct kl_copy_reader *r, struct kl_copy_row *ret,
 /* Unless the delimiter is set, chooses the candidate that occurs most often in the first line. */
 enum kl_rc kl_copy_csv_delimiter(struct kl_copy_reader *r, struct kl_err *err) {
     static const char all[] = ",;\t|";
-    size_t end, most = 0;
+    size_t end, max_count = 0;
     KL_TRY(kl_copy__find_line_end(r, err));
     if (r->delimiter != '\0') {
         return KL_OK;
@@ -154,8 +154,8 @@ enum kl_rc kl_copy_csv_delimiter(struct kl_copy_reader *r, struct kl_err *err) {
         for (size_t i = 0; i < end; i++) {
             n += r->in->data[r->in->at + i] == *d;
         }
-        r->delimiter = n > most ? *d : r->delimiter;
-        most = KL_MAX(n, most);
+        r->delimiter = n > max_count ? *d : r->delimiter;
+        max_count = KL_MAX(n, max_count);
     }
     return KL_OK;
 }
@@ -163,7 +163,7 @@ enum kl_rc kl_copy_csv_delimiter(struct kl_copy_reader *r, struct kl_err *err) {
 enum kl_rc kl_copy_csv_header(struct kl_copy_reader *r, struct kl_err *err) {
     struct kl_copy_row row;
     KL_TRY(kl_copy_csv_delimiter(r, err));
-    enum kl_rc rc = take_record(r, &row, err);
+    enum kl_rc rc = read_record(r, &row, err);
     if (rc == KL_E_END) {
         return kl_fail(err, KL_E_INVALID_INPUT, "%s has no header line", r->in->name);
     }
@@ -178,8 +178,8 @@ enum kl_rc kl_copy_csv_header(struct kl_copy_reader *r, struct kl_err *err) {
 }
 
 enum kl_rc kl_copy__csv_next(struct kl_copy_reader *r, struct kl_copy_row *ret, struct kl_err *err) {
-    KL_TRY(take_record(r, ret, err));
-    ret->fault = ret->fault != NULL || r->whole ? ret->fault : kl_copy__check_count(r);
+    KL_TRY(read_record(r, ret, err));
+    ret->fault = ret->fault != NULL || r->raw_only ? ret->fault : kl_copy__check_count(r);
     ret->cells = r->cells;
     return KL_OK;
 }

@@ -8,8 +8,8 @@
 #include <iconv.h>
 #include <stdlib.h>
 
-#define NO_CHARACTER '\xff'
-#define PIECE 4096
+#define INVALID_BYTE '\xff'
+#define OUTPUT_STEP 4096
 #define CHARACTER_MAX 8 /* maximum bytes per character in any supported encoding */
 
 /* Maps PostgreSQL's encoding names to iconv's. Case and punctuation are ignored (win1252, WIN-1252), and the prefix
@@ -33,9 +33,9 @@ struct kl_copy_decoder {
     size_t n_tail;
 };
 
-static bool is_encoding(struct kl_slice given, const char *name) {
-    for (size_t i = 0; i < given.len; i++) {
-        char c = given.ptr[i];
+static bool is_encoding(struct kl_slice input, const char *name) {
+    for (size_t i = 0; i < input.len; i++) {
+        char c = input.ptr[i];
         if (c != '-' && c != '_' && c != ' ') {
             if ((c >= 'a' && c <= 'z' ? c - 32 : c) != *name || *name == '\0') {
                 return false;
@@ -93,10 +93,10 @@ static void decode(struct kl_copy_input *in, struct kl_slice text) {
     char *from = (char *)text.ptr;
     size_t left = text.len;
     while (left > 0) {
-        kl_copy_room(in, PIECE);
+        kl_copy_reserve(in, OUTPUT_STEP);
         char *to = in->data + in->len;
-        size_t room = in->cap - in->len - 1;
-        size_t rc = iconv(d->from, &from, &left, &to, &room);
+        size_t space = in->cap - in->len - 1;
+        size_t rc = iconv(d->from, &from, &left, &to, &space);
         in->len = (size_t)(to - in->data);
         if (rc != (size_t)-1 || errno == E2BIG) {
             continue;
@@ -106,22 +106,22 @@ static void decode(struct kl_copy_input *in, struct kl_slice text) {
             d->n_tail = left;
             return;
         }
-        in->data[in->len++] = NO_CHARACTER;
+        in->data[in->len++] = INVALID_BYTE;
         from++;
         left--;
     }
 }
 
-void kl_copy__decode(struct kl_copy_input *in, struct kl_slice piece) {
+void kl_copy__decode(struct kl_copy_input *in, struct kl_slice chunk) {
     struct kl_copy_decoder *d = in->decoder;
-    while (d->n_tail > 0 && piece.len > 0) { /* add one byte at a time until the pending character is complete */
+    while (d->n_tail > 0 && chunk.len > 0) { /* add one byte at a time until the pending character is complete */
         char text[CHARACTER_MAX + 1];
         size_t n = d->n_tail;
         memcpy(text, d->tail, n);
-        text[n] = piece.ptr[0];
-        piece = kl_slice_from(piece, 1);
+        text[n] = chunk.ptr[0];
+        chunk = kl_slice_from(chunk, 1);
         d->n_tail = 0;
         decode(in, kl_slice(text, n + 1));
     }
-    decode(in, piece);
+    decode(in, chunk);
 }

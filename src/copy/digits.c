@@ -63,16 +63,16 @@ static bool double_keeps(struct kl_slice text, const struct number *n) {
     if (n->n_significant <= DOUBLE_DIGITS && n->point > -DOUBLE_EXPONENT && n->point < DOUBLE_EXPONENT) {
         return true;
     }
-    char room[64];
-    struct kl_buf shown = kl_buf_on(room, sizeof(room));
+    char storage[64];
+    struct kl_buf shown = kl_buf_on(storage, sizeof(storage));
     struct kl_val v;
-    struct number again;
+    struct number reparsed;
     if (n->n_significant > DOUBLE_DIGITS_MAX || kl_val_parse(KL_TYPE(DOUBLE), text, NULL, &v, NULL) != KL_OK) {
         return false;
     }
     kl_val_to_text(&v, &shown);
-    return parse_number(kl_buf_view(&shown), &again) && again.point == n->point &&
-           memcmp(again.digits, n->digits, sizeof(n->digits)) == 0;
+    return parse_number(kl_buf_view(&shown), &reparsed) && reparsed.point == n->point &&
+           memcmp(reparsed.digits, n->digits, sizeof(n->digits)) == 0;
 }
 
 /* Returns true unless the seconds have a nonzero digit after the microseconds. */

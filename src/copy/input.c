@@ -14,7 +14,7 @@ void kl_copy_input_deinit(struct kl_copy_input *in) {
     kl_copy__decoder_free(in->decoder);
 }
 
-void kl_copy_room(struct kl_copy_input *in, size_t n) {
+void kl_copy_reserve(struct kl_copy_input *in, size_t n) {
     if (!in->keep && in->at > 0) {
         memmove(in->data, in->data + in->at, in->len - in->at);
         in->passed += in->at;
@@ -24,21 +24,21 @@ void kl_copy_room(struct kl_copy_input *in, size_t n) {
     KL_GROW(in->data, in->cap, in->len + n);
 }
 
-void kl_copy_add(struct kl_copy_input *in, struct kl_slice piece) {
+void kl_copy_add(struct kl_copy_input *in, struct kl_slice chunk) {
     if (in->decoder != NULL) {
-        kl_copy__decode(in, piece);
+        kl_copy__decode(in, chunk);
         return;
     }
-    kl_copy_room(in, piece.len + 1);
-    if (piece.len > 0) {
-        memcpy(in->data + in->len, piece.ptr, piece.len);
-        in->len += piece.len;
+    kl_copy_reserve(in, chunk.len + 1);
+    if (chunk.len > 0) {
+        memcpy(in->data + in->len, chunk.ptr, chunk.len);
+        in->len += chunk.len;
     }
 }
 
-void kl_copy_skip_mark(struct kl_copy_input *in) {
+void kl_copy_skip_bom(struct kl_copy_input *in) {
     if (in->at == 0 && kl_slice_starts_with(kl_slice(in->data, in->len), KL_S("\xef\xbb\xbf"))) {
-        kl_copy_pass(in, 3);
+        kl_copy_consume(in, 3);
     }
 }
 
@@ -53,7 +53,7 @@ enum kl_rc kl_copy_more(struct kl_copy_input *in, struct kl_err *err) {
     return in->ended ? KL_E_END : KL_OK;
 }
 
-void kl_copy_pass(struct kl_copy_input *in, size_t n) {
+void kl_copy_consume(struct kl_copy_input *in, size_t n) {
     const char *from = in->data + in->at, *end = from + n;
     while (from < end && (from = memchr(from, in->line_end, (size_t)(end - from))) != NULL) {
         in->line++;

@@ -60,7 +60,7 @@ static enum kl_rc skip_between(struct kl_copy_reader *r, struct kl_err *err) {
             if (!between) {
                 return KL_OK;
             }
-            kl_copy_pass(in, 1);
+            kl_copy_consume(in, 1);
         }
         KL_TRY(kl_copy_more(in, err));
     }
@@ -70,7 +70,8 @@ static enum kl_rc skip_between(struct kl_copy_reader *r, struct kl_err *err) {
 
 /* Converts bytes in JSON, as written by the server or by JSON.stringify, to the text form of BYTES. Fails for any other
  * array or object. */
-static enum kl_rc take_bytes(struct kl_slice value, struct kl_arena *arena, struct kl_slice *ret, struct kl_err *err) {
+static enum kl_rc convert_bytes(
+    struct kl_slice value, struct kl_arena *arena, struct kl_slice *ret, struct kl_err *err) {
     struct kl_val json = kl_val_str(KL_T_JSON, value), bytes;
     struct kl_buf text = {0};
     KL_TRY(kl_val_cast(&json, KL_TYPE(BYTES), KL_CAST_ASSIGN, arena, &bytes, err));
@@ -82,7 +83,7 @@ static enum kl_rc take_bytes(struct kl_slice value, struct kl_arena *arena, stru
 
 /* Converts an integer in a temporal column to the type's text form, because the server writes these types as numbers
  * (microseconds or days since 1970). Returns other values unchanged. */
-static struct kl_slice servers_text(struct kl_slice value, struct kl_type type, struct kl_arena *arena) {
+static struct kl_slice number_to_text(struct kl_slice value, struct kl_type type, struct kl_arena *arena) {
     struct kl_buf text = {0};
     int64_t n;
     if (kl_type_is_temporal(type.id) && kl_parse_i64(value, &n)) {
@@ -95,7 +96,7 @@ static struct kl_slice servers_text(struct kl_slice value, struct kl_type type, 
 }
 
 /* Converts a JSON value to a cell for a column of the given type. */
-static enum kl_rc take_value(struct kl_copy_reader *r, struct kl_type type, struct kl_slice value,
+static enum kl_rc convert_value(struct kl_copy_reader *r, struct kl_type type, struct kl_slice value,
     struct kl_copy_cell *ret, struct kl_err *err) {
     enum kl_json_kind kind = kl_json_kind(value);
     *ret = (struct kl_copy_cell){KL_COPY_PLAIN, value};
@@ -107,9 +108,9 @@ static enum kl_rc take_value(struct kl_copy_reader *r, struct kl_type type, stru
         ret->kind = KL_COPY_QUOTED;
         return kl_json_unquote(value, &r->arena, &ret->text, err);
     } else if (type.id == KL_T_BYTES && (kind == KL_JSON_ARRAY || kind == KL_JSON_OBJECT)) {
-        return take_bytes(value, &r->arena, &ret->text, err);
+        return convert_bytes(value, &r->arena, &ret->text, err);
     } else if (kind == KL_JSON_NUMBER) {
-        ret->text = servers_text(value, type, &r->arena);
+        ret->text = number_to_text(value, type, &r->arena);
     }
     return KL_OK;
 }
@@ -119,10 +120,10 @@ static void index_names(struct kl_copy_reader *r) {
     const struct kl_copy_columns *c = r->names;
     for (size_t i = c->n; i > 0; i--) {
         kl_autofree char *plain = kl_copy_column_name(kl_slice_str(c->all[i - 1].name), i - 1);
-        kl_map_put(&r->places, kl_slice_str(plain), (void *)i);
+        kl_map_put(&r->column_index, kl_slice_str(plain), (void *)i);
     }
     for (size_t i = 1; i <= c->n; i++) {
-        kl_map_put(&r->places, kl_slice_str(c->all[i - 1].name), (void *)i);
+        kl_map_put(&r->column_index, kl_slice_str(c->all[i - 1].name), (void *)i);
     }
 }
 
@@ -132,22 +133,22 @@ static size_t match_name(struct kl_copy_reader *r, struct kl_slice name, size_t 
     if (hint < r->names->n && kl_slice_eq_str(name, r->names->all[hint].name)) {
         return hint;
     }
-    if (r->places.count == 0) {
+    if (r->column_index.count == 0) {
         index_names(r);
     }
-    size_t place = (size_t)kl_map_get(&r->places, name);
-    if (place == 0) {
+    size_t position = (size_t)kl_map_get(&r->column_index, name);
+    if (position == 0) {
         kl_autofree char *plain = kl_copy_column_name(name, hint);
-        place = (size_t)kl_map_get(&r->places, kl_slice_str(plain));
+        position = (size_t)kl_map_get(&r->column_index, kl_slice_str(plain));
     }
-    return place - 1; /* yields SIZE_MAX if there is no such column */
+    return position - 1; /* yields SIZE_MAX if there is no such column */
 }
 
 /* Returns the index of the column for a key, or SIZE_MAX. While columns are being discovered, an unknown key adds a
  * column. */
 static size_t find_name(struct kl_copy_reader *r, struct kl_slice name, size_t hint) {
-    size_t at = r->learns ? kl_copy_find_column(r->names, name, hint) : match_name(r, name, hint);
-    if (at == SIZE_MAX && r->learns) {
+    size_t at = r->discovers_columns ? kl_copy_find_column(r->names, name, hint) : match_name(r, name, hint);
+    if (at == SIZE_MAX && r->discovers_columns) {
         kl_copy_add_column(r->names, name, KL_TYPE(NULL), false);
         at = r->names->n - 1;
     }
@@ -163,7 +164,7 @@ static void add_cells(struct kl_copy_reader *r) {
 }
 
 /* Stores the members of an object in the cells of their columns. Returns NULL on success, or an error message. */
-static const char *take_members(struct kl_copy_reader *r, struct kl_slice object) {
+static const char *parse_members(struct kl_copy_reader *r, struct kl_slice object) {
     struct kl_json_walk w;
     struct kl_slice key, value, name;
     struct kl_err err;
@@ -171,7 +172,7 @@ static const char *take_members(struct kl_copy_reader *r, struct kl_slice object
     if (!kl_json_valid(object) || !kl_json_walk(&w, object, true)) {
         return "row is not a JSON object";
     }
-    if (r->whole) {
+    if (r->raw_only) {
         return NULL;
     }
     while (kl_json_next(&w, &key, &value)) {
@@ -184,7 +185,7 @@ static const char *take_members(struct kl_copy_reader *r, struct kl_slice object
             return r->reason;
         }
         add_cells(r);
-        if (take_value(r, r->names->all[at].type, value, &r->cells[at], &err) != KL_OK) {
+        if (convert_value(r, r->names->all[at].type, value, &r->cells[at], &err) != KL_OK) {
             snprintf(r->reason, sizeof(r->reason), "%.60s: %.180s", r->names->all[at].name, err.msg);
             return r->reason;
         }
@@ -207,8 +208,8 @@ enum kl_rc kl_copy__json_next(struct kl_copy_reader *r, struct kl_copy_row *ret,
     r->n_cells = 0;
     add_cells(r);
     *ret = (struct kl_copy_row){.line = in->line, .raw = kl_slice_trim(kl_slice(in->data + in->at, end))};
-    kl_copy_pass(in, end);
-    ret->fault = take_members(r, ret->raw);
+    kl_copy_consume(in, end);
+    ret->fault = parse_members(r, ret->raw);
     ret->cells = r->cells;
     return KL_OK;
 }

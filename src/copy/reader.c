@@ -30,7 +30,7 @@ size_t kl_copy_find_column(const struct kl_copy_columns *c, struct kl_slice name
     return SIZE_MAX;
 }
 
-char *kl_copy_column_name(struct kl_slice name, size_t place) {
+char *kl_copy_column_name(struct kl_slice name, size_t position) {
     struct kl_buf out = {0};
     for (size_t i = 0; i < name.len; i++) {
         unsigned char c = (unsigned char)name.ptr[i];
@@ -40,9 +40,9 @@ char *kl_copy_column_name(struct kl_slice name, size_t place) {
             kl_buf_putc(&out, '_');
         }
     }
-    char *made = out.len > 0 ? kl_xprintf("%.*s", KL_FMT(kl_buf_view(&out))) : kl_xprintf("column_%zu", place + 1);
+    char *result = out.len > 0 ? kl_xprintf("%.*s", KL_FMT(kl_buf_view(&out))) : kl_xprintf("column_%zu", position + 1);
     kl_buf_deinit(&out);
-    return made;
+    return result;
 }
 
 size_t kl_copy_match_column(const struct kl_copy_columns *c, struct kl_slice name, size_t hint) {
@@ -69,7 +69,7 @@ void kl_copy_reader_init(struct kl_copy_reader *r, struct kl_copy_input *in, enu
 }
 
 void kl_copy_reader_deinit(struct kl_copy_reader *r) {
-    kl_map_deinit(&r->places);
+    kl_map_deinit(&r->column_index);
     kl_arena_deinit(&r->arena);
     free(r->cells);
 }

@@ -8,25 +8,25 @@ static int digit(char c, int base) {
 }
 
 /* Reads up to `max_digits` digits of an octal or hex escape, such as \101 or \x41, and returns the byte. */
-static char take_code(const char **at, const char *end, int base, int most) {
+static char read_code(const char **at, const char *end, int base, int max_digits) {
     int code = 0;
-    for (int i = 0; i < most && *at < end && digit(**at, base) >= 0; i++) {
+    for (int i = 0; i < max_digits && *at < end && digit(**at, base) >= 0; i++) {
         code = code * base + digit(*(*at)++, base);
     }
     return (char)code;
 }
 
 /* Consumes the escape sequence after a backslash, and returns the byte that it represents. */
-static char take_escaped(const char **at, const char *end) {
+static char read_escape(const char **at, const char *end) {
     static const char names[] = "bfnrtv", signs[] = "\b\f\n\r\t\v";
     char c = **at;
     const char *name = strchr(names, c);
     if (digit(c, 8) >= 0) {
-        return take_code(at, end, 8, 3);
+        return read_code(at, end, 8, 3);
     }
     (*at)++;
     if (c == 'x' && *at < end && digit(**at, 16) >= 0) {
-        return take_code(at, end, 16, 2);
+        return read_code(at, end, 16, 2);
     }
     return name != NULL && c != '\0' ? signs[name - names] : c;
 }
@@ -38,7 +38,7 @@ static bool unescape(struct kl_slice *cell, struct kl_arena *arena) {
     char *text = kl_arena_alloc(arena, cell->len), *to = text;
     for (const char *at = cell->ptr, *end = at + cell->len; text != NULL && at < end;) {
         char c = *at++;
-        *to++ = c == '\\' && at < end ? take_escaped(&at, end) : c;
+        *to++ = c == '\\' && at < end ? read_escape(&at, end) : c;
     }
     *cell = kl_slice(text, text != NULL ? (size_t)(to - text) : 0);
     return text != NULL;
@@ -106,10 +106,10 @@ enum kl_rc kl_copy__text_next(struct kl_copy_reader *r, struct kl_copy_row *ret,
     }
     raw.len -= raw.len > 0 && raw.ptr[raw.len - 1] == '\r' && !is_escaped(raw.ptr, raw.len - 1);
     *ret = (struct kl_copy_row){.line = in->line, .raw = raw};
-    kl_copy_pass(in, end + (in->at + end < in->len));
+    kl_copy_consume(in, end + (in->at + end < in->len));
     kl_arena_reset(&r->arena);
     r->n_cells = 0;
-    if (!r->whole) {
+    if (!r->raw_only) {
         ret->fault = kl_utf8_valid(raw) ? split(r, raw) : "row is not valid UTF-8";
     }
     ret->cells = r->cells;

@@ -1,4 +1,4 @@
-# Loaded with dlopen at first use: an idle server must not pay for it.
+# DuckDB is loaded with dlopen at first use, so that it costs nothing on an idle server.
 kl_library(duck DEPS types os base LIBS ${CMAKE_DL_LIBS} m)
 target_include_directories(kl_duck SYSTEM PRIVATE ${KL_DUCKDB_DIR})
 # planning.c replaces operator new and operator delete, which libduckdb.so must find in the program.

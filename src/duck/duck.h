@@ -44,9 +44,9 @@ struct kl_duck_options {
     size_t n_natives;
     /* Directories below which statements may read and write files. If there are none, no file is accessible. The paths
      * must be absolute, contain no "..", have no trailing slash, and outlive the instance. */
-    const char *const *folders;
-    size_t n_folders;
-    bool copies; /* with `directories`: the statements only copy rows into files, so the optimizer is disabled */
+    const char *const *directories;
+    size_t n_directories;
+    bool copy_only; /* with `directories`: the statements only copy rows into files, so the optimizer is disabled */
     /* Run joins in the order in which they are written. The search for a better order takes O(n^4) time for n joins and
      * cannot be interrupted. */
     bool joins_as_written;
@@ -67,9 +67,9 @@ void kl_duck_free(struct kl_duck *d);
 uint64_t kl_duck_memory_bytes(void);
 /* Adds a reference to the watchdog thread, which interrupts queries at their deadline, and starts the thread if
  * necessary. Every instance also holds a reference. The thread inherits the priority of the thread that starts it. */
-void kl_duck_watch_start(void);
+void kl_duck_watchdog_start(void);
 /* Releases a reference to the watchdog thread. Releasing the last one stops and joins the thread. */
-void kl_duck_watch_stop(void);
+void kl_duck_watchdog_stop(void);
 
 /* The columns of table n of a query, which the SQL text calls kl_scan_n(). */
 struct kl_duck_scan {
@@ -96,7 +96,7 @@ struct kl_duck_query {
     void *ctx;
     const struct kl_val *params;
     size_t n_params;
-    struct kl_until until;
+    struct kl_deadline until;
     /* Is charged for memory beyond the instance's limit, which DuckDB itself enforces only for operators that can
      * spill. If NULL, the query may use up to twice the limit. */
     struct kl_charge *charge;
@@ -128,17 +128,17 @@ enum kl_rc kl_duck_run(struct kl_duck *d, const struct kl_duck_query *q, struct 
 /* Returns KL_E_UNSUPPORTED if any of the Parquet files has decimals with more than 38 digits. `files` is SQL text,
  * written like the argument of read_parquet(). */
 enum kl_rc kl_duck_check_decimals(
-    struct kl_duck *d, struct kl_slice files, const struct kl_until *until, struct kl_err *err);
+    struct kl_duck *d, struct kl_slice files, const struct kl_deadline *until, struct kl_err *err);
 
 /* Appends DuckDB's SQL name for a KalamDB type, such as "BIGINT", "TIMESTAMPTZ" or "FLOAT[384]". Used by the SQL
  * printer. */
 void kl_duck_type_name(struct kl_type t, struct kl_buf *out);
 /* Returns true if DuckDB has no equivalent of the type, so that it is registered under a custom name such as
  * kl_inet. */
-bool kl_duck_lacks(uint8_t type);
+bool kl_duck_lacks_type(uint8_t type);
 /* Appends the SELECT that a COPY statement uses to read these columns from kl_scan_0(). Embeddings are cast to lists,
  * because DuckDB writes a NULL array with levels that other Parquet readers reject. If `portable` is set, types that
  * DuckDB lacks are cast to text. */
-void kl_duck_copy_select(const struct kl_sink_col *cols, size_t n, bool for_others, struct kl_buf *out);
+void kl_duck_copy_select(const struct kl_sink_col *cols, size_t n, bool portable, struct kl_buf *out);
 
 #endif

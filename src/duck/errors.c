@@ -6,7 +6,7 @@
 struct kind {
     const char *prefix;
     enum kl_rc rc;
-    const char *instead; /* replaces DuckDB's message, unless it is NULL */
+    const char *replacement; /* replaces DuckDB's message, unless it is NULL */
 };
 static const struct kind kinds[] = {
     {"Out of Range Error: ", KL_E_TYPE, NULL},
@@ -30,7 +30,7 @@ static const struct kind kinds[] = {
     {"Invalid Error: ", KL_E_EXEC, NULL},
 };
 
-bool kl_duck__error_breaks(const char *text) {
+bool kl_duck__error_is_fatal(const char *text) {
     return text && (strncmp(text, "FATAL", 5) == 0 || strncmp(text, "INTERNAL", 8) == 0);
 }
 
@@ -120,7 +120,7 @@ static bool bad_text(struct kl_slice line, struct kl_err *err) {
 
 /* Sets *err from the first line of a DuckDB error and returns its code. Known messages are translated; any other keeps
  * `rc` and has its internal names removed. */
-static enum kl_rc say(enum kl_rc rc, struct kl_slice line, struct kl_err *err) {
+static enum kl_rc translate(enum kl_rc rc, struct kl_slice line, struct kl_err *err) {
     for (size_t i = 0; i < KL_LEN(phrases); i++) {
         if (memmem(line.ptr, line.len, phrases[i].contains, strlen(phrases[i].contains))) {
             return kl_fail(err, phrases[i].rc, "%s", phrases[i].replacement);
@@ -135,11 +135,11 @@ static enum kl_rc say(enum kl_rc rc, struct kl_slice line, struct kl_err *err) {
     struct kl_buf buf;
     kl_buf_init(&buf, 4096);
     append_without_internals(&buf, kl_slice_head(line, 1024));
-    struct kl_slice said = kl_buf_view(&buf);
-    while (said.len && (said.ptr[said.len - 1] == '!' || said.ptr[said.len - 1] == ' ')) {
-        said.len--;
+    struct kl_slice message = kl_buf_view(&buf);
+    while (message.len && (message.ptr[message.len - 1] == '!' || message.ptr[message.len - 1] == ' ')) {
+        message.len--;
     }
-    kl_fail(err, rc, "%.*s", KL_FMT(said));
+    kl_fail(err, rc, "%.*s", KL_FMT(message));
     kl_buf_deinit(&buf);
     return rc;
 }
@@ -151,28 +151,28 @@ enum kl_rc kl_duck__error(const struct kl_duck *d, const char *text, struct kl_e
     if (newline) {
         line.len = (size_t)(newline - line.ptr);
     }
-    if (d->starved) {
+    if (d->memory_low) {
         return kl_fail(err, KL_E_MEMORY_LOW, KL_DUCK__MEMORY_LOW);
     }
-    if (d->options.n_folders > 0 && kl_slice_starts_with(line, io)) {
-        return say(KL_E_IO, kl_slice_from(line, io.len), err);
+    if (d->options.n_directories > 0 && kl_slice_starts_with(line, io)) {
+        return translate(KL_E_IO, kl_slice_from(line, io.len), err);
     }
     for (size_t i = 0; i < KL_LEN(kinds); i++) {
         struct kl_slice prefix = kl_slice_str(kinds[i].prefix);
         if (kl_slice_starts_with(line, prefix)) {
-            if (kinds[i].instead) {
-                return kl_fail(err, kinds[i].rc, "%s", kinds[i].instead);
+            if (kinds[i].replacement) {
+                return kl_fail(err, kinds[i].rc, "%s", kinds[i].replacement);
             }
-            return say(kinds[i].rc, kl_slice_from(line, prefix.len), err);
+            return translate(kinds[i].rc, kl_slice_from(line, prefix.len), err);
         }
     }
-    if (line.len == 0 && d->refused) { /* DuckDB could not allocate the error message either */
+    if (line.len == 0 && d->alloc_failed) { /* DuckDB could not allocate the error message either */
         return kl_fail(err, KL_E_TOO_LARGE, "%s", KL_DUCK__TOO_LARGE);
     }
     if (line.len == 0) {
         return kl_fail(err, KL_E_INTERNAL, "the analytical engine failed without an error message");
     }
-    return say(KL_E_EXEC, line, err);
+    return translate(KL_E_EXEC, line, err);
 }
 
 enum kl_rc kl_duck__fail(struct kl_duck *d, const struct kl_err *err) {

@@ -22,7 +22,7 @@
 
 /* Returns the running query. Session functions must not run while a statement is only being prepared; in that case,
  * sets an error and returns NULL. */
-static const struct kl_duck_query *running(duckdb_function_info info) {
+static const struct kl_duck_query *running_query(duckdb_function_info info) {
     const struct kl_duck *d = kl_dk.scalar_function_get_extra_info(info);
     const struct kl_duck_query *q = d->query;
     if (!q) {
@@ -42,21 +42,21 @@ static void constant_text(duckdb_data_chunk in, duckdb_vector out, struct kl_sli
 }
 
 static void current_user(duckdb_function_info info, duckdb_data_chunk in, duckdb_vector out) {
-    const struct kl_duck_query *q = running(info);
+    const struct kl_duck_query *q = running_query(info);
     if (q) {
         constant_text(in, out, q->user);
     }
 }
 
 static void current_role(duckdb_function_info info, duckdb_data_chunk in, duckdb_vector out) {
-    const struct kl_duck_query *q = running(info);
+    const struct kl_duck_query *q = running_query(info);
     if (q) {
         constant_text(in, out, q->role);
     }
 }
 
 static void now(duckdb_function_info info, duckdb_data_chunk in, duckdb_vector out) {
-    const struct kl_duck_query *q = running(info);
+    const struct kl_duck_query *q = running_query(info);
     int64_t *cells = kl_dk.vector_get_data(out);
     for (size_t i = 0; q && i < kl_dk.data_chunk_get_size(in); i++) {
         cells[i] = q->now_us;
@@ -64,7 +64,7 @@ static void now(duckdb_function_info info, duckdb_data_chunk in, duckdb_vector o
 }
 
 static struct kl_snowflake *id_generator(duckdb_function_info info) {
-    const struct kl_duck_query *q = running(info);
+    const struct kl_duck_query *q = running_query(info);
     if (q && !q->ids) {
         fail(info, KL_E_UNSUPPORTED, "ids cannot be generated here");
     }
@@ -100,7 +100,7 @@ static void ulid(duckdb_function_info info, duckdb_data_chunk in, duckdb_vector 
 }
 
 /* Defines a function that returns its single argument unchanged, or fails if is_invalid(argument) is true. */
-#define CHECKED(name, ctype, wrong, rc, why)                                                                           \
+#define CHECKED(name, ctype, is_invalid, rc, message)                                                                  \
     static void name(duckdb_function_info info, duckdb_data_chunk in, duckdb_vector out) {                             \
         duckdb_vector arg = kl_dk.data_chunk_get_vector(in, 0);                                                        \
         const uint64_t *validity = kl_dk.vector_get_validity(arg);                                                     \
@@ -111,8 +111,8 @@ static void ulid(duckdb_function_info info, duckdb_data_chunk in, duckdb_vector 
                 kl_duck__set_null(out, i);                                                                             \
                 continue;                                                                                              \
             }                                                                                                          \
-            if (wrong(from[i])) {                                                                                      \
-                fail(info, rc, why);                                                                                   \
+            if (is_invalid(from[i])) {                                                                                 \
+                fail(info, rc, message);                                                                               \
                 return;                                                                                                \
             }                                                                                                          \
             to[i] = from[i];                                                                                           \
@@ -127,8 +127,8 @@ NONZERO(i128, kl_duck__huge)
 NONZERO(f32, float)
 NONZERO(f64, double)
 #undef NONZERO
-CHECKED(known_date, int32_t, !kl_duck__is_date, KL_E_TYPE, "date out of range")
-CHECKED(known_point, int64_t, !kl_duck__is_point, KL_E_TYPE, "timestamp out of range")
+CHECKED(checked_date, int32_t, !kl_duck__is_date, KL_E_TYPE, "date out of range")
+CHECKED(checked_timestamp, int64_t, !kl_duck__is_timestamp, KL_E_TYPE, "timestamp out of range")
 #undef CHECKED
 
 /* Defines a function of two arguments whose result has the same type, and is NULL if either argument is NULL. `step`
@@ -144,22 +144,22 @@ CHECKED(known_point, int64_t, !kl_duck__is_point, KL_E_TYPE, "timestamp out of r
                 kl_duck__set_null(out, i);                                                                             \
                 continue;                                                                                              \
             }                                                                                                          \
-            const char *why = step(a[i], b[i], &to[i]);                                                                \
-            if (why) {                                                                                                 \
-                fail(info, why == zero_divisor ? KL_E_EXEC : KL_E_TYPE, why);                                          \
+            const char *message = step(a[i], b[i], &to[i]);                                                            \
+            if (message) {                                                                                             \
+                fail(info, message == zero_divisor ? KL_E_EXEC : KL_E_TYPE, message);                                  \
                 return;                                                                                                \
             }                                                                                                          \
         }                                                                                                              \
     }
 static const char zero_divisor[] = "division by zero";
 
-#define INTEGERS(name, ctype, least, what)                                                                             \
+#define INTEGERS(name, ctype, least, type_name)                                                                        \
     static const char *div_step_##name(ctype a, ctype b, ctype *ret) {                                                 \
         if (b == 0) {                                                                                                  \
             return zero_divisor;                                                                                       \
         }                                                                                                              \
         if (a == (least) && b == -1) {                                                                                 \
-            return what " out of range";                                                                               \
+            return type_name " out of range";                                                                          \
         }                                                                                                              \
         *ret = (ctype)(a / b);                                                                                         \
         return NULL;                                                                                                   \
@@ -331,7 +331,7 @@ static void add_parameter(duckdb_scalar_function f, duckdb_type id, bool list) {
     kl_dk.destroy_logical_type(&type);
 }
 
-static duckdb_scalar_function make(
+static duckdb_scalar_function create_function(
     struct kl_duck *d, const char *name, duckdb_type result, duckdb_scalar_function_t run) {
     duckdb_scalar_function f = kl_dk.create_scalar_function();
     duckdb_logical_type type = kl_dk.create_logical_type(result);
@@ -361,7 +361,7 @@ static duckdb_state register_set(
     duckdb_scalar_function_set set = kl_dk.create_scalar_function_set(name);
     duckdb_state state = DuckDBSuccess;
     for (size_t i = 0; i < n_variants && state == DuckDBSuccess; i++) {
-        duckdb_scalar_function f = make(d, name, variants[i].type, variants[i].run);
+        duckdb_scalar_function f = create_function(d, name, variants[i].type, variants[i].run);
         for (size_t arg = 0; arg < n_args; arg++) {
             add_parameter(f, variants[i].type, false);
         }
@@ -398,9 +398,9 @@ static duckdb_state register_arithmetic(struct kl_duck *d) {
         {DUCKDB_TYPE_BIGINT, mod_i64},
     };
     static const struct variant years[] = {
-        {DUCKDB_TYPE_DATE, known_date},
-        {DUCKDB_TYPE_TIMESTAMP, known_point},
-        {DUCKDB_TYPE_TIMESTAMP_TZ, known_point},
+        {DUCKDB_TYPE_DATE, checked_date},
+        {DUCKDB_TYPE_TIMESTAMP, checked_timestamp},
+        {DUCKDB_TYPE_TIMESTAMP_TZ, checked_timestamp},
     };
     bool ok = register_set(d, "kl_nonzero", 1, nonzero, KL_LEN(nonzero)) == DuckDBSuccess &&
               register_set(d, "kl_years", 1, years, KL_LEN(years)) == DuckDBSuccess &&
@@ -409,12 +409,12 @@ static duckdb_state register_arithmetic(struct kl_duck *d) {
     if (!ok) {
         return DuckDBError;
     }
-    duckdb_scalar_function f = make(d, "kl_round", DUCKDB_TYPE_DOUBLE, round_even);
+    duckdb_scalar_function f = create_function(d, "kl_round", DUCKDB_TYPE_DOUBLE, round_even);
     add_parameter(f, DUCKDB_TYPE_DOUBLE, false);
     if (register_one(d, f) != DuckDBSuccess) {
         return DuckDBError;
     }
-    f = make(d, "kl_limit", DUCKDB_TYPE_BIGINT, limit);
+    f = create_function(d, "kl_limit", DUCKDB_TYPE_BIGINT, limit);
     add_parameter(f, DUCKDB_TYPE_BIGINT, false);
     add_parameter(f, DUCKDB_TYPE_BOOLEAN, false);
     return register_one(d, f);
@@ -435,7 +435,7 @@ enum kl_rc kl_duck__register_functions(struct kl_duck *d, struct kl_err *err) {
     };
     duckdb_state state = kl_duck__register_types(d);
     for (size_t i = 0; i < KL_LEN(session) && state == DuckDBSuccess; i++) {
-        duckdb_scalar_function f = make(d, session[i].name, session[i].result, session[i].run);
+        duckdb_scalar_function f = create_function(d, session[i].name, session[i].result, session[i].run);
         kl_dk.scalar_function_set_volatile(f);
         state = register_one(d, f);
     }
@@ -445,13 +445,13 @@ enum kl_rc kl_duck__register_functions(struct kl_duck *d, struct kl_err *err) {
     } distances[] = {
         {"kl_cosine_distance", cosine_distance}, {"kl_l2_distance", l2_distance}, {"kl_dot_distance", dot_distance}};
     for (size_t i = 0; i < KL_LEN(distances) && state == DuckDBSuccess; i++) {
-        duckdb_scalar_function f = make(d, distances[i].name, DUCKDB_TYPE_FLOAT, distances[i].run);
+        duckdb_scalar_function f = create_function(d, distances[i].name, DUCKDB_TYPE_FLOAT, distances[i].run);
         add_parameter(f, DUCKDB_TYPE_FLOAT, true);
         add_parameter(f, DUCKDB_TYPE_FLOAT, true);
         state = register_one(d, f);
     }
     if (state == DuckDBSuccess) {
-        duckdb_scalar_function f = make(d, "kl_avg", DUCKDB_TYPE_HUGEINT, average);
+        duckdb_scalar_function f = create_function(d, "kl_avg", DUCKDB_TYPE_HUGEINT, average);
         duckdb_logical_type type = kl_dk.create_decimal_type(38, 16);
         kl_dk.scalar_function_set_return_type(f, type);
         kl_dk.destroy_logical_type(&type);

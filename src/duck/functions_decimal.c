@@ -51,18 +51,18 @@ static unsigned next_digit(u128 *rest, u128 divisor) {
 
 /* Computes a / b with `scale` fractional digits. Returns false if the result has more than 38 digits. */
 static bool quotient(__int128 a, __int128 b, int scale, __int128 *ret) {
-    u128 most = 1, divisor = magnitude(b), q = magnitude(a) / divisor, rest = magnitude(a) % divisor;
+    u128 limit = 1, divisor = magnitude(b), q = magnitude(a) / divisor, rest = magnitude(a) % divisor;
     for (int i = 0; i < 37; i++) {
-        most *= 10;
+        limit *= 10;
     }
     for (int i = 0; i < scale; i++) {
-        if (q >= most) {
+        if (q >= limit) {
             return false;
         }
         q = q * 10 + next_digit(&rest, divisor);
     }
     q += rest >= divisor - rest;
-    if (q >= most * 10) {
+    if (q >= limit * 10) {
         return false;
     }
     *ret = (a < 0) != (b < 0) ? -(__int128)q : (__int128)q;
@@ -167,7 +167,7 @@ static void add_parameter(duckdb_scalar_function f, duckdb_logical_type owned) {
 }
 
 /* Creates a function that has no parameters yet. Its name is the printf format `form` applied to `scale`. */
-static duckdb_scalar_function make(
+static duckdb_scalar_function create_function(
     struct kl_duck *d, const char *form, int scale, int result_scale, duckdb_scalar_function_t run) {
     char name[16];
     snprintf(name, sizeof(name), form, scale);
@@ -183,7 +183,7 @@ static duckdb_scalar_function make(
 
 static duckdb_state add_binary(
     struct kl_duck *d, const char *form, int scale, int result_scale, duckdb_scalar_function_t run) {
-    duckdb_scalar_function f = make(d, form, scale, result_scale, run);
+    duckdb_scalar_function f = create_function(d, form, scale, result_scale, run);
     add_parameter(f, kl_dk.create_decimal_type(38, (uint8_t)scale));
     add_parameter(f, kl_dk.create_decimal_type(38, (uint8_t)scale));
     duckdb_state state = kl_dk.register_scalar_function(d->con, f);
@@ -199,7 +199,7 @@ static duckdb_state add_casts(struct kl_duck *d, int scale) {
     duckdb_scalar_function_set set = kl_dk.create_scalar_function_set(name);
     duckdb_state state = DuckDBSuccess;
     for (size_t i = 0; i < KL_LEN(from) && state == DuckDBSuccess; i++) {
-        duckdb_scalar_function f = make(d, "kl_dec_%d", scale, scale, cast);
+        duckdb_scalar_function f = create_function(d, "kl_dec_%d", scale, scale, cast);
         add_parameter(f, kl_dk.create_logical_type(from[i]));
         add_parameter(f, kl_dk.create_logical_type(DUCKDB_TYPE_INTEGER));
         add_parameter(f, kl_dk.create_logical_type(DUCKDB_TYPE_BOOLEAN));

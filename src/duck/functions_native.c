@@ -122,7 +122,7 @@ static void run(duckdb_function_info info, duckdb_data_chunk in, duckdb_vector o
 }
 
 /* Registers one native function with DuckDB. */
-static duckdb_state add(struct kl_duck *d, struct kl_duck_native_slot *slot) {
+static duckdb_state register_native(struct kl_duck *d, struct kl_duck_native_slot *slot) {
     const struct kl_duck_native *native = slot->native;
     duckdb_scalar_function f = kl_dk.create_scalar_function();
     duckdb_logical_type result = kl_duck__logical(native->result);
@@ -158,7 +158,7 @@ duckdb_state kl_duck__register_natives(struct kl_duck *d) {
     duckdb_state state = DuckDBSuccess;
     for (size_t i = 0; i < d->options.n_natives && state == DuckDBSuccess; i++) {
         d->natives[i] = (struct kl_duck_native_slot){.duck = d, .native = &d->options.natives[i]};
-        state = add(d, &d->natives[i]);
+        state = register_native(d, &d->natives[i]);
     }
     return state;
 }

@@ -22,7 +22,7 @@ static struct kl_slice text_of(const struct side *s, size_t row) {
     return kl_slice(len <= sizeof(t->value.inlined.inlined) ? t->value.inlined.inlined : t->value.pointer.ptr, len);
 }
 
-static bool both(const struct side *a, const struct side *b, size_t row) {
+static bool both_valid(const struct side *a, const struct side *b, size_t row) {
     return kl_duck__valid(a->validity, row) && kl_duck__valid(b->validity, row);
 }
 
@@ -33,7 +33,7 @@ static enum kl_rc check_size(
     size_t total = 0;
     *ret_longest = 0;
     for (size_t row = 0; row < n; row++) {
-        if (both(a, b, row)) {
+        if (both_valid(a, b, row)) {
             size_t len = text_of(a, row).len + text_of(b, row).len;
             total += len;
             *ret_longest = KL_MAX(*ret_longest, len);
@@ -57,7 +57,7 @@ static void concatenate(duckdb_function_info info, duckdb_data_chunk in, duckdb_
     }
     char small[256], *text = longest <= sizeof(small) ? small : kl_xmalloc(longest);
     for (size_t row = 0; row < n; row++) {
-        if (!both(&a, &b, row)) {
+        if (!both_valid(&a, &b, row)) {
             kl_duck__set_null(out, row);
             continue;
         }

@@ -44,15 +44,15 @@ static enum kl_rc fill_config(struct kl_duck *d, duckdb_config config, struct kl
      * changed once external access is disabled. */
     KL_TRY(set_option(config, "temp_directory", d->temp_dir ? d->temp_dir : "", err));
     /* If directories are configured, external access stays enabled until allow_directories has listed them. */
-    return set_option(config, "enable_external_access", d->options.n_folders > 0 ? "true" : "false", err);
+    return set_option(config, "enable_external_access", d->options.n_directories > 0 ? "true" : "false", err);
 }
 
 static enum kl_rc run_setup(struct kl_duck *d, const char *sql, struct kl_err *err) {
     duckdb_result result;
     enum kl_rc rc = KL_OK;
     if (kl_dk.query(d->con, sql, &result) != DuckDBSuccess) {
-        const char *why = kl_dk.result_error(&result);
-        rc = kl_fail(err, KL_E_INTERNAL, "cannot set up the analytical engine: %s", why ? why : "");
+        const char *reason = kl_dk.result_error(&result);
+        rc = kl_fail(err, KL_E_INTERNAL, "cannot set up the analytical engine: %s", reason ? reason : "");
     }
     kl_dk.destroy_result(&result);
     return rc;
@@ -60,10 +60,10 @@ static enum kl_rc run_setup(struct kl_duck *d, const char *sql, struct kl_err *e
 
 /* Returns true if `directory` is inside another allowed directory. Such an entry must be omitted, because it would hide
  * the outer one from DuckDB's lookup. */
-static bool is_inner(const struct kl_duck_options *o, const char *folder) {
-    for (size_t i = 0; i < o->n_folders; i++) {
-        size_t n = strlen(o->folders[i]);
-        if (strncmp(folder, o->folders[i], n) == 0 && folder[n] == '/') {
+static bool is_inner(const struct kl_duck_options *o, const char *directory) {
+    for (size_t i = 0; i < o->n_directories; i++) {
+        size_t n = strlen(o->directories[i]);
+        if (strncmp(directory, o->directories[i], n) == 0 && directory[n] == '/') {
             return true;
         }
     }
@@ -71,20 +71,20 @@ static bool is_inner(const struct kl_duck_options *o, const char *folder) {
 }
 
 /* Allows access to the configured directories, and then disables all other external access. */
-static enum kl_rc allow_folders(struct kl_duck *d, struct kl_err *err) {
+static enum kl_rc allow_directories(struct kl_duck *d, struct kl_err *err) {
     const struct kl_duck_options *o = &d->options;
-    if (o->n_folders == 0) {
+    if (o->n_directories == 0) {
         return KL_OK;
     }
     struct kl_buf sql;
     kl_buf_init(&sql, 0);
     const char *separator = "SET allowed_directories = ['";
-    for (size_t i = 0; i < o->n_folders; i++) {
-        if (is_inner(o, o->folders[i])) {
+    for (size_t i = 0; i < o->n_directories; i++) {
+        if (is_inner(o, o->directories[i])) {
             continue;
         }
         kl_buf_puts(&sql, separator);
-        for (const char *p = o->folders[i]; *p; p++) {
+        for (const char *p = o->directories[i]; *p; p++) {
             kl_buf_puts(&sql, *p == '\'' ? "'" : "");
             kl_buf_putc(&sql, *p);
         }
@@ -94,14 +94,14 @@ static enum kl_rc allow_folders(struct kl_duck *d, struct kl_err *err) {
     enum kl_rc rc = sql.failed ? kl_fail(err, KL_E_TOO_LARGE, "too many directories") : run_setup(d, sql.data, err);
     kl_buf_deinit(&sql);
     if (rc == KL_OK) {
-        rc = run_setup(d, o->copies ? "PRAGMA disable_optimizer" : "SET parquet_metadata_cache = true", err);
+        rc = run_setup(d, o->copy_only ? "PRAGMA disable_optimizer" : "SET parquet_metadata_cache = true", err);
     }
     return rc == KL_OK ? run_setup(d, "SET enable_external_access = false", err) : rc;
 }
 
 static void close_instance(struct kl_duck *d) {
     kl_duck__memory_enter();
-    kl_duck__forget_all(d);
+    kl_duck__evict_all_plans(d);
     if (d->con) {
         kl_dk.disconnect(&d->con);
     }
@@ -120,23 +120,23 @@ static enum kl_rc open_instance(struct kl_duck *d, struct kl_err *err) {
     if (kl_dk.create_config(&config) != DuckDBSuccess) {
         return kl_fail(err, KL_E_NOMEM, "cannot configure the analytical engine");
     }
-    char *why = NULL;
+    char *reason = NULL;
     enum kl_rc rc = fill_config(d, config, err);
-    if (rc == KL_OK && kl_dk.open_ext(":memory:", &d->db, config, &why) != DuckDBSuccess) {
+    if (rc == KL_OK && kl_dk.open_ext(":memory:", &d->db, config, &reason) != DuckDBSuccess) {
         d->db = NULL;
-        rc = kl_fail(err, KL_E_INTERNAL, "cannot open the analytical engine: %s", why ? why : "");
+        rc = kl_fail(err, KL_E_INTERNAL, "cannot open the analytical engine: %s", reason ? reason : "");
         if (!kl_process_may_grow(0)) {
             rc = kl_fail(err, KL_E_MEMORY_LOW, KL_DUCK__MEMORY_LOW);
         }
     }
-    kl_dk.free(why);
+    kl_dk.free(reason);
     kl_dk.destroy_config(&config);
     if (rc == KL_OK && kl_dk.connect(d->db, &d->con) != DuckDBSuccess) {
         d->con = NULL;
         rc = kl_fail(err, KL_E_INTERNAL, "cannot connect to the analytical engine");
     }
     if (rc == KL_OK) {
-        rc = allow_folders(d, err);
+        rc = allow_directories(d, err);
     }
     /* The time zone setting exists only once the database is open, so the configuration is locked last. DuckDB's
      * expression depth limit is raised because the SQL printer enforces its own. */
@@ -166,7 +166,7 @@ enum kl_rc kl_duck_new(const struct kl_duck_options *options, struct kl_duck **r
     }
     kl_map_init(&d->plans);
     kl_arena_init(&d->native_arena, KL_DUCK_NATIVE_BYTES);
-    kl_duck_watch_start();
+    kl_duck_watchdog_start();
     enum kl_rc rc = open_instance(d, err);
     if (rc != KL_OK) {
         kl_duck_free(d);
@@ -184,7 +184,7 @@ void kl_duck_free(struct kl_duck *d) {
     close_instance(d);
     kl_map_deinit(&d->plans);
     kl_arena_deinit(&d->native_arena);
-    kl_duck_watch_stop();
+    kl_duck_watchdog_stop();
     free(d->temp_dir);
     free(d->natives);
     free(d);

@@ -143,8 +143,8 @@ struct kl_duck {
     /* Used by memory.c: the thread's allocated bytes before the query, and the bytes charged to the query's user. */
     uint64_t held_before;
     size_t charged;
-    bool refused;          /* an allocation for the query has failed */
-    bool starved;          /* the process is low on memory, so further allocations fail */
+    bool alloc_failed;     /* an allocation for the query has failed */
+    bool memory_low;       /* the process is low on memory, so further allocations fail */
     struct {               /* state of planning.c for the running query */
         int64_t bytes;     /* bytes that the planner currently holds */
         int64_t unchecked; /* bytes allocated since the last check */
@@ -152,9 +152,9 @@ struct kl_duck {
         bool stopped; /* an allocation was made to fail */
     } planner;
     /* The following fields are protected by the watchdog's lock. */
-    struct kl_duck *watch_next;
+    struct kl_duck *watchdog_next;
     bool watched;
-    enum kl_rc watch_verdict; /* KL_OK, KL_E_TIMEOUT or KL_E_CANCELLED */
+    enum kl_rc watchdog_rc; /* KL_OK, KL_E_TIMEOUT or KL_E_CANCELLED */
 };
 
 /* ---- instance.c ---- */
@@ -163,7 +163,7 @@ enum kl_rc kl_duck__reopen_if_broken(struct kl_duck *d, struct kl_err *err);
 
 /* Returns KL_E_TIMEOUT or KL_E_CANCELLED if the running query should stop, and KL_OK otherwise. */
 static inline enum kl_rc kl_duck__check(struct kl_duck *d, struct kl_err *err) {
-    return kl_until_check(&d->query->until, err);
+    return kl_deadline_check(&d->query->until, err);
 }
 /* Returns the maximum size of the values in one vector. DuckDB does not count them against its own memory limit. */
 static inline size_t kl_duck__vector_bytes(const struct kl_duck *d) { return d->options.memory_bytes / 4; }
@@ -176,21 +176,21 @@ static inline size_t kl_duck__vector_bytes(const struct kl_duck *d) { return d->
 enum kl_rc kl_duck__prepare(
     struct kl_duck *d, const struct kl_duck_query *q, struct kl_duck_plan **ret, struct kl_err *err);
 /* Removes a prepared statement from the cache and frees it. */
-void kl_duck__forget(struct kl_duck *d, struct kl_duck_plan *p);
+void kl_duck__evict_plan(struct kl_duck *d, struct kl_duck_plan *p);
 /* Frees all cached prepared statements. */
-void kl_duck__forget_all(struct kl_duck *d);
+void kl_duck__evict_all_plans(struct kl_duck *d);
 /* Adjusts the memory attributed to `p` by `bytes`, which may be negative, after a run. This may evict any cached
  * statement, including `p`. */
-void kl_duck__note_held(struct kl_duck *d, struct kl_duck_plan *p, int64_t bytes);
+void kl_duck__adjust_plan_bytes(struct kl_duck *d, struct kl_duck_plan *p, int64_t bytes);
 /* Binds the values of `q` to the prepared statement, casting untyped literals to the types that DuckDB resolved.
  * Returns KL_E_INVALID_PARAMETER if a value is missing or unusable. */
 enum kl_rc kl_duck__bind_params(struct kl_duck_plan *p, const struct kl_duck_query *q, struct kl_err *err);
 
 /* ---- watchdog.c: interrupts queries that have timed out or were canceled ---- */
 /* Registers the running query with the watchdog, if it has a deadline or can be canceled. */
-void kl_duck__watch_begin(struct kl_duck *d);
+void kl_duck__watchdog_begin(struct kl_duck *d);
 /* Unregisters the query. Returns KL_E_TIMEOUT or KL_E_CANCELLED if the watchdog interrupted it, and KL_OK otherwise. */
-enum kl_rc kl_duck__watch_end(struct kl_duck *d);
+enum kl_rc kl_duck__watchdog_end(struct kl_duck *d);
 
 /* ---- types.c ---- */
 /* Returns DuckDB's logical type for `t`, which the caller must destroy. Returns NULL for a type that no column can
@@ -204,7 +204,7 @@ struct kl_type kl_duck__type_of(duckdb_logical_type t);
 /* Closes all row sources that the query's scans have left open. */
 void kl_duck__close_sources(struct kl_duck *d);
 /* Ensures that the table functions for the first `n` scans are registered. */
-enum kl_rc kl_duck__need_scans(struct kl_duck *d, size_t n, struct kl_err *err);
+enum kl_rc kl_duck__ensure_scans(struct kl_duck *d, size_t n, struct kl_err *err);
 /* Registers all scalar functions and custom types with the instance. */
 enum kl_rc kl_duck__register_functions(struct kl_duck *d, struct kl_err *err);
 /* Registers division, modulo and casts for decimals (functions_decimal.c). */
@@ -268,7 +268,7 @@ typedef __int128 kl_duck__huge __attribute__((aligned(8)));
 /* Returns true if a date, in days since 1970, is within the years 1 to 9999. */
 static inline bool kl_duck__is_date(int32_t days) { return days >= KL_DUCK__FIRST_DAY && days <= KL_DUCK__LAST_DAY; }
 /* Returns true if a timestamp, in microseconds since 1970, is within the years 1 to 9999. */
-static inline bool kl_duck__is_point(int64_t us) {
+static inline bool kl_duck__is_timestamp(int64_t us) {
     const int64_t day_us = INT64_C(86400000000);
     return us >= KL_DUCK__FIRST_DAY * day_us && us < (KL_DUCK__LAST_DAY + 1) * day_us;
 }
@@ -296,6 +296,6 @@ enum kl_rc kl_duck__fail(struct kl_duck *d, const struct kl_err *err);
 /* Fails the statement from inside a scalar function whose extra info is the instance. */
 void kl_duck__function_fail(duckdb_function_info info, enum kl_rc rc, const char *text);
 /* Returns true if a DuckDB error message means that the instance can no longer be used. */
-bool kl_duck__error_breaks(const char *text);
+bool kl_duck__error_is_fatal(const char *text);
 
 #endif

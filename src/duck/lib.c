@@ -19,15 +19,15 @@ static void *open_library(struct kl_err *err) {
     const char *override = secure_getenv("KALAMDB_DUCKDB_LIBRARY");
     void *handle = dlopen(override && *override ? override : "libduckdb.so", RTLD_NOW | RTLD_LOCAL);
     if (!handle) {
-        const char *why = dlerror();
-        kl_fail(err, KL_E_INTERNAL, "cannot load the analytical engine: %s", why ? why : "no reason given");
+        const char *reason = dlerror();
+        kl_fail(err, KL_E_INTERNAL, "cannot load the analytical engine: %s", reason ? reason : "no reason given");
         kl_err_hint(err, "Run scripts/setup.sh, or set KALAMDB_DUCKDB_LIBRARY to the path of libduckdb.so.");
     }
     return handle;
 }
 
 /* Opens the library, resolves its functions and installs the memory and planner limits. The caller holds load_lock. */
-static enum kl_rc load_once(struct kl_err *err) {
+static enum kl_rc load_library(struct kl_err *err) {
     void *handle = open_library(err);
     if (!handle) {
         return KL_E_INTERNAL;
@@ -52,7 +52,7 @@ static enum kl_rc load_once(struct kl_err *err) {
 
 enum kl_rc kl_duck__load(struct kl_err *err) {
     pthread_mutex_lock(&load_lock);
-    enum kl_rc rc = loaded ? KL_OK : load_once(err);
+    enum kl_rc rc = loaded ? KL_OK : load_library(err);
     pthread_mutex_unlock(&load_lock);
     return rc;
 }

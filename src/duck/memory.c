@@ -9,7 +9,7 @@
  * The amount above the instance's limit is charged to the user. If the charge is rejected, the allocation fails and
  * DuckDB reports an "Out of Memory Error". Allocations also fail after the query's deadline, because such a chunk can
  * take minutes without checking for an interrupt. They fail for all queries while the process is low on memory, because
- * writes take priority and the store's allocations cannot be rejected. docs/adr/032 discusses the alternatives.
+ * writes take priority and the store's allocations cannot be rejected. ADR 032 discusses the alternatives.
  *
  * On platforms whose pages may be larger than 4 KiB, DuckDB is built without jemalloc, and only its own limit
  * applies. */
@@ -31,18 +31,18 @@ struct extent_hooks {
 };
 
 static int (*_Atomic mallctl)(const char *name, void *old, size_t *old_len, void *new, size_t new_len);
-static struct extent_hooks *usual, counting;
+static struct extent_hooks *default_hooks, counting_hooks;
 
 static __thread struct kl_duck *running;
 static __thread const uint64_t *allocated, *freed; /* jemalloc's byte counters for this thread */
 
 /* Returns true if the running query may allocate `size` more bytes, and adjusts its user's charge to the amount above
  * the instance's limit. */
-static bool may_take(struct kl_duck *d, size_t size) {
-    size_t held = (size_t)(*allocated - *freed - d->held_before) + size, most = d->options.memory_bytes;
-    size_t beyond = (int64_t)held > (int64_t)most ? held - most : 0;
+static bool may_allocate(struct kl_duck *d, size_t size) {
+    size_t held = (size_t)(*allocated - *freed - d->held_before) + size, limit = d->options.memory_bytes;
+    size_t beyond = (int64_t)held > (int64_t)limit ? held - limit : 0;
     struct kl_charge *charge = d->query->charge;
-    if (kl_until_over(&d->query->until) != KL_OK || (!charge && beyond > most)) {
+    if (kl_deadline_status(&d->query->until) != KL_OK || (!charge && beyond > limit)) {
         return false;
     }
     if (charge && beyond > d->charged && !kl_charge_add(charge, beyond - d->charged)) {
@@ -55,33 +55,34 @@ static bool may_take(struct kl_duck *d, size_t size) {
     return true;
 }
 
-static void *take(struct extent_hooks *h, void *addr, size_t size, size_t align, bool *zero, bool *commit, unsigned i) {
+static void *alloc_extent(
+    struct extent_hooks *h, void *addr, size_t size, size_t align, bool *zero, bool *commit, unsigned i) {
     (void)h;
-    if (running && !running->starved && !kl_process_may_grow(size)) {
-        running->starved = true;
+    if (running && !running->memory_low && !kl_process_may_grow(size)) {
+        running->memory_low = true;
     }
-    bool may = !running || (!running->starved && may_take(running, size));
-    void *taken = may ? usual->alloc(usual, addr, size, align, zero, commit, i) : NULL;
-    if (running && !taken) {
-        running->refused = true;
+    bool allowed = !running || (!running->memory_low && may_allocate(running, size));
+    void *extent = allowed ? default_hooks->alloc(default_hooks, addr, size, align, zero, commit, i) : NULL;
+    if (running && !extent) {
+        running->alloc_failed = true;
     }
-    return taken;
+    return extent;
 }
 
 /* Installs the allocation hook in one jemalloc arena, and returns false on failure. Must be called before any other
  * thread uses the library. */
 static bool set_hooks(unsigned arena) {
-    struct extent_hooks *hooks = &counting;
+    struct extent_hooks *hooks = &counting_hooks;
     /* a threshold of SIZE_MAX keeps large blocks out of jemalloc's shared oversize arena */
     const size_t no_shared_arena = SIZE_MAX, grow = GROW_BYTES;
-    size_t len = sizeof usual;
+    size_t len = sizeof default_hooks;
     char name[64];
     snprintf(name, sizeof name, "arena.%u.extent_hooks", arena);
-    if (mallctl(name, &usual, &len, NULL, 0) != 0) {
+    if (mallctl(name, &default_hooks, &len, NULL, 0) != 0) {
         return false;
     }
-    counting = *usual;
-    counting.alloc = take;
+    counting_hooks = *default_hooks;
+    counting_hooks.alloc = alloc_extent;
     if (mallctl(name, NULL, NULL, &hooks, sizeof(hooks)) != 0) {
         return false;
     }
@@ -142,8 +143,8 @@ void kl_duck__memory_begin(struct kl_duck *d) {
     kl_duck__memory_enter();
     d->held_before = *allocated - *freed;
     d->charged = 0;
-    d->refused = false;
-    d->starved = false;
+    d->alloc_failed = false;
+    d->memory_low = false;
     running = d;
 }
 

@@ -6,7 +6,7 @@
 #define MAX_DEPTH 64
 
 /* Appends a scalar value as JSON. Infinities and NaN are written as strings. */
-static void leaf(duckdb_vector vec, duckdb_logical_type t, size_t row, struct kl_buf *out) {
+static void scalar_json(duckdb_vector vec, duckdb_logical_type t, size_t row, struct kl_buf *out) {
     struct kl_duck_reader r;
     struct kl_duck_column c;
     struct kl_arena arena;
@@ -40,7 +40,7 @@ static void leaf(duckdb_vector vec, duckdb_logical_type t, size_t row, struct kl
     kl_arena_deinit(&arena);
 }
 
-static void elements(
+static void elements_json(
     duckdb_vector child, duckdb_logical_type child_type, size_t from, size_t n, unsigned depth, struct kl_buf *out) {
     kl_buf_putc(out, '[');
     for (size_t i = 0; i < n && !out->failed; i++) {
@@ -55,14 +55,14 @@ static void elements(
 static void list_json(duckdb_vector vec, duckdb_logical_type t, size_t row, unsigned depth, struct kl_buf *out) {
     const duckdb_list_entry *e = &((const duckdb_list_entry *)kl_dk.vector_get_data(vec))[row];
     duckdb_logical_type child = kl_dk.list_type_child_type(t);
-    elements(kl_dk.list_vector_get_child(vec), child, e->offset, e->length, depth, out);
+    elements_json(kl_dk.list_vector_get_child(vec), child, e->offset, e->length, depth, out);
     kl_dk.destroy_logical_type(&child);
 }
 
 static void array_json(duckdb_vector vec, duckdb_logical_type t, size_t row, unsigned depth, struct kl_buf *out) {
     duckdb_logical_type child = kl_dk.array_type_child_type(t);
     size_t n = kl_dk.array_type_array_size(t);
-    elements(kl_dk.array_vector_get_child(vec), child, row * n, n, depth, out);
+    elements_json(kl_dk.array_vector_get_child(vec), child, row * n, n, depth, out);
     kl_dk.destroy_logical_type(&child);
 }
 
@@ -129,7 +129,7 @@ void kl_duck__nested_json(duckdb_vector vec, duckdb_logical_type t, size_t row, 
         map_json(vec, t, row, depth + 1, out);
         return;
     default:
-        leaf(vec, t, row, out);
+        scalar_json(vec, t, row, out);
         return;
     }
 }

@@ -10,11 +10,11 @@ struct finding {
     long long digits; /* precision of the offending column; 0 if none was found */
 };
 
-static enum kl_rc take_columns(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
+static enum kl_rc on_columns(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     return KL_OK;
 }
 
-static enum kl_rc take_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
+static enum kl_rc on_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
     struct finding *f = KL_CONTAINER_OF(s, struct finding, sink);
     struct kl_slice name = kl_utf8_cut(kl_val_slice(&vals[0]), sizeof(f->name) - 1);
     snprintf(f->name, sizeof(f->name), "%.*s", KL_FMT(name));
@@ -22,15 +22,16 @@ static enum kl_rc take_row(struct kl_sink *s, const struct kl_val *vals, struct 
     return KL_OK;
 }
 
-static void take_end(struct kl_sink *s, uint64_t n) {}
+static void on_end(struct kl_sink *s, uint64_t n) {}
 
 enum kl_rc kl_duck_check_decimals(
-    struct kl_duck *d, struct kl_slice files, const struct kl_until *until, struct kl_err *err) {
-    struct finding f = {.sink = {take_columns, take_row, take_end, NULL}};
+    struct kl_duck *d, struct kl_slice files, const struct kl_deadline *until, struct kl_err *err) {
+    struct finding f = {.sink = {on_columns, on_row, on_end, NULL}};
     struct kl_buf sql = {0};
     kl_buf_printf(&sql, "SELECT name, CAST(precision AS BIGINT) FROM parquet_schema(%.*s) WHERE precision > 38 LIMIT 1",
         KL_FMT(files));
-    const struct kl_duck_query q = {.sql = kl_buf_view(&sql), .until = until != NULL ? *until : (struct kl_until){0}};
+    const struct kl_duck_query q = {
+        .sql = kl_buf_view(&sql), .until = until != NULL ? *until : (struct kl_deadline){0}};
     enum kl_rc rc = sql.failed ? kl_fail(err, KL_E_TOO_LARGE, "the list of file names is too long")
                                : kl_duck_run(d, &q, &f.sink, err);
     kl_buf_deinit(&sql);

@@ -1,4 +1,4 @@
-/* Makes DuckDB's planner respect deadlines, cancellation and memory limits (docs/adr/085).
+/* Makes DuckDB's planner respect deadlines, cancellation and memory limits (ADR 085).
  *
  * The planner never checks for an interrupt, and takes its memory from C++'s operator new, which memory.c does not
  * see. It allocates all the time, however. This file therefore replaces operator new and operator delete, as C++

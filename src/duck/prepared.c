@@ -12,7 +12,7 @@
 
 #include <stdlib.h>
 
-#define MOST_RUNS 200
+#define MAX_RUNS 200
 
 static struct kl_slice id_key(const uint64_t *id) { return kl_slice(id, sizeof(*id)); }
 
@@ -37,31 +37,31 @@ static void free_plan(struct kl_duck_plan *p) {
     free(p);
 }
 
-void kl_duck__forget(struct kl_duck *d, struct kl_duck_plan *p) {
+void kl_duck__evict_plan(struct kl_duck *d, struct kl_duck_plan *p) {
     kl_map_del(&d->plans, id_key(&p->id));
     unlink_plan(d, p);
     d->held_by_plans -= p->held;
     free_plan(p);
 }
 
-static int64_t most_held(const struct kl_duck *d) { return (int64_t)(d->options.memory_bytes / 4); }
+static int64_t max_held_bytes(const struct kl_duck *d) { return (int64_t)(d->options.memory_bytes / 4); }
 
-void kl_duck__note_held(struct kl_duck *d, struct kl_duck_plan *p, int64_t bytes) {
-    const int64_t most = most_held(d);
+void kl_duck__adjust_plan_bytes(struct kl_duck *d, struct kl_duck_plan *p, int64_t bytes) {
+    const int64_t limit = max_held_bytes(d);
     bytes = KL_MAX(bytes, -p->held);
     p->held += bytes;
     d->held_by_plans += bytes;
-    if (p->held > most) {
-        kl_duck__forget(d, p);
+    if (p->held > limit) {
+        kl_duck__evict_plan(d, p);
     }
-    while (d->held_by_plans > most) {
-        kl_duck__forget(d, d->oldest);
+    while (d->held_by_plans > limit) {
+        kl_duck__evict_plan(d, d->oldest);
     }
 }
 
-void kl_duck__forget_all(struct kl_duck *d) {
+void kl_duck__evict_all_plans(struct kl_duck *d) {
     while (d->oldest) {
-        kl_duck__forget(d, d->oldest);
+        kl_duck__evict_plan(d, d->oldest);
     }
 }
 
@@ -140,7 +140,7 @@ static enum kl_rc prepare_text(
     p->held = KL_MAX(d->planner.bytes - before, 0);
     if (state != DuckDBSuccess || !planned) {
         const char *text = kl_dk.prepare_error(p->stmt);
-        d->broken |= kl_duck__error_breaks(text);
+        d->broken |= kl_duck__error_is_fatal(text);
         rc = d->failure.rc ? d->failure.rc : kl_duck__error(d, text, err);
         if (d->failure.rc && err) {
             *err = d->failure;
@@ -156,8 +156,8 @@ static enum kl_rc prepare_text(
 enum kl_rc kl_duck__prepare(
     struct kl_duck *d, const struct kl_duck_query *q, struct kl_duck_plan **ret, struct kl_err *err) {
     struct kl_duck_plan *p = kl_map_get(&d->plans, id_key(&q->plan_id));
-    if (p && ++p->runs == MOST_RUNS) {
-        kl_duck__forget(d, p);
+    if (p && ++p->runs == MAX_RUNS) {
+        kl_duck__evict_plan(d, p);
         p = NULL;
     }
     if (p) {
@@ -178,10 +178,10 @@ enum kl_rc kl_duck__prepare(
     }
     size_t max = d->options.max_prepared ? d->options.max_prepared : 256;
     while (d->plans.count >= max) {
-        kl_duck__forget(d, d->oldest);
+        kl_duck__evict_plan(d, d->oldest);
     }
-    while (d->oldest && d->held_by_plans + p->held > most_held(d)) {
-        kl_duck__forget(d, d->oldest);
+    while (d->oldest && d->held_by_plans + p->held > max_held_bytes(d)) {
+        kl_duck__evict_plan(d, d->oldest);
     }
     d->held_by_plans += p->held;
     kl_map_put(&d->plans, id_key(&p->id), p);
@@ -247,7 +247,7 @@ static duckdb_state bind_one(duckdb_prepared_statement stmt, size_t i, const str
     if (v->null) {
         return kl_dk.bind_null(stmt, i);
     }
-    if (kl_duck_lacks(v->type)) {
+    if (kl_duck_lacks_type(v->type)) {
         return bind_text(stmt, i, v);
     }
     switch (kl_duck__type_id(v->type)) {
@@ -290,8 +290,8 @@ static duckdb_state bind_one(duckdb_prepared_statement stmt, size_t i, const str
 }
 
 /* Returns true if an untyped string can be bound to a parameter of this type without a cast. */
-static bool takes_text(struct kl_type want) {
-    return want.id == KL_T_NULL || want.id == KL_T_TEXT || want.id == KL_T_JSON || kl_duck_lacks(want.id);
+static bool accepts_text(struct kl_type want) {
+    return want.id == KL_T_NULL || want.id == KL_T_TEXT || want.id == KL_T_JSON || kl_duck_lacks_type(want.id);
 }
 
 enum kl_rc kl_duck__bind_params(struct kl_duck_plan *p, const struct kl_duck_query *q, struct kl_err *err) {
@@ -306,7 +306,7 @@ enum kl_rc kl_duck__bind_params(struct kl_duck_plan *p, const struct kl_duck_que
         }
         struct kl_val v = q->params[number - 1];
         struct kl_type want = p->params[i].type;
-        if (!v.null && (v.flags & KL_VAL_UNKNOWN) && !takes_text(want)) {
+        if (!v.null && (v.flags & KL_VAL_UNKNOWN) && !accepts_text(want)) {
             rc = kl_val_cast(&q->params[number - 1], want, KL_CAST_EXPLICIT, &arena, &v, err);
         }
         if (rc == KL_OK && !v.null && kl_type_is_text(v.type) && !kl_utf8_valid(kl_val_slice(&v))) {

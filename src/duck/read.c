@@ -70,8 +70,8 @@ static enum kl_rc text_from(struct kl_arena *arena, struct kl_buf *buf, struct k
     return KL_OK;
 }
 
-static enum kl_rc read_point(uint8_t type, int64_t us, struct kl_val *ret, struct kl_err *err) {
-    if (!kl_duck__is_point(us)) {
+static enum kl_rc read_timestamp(uint8_t type, int64_t us, struct kl_val *ret, struct kl_err *err) {
+    if (!kl_duck__is_timestamp(us)) {
         return kl_fail(err, KL_E_TYPE, "timestamp out of range");
     }
     *ret = kl_val_int(type, us);
@@ -208,16 +208,16 @@ enum kl_rc kl_duck__read(
         *ret = kl_val_double(AT(double));
         return KL_OK;
     case DUCKDB_TYPE_TIMESTAMP:
-        return read_point(KL_T_TIMESTAMP, AT(int64_t), ret, err);
+        return read_timestamp(KL_T_TIMESTAMP, AT(int64_t), ret, err);
     case DUCKDB_TYPE_TIMESTAMP_TZ:
-        return read_point(KL_T_DATETIME, AT(int64_t), ret, err);
+        return read_timestamp(KL_T_DATETIME, AT(int64_t), ret, err);
     case DUCKDB_TYPE_TIMESTAMP_S:
     case DUCKDB_TYPE_TIMESTAMP_MS: {
         int64_t us;
         if (__builtin_mul_overflow(AT(int64_t), r->id == DUCKDB_TYPE_TIMESTAMP_S ? 1000000 : 1000, &us)) {
             return kl_fail(err, KL_E_TYPE, "timestamp out of range");
         }
-        return read_point(KL_T_TIMESTAMP, us, ret, err);
+        return read_timestamp(KL_T_TIMESTAMP, us, ret, err);
     }
     case DUCKDB_TYPE_TIMESTAMP_NS:
         *ret = kl_val_int(KL_T_TIMESTAMP, kl_floor_div(AT(int64_t), 1000));

@@ -104,8 +104,8 @@ static enum kl_rc push_chunk(struct run *r, duckdb_data_chunk chunk, struct kl_s
 
 /* Reports why the query failed, using the most informative source: an error from a callback, then a timeout or
  * cancellation, and then DuckDB's message. */
-static enum kl_rc explain(struct kl_duck *d, const char *text, struct kl_err *err) {
-    d->broken |= kl_duck__error_breaks(text);
+static enum kl_rc report_failure(struct kl_duck *d, const char *text, struct kl_err *err) {
+    d->broken |= kl_duck__error_is_fatal(text);
     if (d->failure.rc != KL_OK) {
         if (err) {
             *err = d->failure;
@@ -122,7 +122,7 @@ static enum kl_rc fetch_all(struct run *r, struct kl_sink *sink, struct kl_err *
         duckdb_data_chunk chunk = kl_dk.fetch_chunk(r->result);
         if (!chunk) {
             const char *text = kl_dk.result_error(&r->result);
-            return text && *text ? explain(r->d, text, err) : KL_OK;
+            return text && *text ? report_failure(r->d, text, err) : KL_OK;
         }
         enum kl_rc rc = kl_duck__check(r->d, err);
         if (rc == KL_OK) {
@@ -153,9 +153,9 @@ static enum kl_rc start_prepared(struct kl_duck *d, struct kl_duck_plan *plan, d
     duckdb_state state = kl_dk.pending_prepared_streaming(plan->stmt, &pending);
     bool planned = kl_duck__planning_end(d);
     if (state != DuckDBSuccess || !planned) {
-        rc = explain(d, kl_dk.pending_error(pending), err);
+        rc = report_failure(d, kl_dk.pending_error(pending), err);
     } else if (kl_dk.execute_pending(pending, ret) != DuckDBSuccess) {
-        rc = explain(d, kl_dk.result_error(ret), err);
+        rc = report_failure(d, kl_dk.result_error(ret), err);
     }
     kl_dk.destroy_pending(&pending);
     return rc;
@@ -168,7 +168,7 @@ static enum kl_rc start(struct kl_duck *d, struct kl_duck_plan *plan, duckdb_res
         return start_prepared(d, plan, ret, err);
     }
     kl_autofree char *sql = kl_xprintf("%.*s", KL_FMT(d->query->sql));
-    return kl_dk.query(d->con, sql, ret) == DuckDBSuccess ? KL_OK : explain(d, kl_dk.result_error(ret), err);
+    return kl_dk.query(d->con, sql, ret) == DuckDBSuccess ? KL_OK : report_failure(d, kl_dk.result_error(ret), err);
 }
 
 /* Executes the statement and streams its columns and rows to the sink. Calls the sink's `end` only on success. */
@@ -256,7 +256,7 @@ static enum kl_rc run_query(
     uint64_t before = kl_duck__memory_held();
     enum kl_rc rc = execute(d, plan, sink, err);
     if (plan) {
-        kl_duck__note_held(d, plan, (int64_t)(kl_duck__memory_held() - before));
+        kl_duck__adjust_plan_bytes(d, plan, (int64_t)(kl_duck__memory_held() - before));
     }
     return rc;
 }
@@ -268,16 +268,16 @@ enum kl_rc kl_duck_run(struct kl_duck *d, const struct kl_duck_query *q, struct 
         return kl_fail(err, KL_E_UNSUPPORTED, "a statement can read at most %d tables", KL_DUCK_MAX_SCANS);
     }
     KL_TRY(kl_duck__reopen_if_broken(d, err));
-    KL_TRY(kl_duck__need_scans(d, q->n_scans, err));
+    KL_TRY(kl_duck__ensure_scans(d, q->n_scans, err));
     kl_err_clear(&d->failure);
     d->query = q;
-    kl_duck__watch_begin(d);
+    kl_duck__watchdog_begin(d);
     kl_duck__memory_begin(d);
     enum kl_rc rc = run_query(d, q, sink, err);
     kl_duck__planning_release(d);
     kl_duck__memory_end(d);
-    enum kl_rc verdict = kl_duck__watch_end(d);
+    enum kl_rc watchdog_rc = kl_duck__watchdog_end(d);
     kl_duck__close_sources(d);
     d->query = NULL;
-    return rc != KL_OK && verdict != KL_OK && rc != verdict ? kl_until_fail(verdict, err) : rc;
+    return rc != KL_OK && watchdog_rc != KL_OK && rc != watchdog_rc ? kl_deadline_fail(watchdog_rc, err) : rc;
 }

@@ -197,7 +197,7 @@ static void scan_function(duckdb_function_info info, duckdb_data_chunk chunk) {
     kl_dk.data_chunk_set_size(chunk, n);
 }
 
-enum kl_rc kl_duck__need_scans(struct kl_duck *d, size_t n, struct kl_err *err) {
+enum kl_rc kl_duck__ensure_scans(struct kl_duck *d, size_t n, struct kl_err *err) {
     KL_ASSERT(kl_dk.vector_size() >= KL_BATCH_ROWS);
     for (; d->n_slots < n; d->n_slots++) {
         size_t i = d->n_slots;

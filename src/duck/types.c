@@ -29,21 +29,21 @@ static const struct {
     [KL_T_INTERVAL] = {"INTERVAL", DUCKDB_TYPE_INTERVAL},
 };
 
-bool kl_duck_lacks(uint8_t id) { return !known[id].name && kl_type_repr(id) != KL_REPR_NONE; }
+bool kl_duck_lacks_type(uint8_t id) { return !known[id].name && kl_type_repr(id) != KL_REPR_NONE; }
 
 duckdb_type kl_duck__type_id(uint8_t id) {
-    if (kl_duck_lacks(id)) {
+    if (kl_duck_lacks_type(id)) {
         return kl_type_repr(id) == KL_REPR_TEXT ? DUCKDB_TYPE_VARCHAR : DUCKDB_TYPE_BLOB;
     }
     return known[id].id;
 }
 
 /* Prefix for the names of types that DuckDB lacks, as in kl_inet. */
-#define OWN_PREFIX "kl_"
+#define CUSTOM_PREFIX "kl_"
 
 void kl_duck_type_name(struct kl_type t, struct kl_buf *out) {
-    kl_buf_puts(out, kl_duck_lacks(t.id) ? OWN_PREFIX : known[t.id].name);
-    kl_buf_puts(out, kl_duck_lacks(t.id) ? kl_type_ops(t.id)->name : "");
+    kl_buf_puts(out, kl_duck_lacks_type(t.id) ? CUSTOM_PREFIX : known[t.id].name);
+    kl_buf_puts(out, kl_duck_lacks_type(t.id) ? kl_type_ops(t.id)->name : "");
     if (t.id == KL_T_DECIMAL) {
         kl_buf_printf(out, "(%u,%u)", t.precision, t.scale);
     } else if (t.id == KL_T_EMBEDDING) {
@@ -65,7 +65,7 @@ duckdb_logical_type kl_duck__logical(struct kl_type t) {
         return NULL;
     }
     duckdb_logical_type logical = kl_dk.create_logical_type(kl_duck__type_id(t.id));
-    if (t.id == KL_T_JSON || kl_duck_lacks(t.id)) {
+    if (t.id == KL_T_JSON || kl_duck_lacks_type(t.id)) {
         struct kl_buf name = {0};
         kl_duck_type_name(t, &name);
         kl_buf_putc(&name, '\0');
@@ -82,8 +82,9 @@ static struct kl_type named_type(duckdb_logical_type t, struct kl_type plain) {
     if (alias && strcmp(alias, "JSON") == 0) {
         plain = KL_TYPE(JSON);
     }
-    for (uint8_t id = 0; alias && strncmp(alias, OWN_PREFIX, sizeof(OWN_PREFIX) - 1) == 0 && id < KL_T_LIMIT; id++) {
-        bool found = kl_duck_lacks(id) && strcmp(alias + sizeof(OWN_PREFIX) - 1, kl_type_ops(id)->name) == 0;
+    for (uint8_t id = 0; alias && strncmp(alias, CUSTOM_PREFIX, sizeof(CUSTOM_PREFIX) - 1) == 0 && id < KL_T_LIMIT;
+         id++) {
+        bool found = kl_duck_lacks_type(id) && strcmp(alias + sizeof(CUSTOM_PREFIX) - 1, kl_type_ops(id)->name) == 0;
         plain.id = found ? id : plain.id;
     }
     kl_dk.free(alias);
@@ -163,13 +164,13 @@ struct kl_type kl_duck__type_of(duckdb_logical_type t) {
     }
 }
 
-void kl_duck_copy_select(const struct kl_sink_col *cols, size_t n, bool for_others, struct kl_buf *out) {
+void kl_duck_copy_select(const struct kl_sink_col *cols, size_t n, bool portable, struct kl_buf *out) {
     kl_buf_puts(out, "SELECT ");
     for (size_t i = 0; i < n; i++) {
         const char *as = NULL;
         if (cols[i].type.id == KL_T_EMBEDDING) {
             as = "FLOAT[]";
-        } else if (for_others && kl_duck_lacks(cols[i].type.id)) {
+        } else if (portable && kl_duck_lacks_type(cols[i].type.id)) {
             as = "VARCHAR";
         }
         kl_buf_printf(out, "%s%s\"%.*s\"", i > 0 ? ", " : "", as ? "CAST(" : "", KL_FMT(cols[i].name));

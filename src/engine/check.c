@@ -21,7 +21,7 @@
 #include <xxhash.h>
 
 #define PROBLEMS_MAX 100
-#define PIECE_BYTES ((uint64_t)1 << 20)
+#define CHUNK_BYTES ((uint64_t)1 << 20)
 #define RECORD_BYTES ((size_t)64 << 20)
 
 struct check {
@@ -31,7 +31,8 @@ struct check {
     struct kl_map erased; /* users whose erasure is in progress */
     struct kl_table *table;
     const struct kl_scope *scope;
-    bool going; /* true if the partition's owner is being erased, so any of its rows, keys and files may be missing */
+    /* true if the partition's owner is being erased, so any of its rows, keys and files may be missing */
+    bool is_being_erased;
     uint64_t rows; /* number of live rows found in the current partition */
     struct kl_val *vals;
     struct kl_arena arena;
@@ -56,7 +57,7 @@ static void report_problem(struct check *c, const char *fmt, ...) {
     va_start(ap, fmt);
     vsnprintf(text + n, sizeof(text) - (size_t)n, fmt, ap);
     va_end(ap);
-    c->report->say(c->report->ctx, text);
+    c->report->on_problem(c->report->ctx, text);
 }
 
 /* ---- rows, primary keys and indexes ---- */
@@ -80,7 +81,7 @@ static void check_key(struct check *c, int64_t seq, struct kl_err *err) {
         return;
     }
     int64_t at = 0;
-    if (!kl__place_decode(partition.value, &at) || at != seq) {
+    if (!kl__pk_entry_decode(partition.value, &at) || at != seq) {
         report_problem(c, "the primary key entry of row %lld points to row %lld", (long long)seq, (long long)at);
     }
     kl_pinned_release(&partition);
@@ -161,7 +162,7 @@ static void check_counts(struct check *c) {
 
 /* ---- segments ---- */
 
-static void keep_file(struct check *c, const char *storage_id, const char *path) {
+static void mark_referenced(struct check *c, const char *storage_id, const char *path) {
     if (strcmp(storage_id, "local") == 0) {
         kl_map_put(&c->files, kl_slice_str(path), c);
     }
@@ -177,11 +178,11 @@ static void check_segment(struct check *c, const struct kl_segment *s, int64_t b
         return;
     }
     c->report->files++;
-    keep_file(c, s->storage_id, s->path);
-    if (c->going) {
+    mark_referenced(c, s->storage_id, s->path);
+    if (c->is_being_erased) {
         return;
     }
-    if (kl__segment_whole(&c->engine, s, NULL, path, err) != KL_OK) {
+    if (kl__segment_file_verified(&c->engine, s, NULL, path, err) != KL_OK) {
         report_problem(c, "segment %s in storage \"%s\": %s", s->path, s->storage_id, err->msg);
     } else {
         kl__segment_file_done(&c->engine, path);
@@ -210,17 +211,17 @@ static enum kl_rc check_partition(void *ctx, const struct kl_scope *scope, struc
     struct check *c = ctx;
     const struct kl__partition_at at = {.table = c->table, .scope = scope};
     c->scope = scope;
-    c->going = kl_map_get(&c->erased, scope->user) != NULL;
+    c->is_being_erased = kl_map_get(&c->erased, scope->user) != NULL;
     c->rows = 0;
     c->report->partitions++;
     enum kl_rc rc = check_segments(c, err);
-    if (rc == KL_OK && !c->going) {
+    if (rc == KL_OK && !c->is_being_erased) {
         rc = kl__each_row(&c->engine, &at, check_row, c, err);
     }
     if (rc != KL_OK) {
         report_problem(c, "%s", err->msg);
         kl_err_clear(err);
-    } else if (!c->going) {
+    } else if (!c->is_being_erased) {
         check_counts(c);
     }
     c->scope = NULL;
@@ -230,21 +231,22 @@ static enum kl_rc check_partition(void *ctx, const struct kl_scope *scope, struc
 /* ---- files of FILE columns ---- */
 
 /* Computes the XXH3 checksum of a stored file, reading it in chunks. */
-static enum kl_rc sum_up(struct kl_blob *b, const char *path, uint64_t size, uint64_t *ret, struct kl_err *err) {
+static enum kl_rc compute_checksum(
+    struct kl_blob *b, const char *path, uint64_t size, uint64_t *ret, struct kl_err *err) {
     XXH3_state_t *state = XXH3_createState();
-    struct kl_buf piece = {0};
+    struct kl_buf chunk = {0};
     enum kl_rc rc = state != NULL && XXH3_64bits_reset(state) == XXH_OK ? KL_OK : KL_E_NOMEM;
-    for (uint64_t at = 0; rc == KL_OK && at < size; at += piece.len) {
-        const struct kl_blob_range range = {at, PIECE_BYTES};
-        kl_buf_clear(&piece);
-        rc = kl_blob_get(b, path, &range, &piece, NULL, err);
+    for (uint64_t at = 0; rc == KL_OK && at < size; at += chunk.len) {
+        const struct kl_blob_range range = {at, CHUNK_BYTES};
+        kl_buf_clear(&chunk);
+        rc = kl_blob_get(b, path, &range, &chunk, NULL, err);
         if (rc == KL_OK) {
-            XXH3_64bits_update(state, piece.data, piece.len);
+            XXH3_64bits_update(state, chunk.data, chunk.len);
         }
     }
     *ret = rc == KL_OK ? XXH3_64bits_digest(state) : 0;
     XXH3_freeState(state);
-    kl_buf_deinit(&piece);
+    kl_buf_deinit(&chunk);
     return rc;
 }
 
@@ -256,7 +258,7 @@ static void check_upload(
     enum kl_rc rc = kl__archive_open(&c->engine, storage_id, &o, err);
     if (rc == KL_OK) {
         rc = kl_blob_size(kl__archive_blob(o), path, &size, NULL, err);
-        rc = rc == KL_OK ? sum_up(kl__archive_blob(o), path, size, &checksum, err) : rc;
+        rc = rc == KL_OK ? compute_checksum(kl__archive_blob(o), path, size, &checksum, err) : rc;
         kl__archive_close(&c->engine, o);
     }
     if (rc != KL_OK) {
@@ -268,7 +270,7 @@ static void check_upload(
 }
 
 /* Compares the total size of a partition's uploaded files with the recorded total, if there is one. */
-static enum kl_rc check_sum(struct check *c, const struct kl_scope *scope, uint64_t bytes, struct kl_err *err) {
+static enum kl_rc check_total_size(struct check *c, const struct kl_scope *scope, uint64_t bytes, struct kl_err *err) {
     struct kl_key k;
     struct kl_pinned value;
     struct kl_reader r;
@@ -308,7 +310,7 @@ static enum kl_rc check_uploads(void *ctx, const struct kl_scope *scope, struct 
             bool known = kl_map_get(&c->files, f.path) != NULL;
             c->report->files += !known;
             bytes += f.size;
-            keep_file(c, storage_id, path);
+            mark_referenced(c, storage_id, path);
             if (!known && !f.is_new && kl_map_get(&c->erased, scope->user) == NULL) {
                 check_upload(c, &f, storage_id, path, err);
             }
@@ -316,7 +318,7 @@ static enum kl_rc check_uploads(void *ctx, const struct kl_scope *scope, struct 
         kl_arena_rewind(&c->arena, mark);
     }
     rc = kl_iter_end(it, rc, err);
-    rc = rc == KL_OK ? check_sum(c, scope, bytes, err) : rc;
+    rc = rc == KL_OK ? check_total_size(c, scope, bytes, err) : rc;
     c->scope = NULL;
     return rc;
 }
@@ -335,22 +337,22 @@ static enum kl_rc check_file(void *ctx, const struct kl_blob_item *item, struct 
     }
     struct kl_cat *cat = kl_catalog_acquire(c->engine.o.catalog);
     const struct kl_storage *local = kl_cat_storage(cat, KL_S("local"));
-    if (local == NULL || kl__storage_path_is_own(&c->engine, cat, local, item->path)) {
+    if (local == NULL || kl__storage_path_is_reserved(&c->engine, cat, local, item->path)) {
         report_problem(c, "file %s in storage \"local\" is not referenced by anything", item->path);
     }
     kl_cat_release(cat);
     return KL_OK;
 }
 
-static void keep_until_removed(void *ctx, const char *storage_id, const char *path) {
-    keep_file(ctx, storage_id, path);
+static void mark_pending_deletion(void *ctx, const char *storage_id, const char *path) {
+    mark_referenced(ctx, storage_id, path);
 }
 
 static enum kl_rc check_files(struct check *c, struct kl_err *err) {
     const struct kl_blob_visitor v = {check_file, c};
     struct kl__open_storage *o;
-    KL_TRY(kl__garbage_each(&c->engine, keep_until_removed, c, err));
-    KL_TRY(kl__cleanup_each_file(&c->engine, keep_until_removed, c, err));
+    KL_TRY(kl__garbage_each(&c->engine, mark_pending_deletion, c, err));
+    KL_TRY(kl__cleanup_each_file(&c->engine, mark_pending_deletion, c, err));
     KL_TRY(kl__archive_open(&c->engine, "local", &o, err));
     enum kl_rc rc = kl_blob_list(kl__archive_blob(o), "", &v, NULL, err);
     kl__archive_close(&c->engine, o);
@@ -373,9 +375,9 @@ static enum kl_rc check_history(void *ctx, const struct kl_scope *scope, struct 
 
 /* ---- the complete check ---- */
 
-static enum kl_rc note_erasure(void *ctx, const struct kl__erasure *x) {
+static enum kl_rc record_erasure(void *ctx, const struct kl__erasure *x) {
     struct check *c = ctx;
-    if (x->state == KL__ERASURE_ASKED || x->state == KL__ERASURE_COUNTED) {
+    if (x->state == KL__ERASURE_REQUESTED || x->state == KL__ERASURE_COUNTED) {
         kl_map_put(&c->erased, x->user, c);
     }
     return KL_OK;
@@ -394,7 +396,7 @@ static enum kl_rc check_tables(struct check *c, struct kl_err *err) {
         c->vals = kl_xcalloc(t->n_cols + 1, sizeof(*c->vals));
         c->report->tables++;
         rc = kl__each_partition(&c->engine, t->id, check_partition, c, err);
-        rc = rc == KL_OK ? kl__each_in(&c->engine, KL_CF_IDX, t->id, check_uploads, c, err) : rc;
+        rc = rc == KL_OK ? kl__each_partition_in(&c->engine, KL_CF_IDX, t->id, check_uploads, c, err) : rc;
         free(c->vals);
     }
     c->table = NULL;
@@ -433,7 +435,7 @@ enum kl_rc kl_engine_check(const struct kl_engine_options *o, struct kl_check_re
     c.engine.partition_cache = kl__partition_cache_new(0);
     enum kl_rc rc = kl__cold_start(&c.engine, err);
     if (rc == KL_OK) {
-        rc = kl__erasures_each(&c.engine, note_erasure, &c, err);
+        rc = kl__erasures_each(&c.engine, record_erasure, &c, err);
     }
     if (rc == KL_OK) {
         rc = check_counter(&c, err);
@@ -442,7 +444,7 @@ enum kl_rc kl_engine_check(const struct kl_engine_options *o, struct kl_check_re
         rc = check_tables(&c, err);
     }
     if (rc == KL_OK) {
-        rc = kl__each_in(&c.engine, KL_CF_DEAD, KL_CHANGES_ID, check_history, &c, err);
+        rc = kl__each_partition_in(&c.engine, KL_CF_DEAD, KL_CHANGES_ID, check_history, &c, err);
     }
     if (rc == KL_OK) {
         rc = check_files(&c, err);

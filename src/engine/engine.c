@@ -13,7 +13,7 @@
 #include "engine/repair.h"
 #include "engine/scan/storages.h"
 #include "engine/scan/tiers.h"
-#include "engine/shard/ask.h"
+#include "engine/shard/peer_requests.h"
 #include "engine/shard/relay.h"
 #include "engine/shard/sequence.h"
 #include "engine/standing/standing.h"
@@ -28,7 +28,7 @@
 /* ---- start ---- */
 
 enum kl_rc kl_engine_init_store(struct kl_store *s, unsigned user_shards, bool follows, struct kl_err *err) {
-    static const struct kl_position nothing = {0};
+    static const struct kl_position zero_position = {0};
     struct kl_commit_log *log = kl_commit_log_new(s, true);
     struct kl_batch *batch = kl_batch_new(s);
     struct kl_commit first = {.shard = KL_SHARD_META, .batch = batch};
@@ -38,7 +38,7 @@ enum kl_rc kl_engine_init_store(struct kl_store *s, unsigned user_shards, bool f
     rc = rc == KL_OK ? kl_auth_init_store(batch, err) : rc;
     rc = rc == KL_OK ? kl_commit_log_recover(log, KL_SHARD_META, &first.last_seq, err) : rc;
     if (rc == KL_OK && kl_batch_count(batch) > 0) {
-        rc = follows && is_new ? kl_commit_log_apply(log, &nothing, &first, 1, err)
+        rc = follows && is_new ? kl_commit_log_apply(log, &zero_position, &first, 1, err)
                                : kl_commit_log_commit(log, &first, 1, err);
     }
     kl_batch_free(batch);
@@ -47,7 +47,7 @@ enum kl_rc kl_engine_init_store(struct kl_store *s, unsigned user_shards, bool f
 }
 
 /* Creates the shards and recovers the highest _seq of each, so that new ids are larger. */
-static enum kl_rc make_shards(struct kl_engine *e, struct kl_err *err) {
+static enum kl_rc create_shards(struct kl_engine *e, struct kl_err *err) {
     e->n_shards = KL_SHARD_USER0 + e->user_shards;
     e->shards = kl_xcalloc(e->n_shards, sizeof(*e->shards));
     for (unsigned i = 0; i < e->n_shards; i++) {
@@ -65,7 +65,7 @@ static enum kl_rc make_shards(struct kl_engine *e, struct kl_err *err) {
 }
 
 /* Raises the stored table id counter if it is too low, which older versions could cause. */
-static enum kl_rc mend_counter(struct kl_engine *e, struct kl_err *err) {
+static enum kl_rc fix_id_counter(struct kl_engine *e, struct kl_err *err) {
     struct kl__shard *s = &e->shards[KL_SHARD_META];
     const struct kl_commit commit = {.shard = KL_SHARD_META, .batch = s->batch, .last_seq = s->last_seq};
     KL_TRY(kl_catalog_begin(e->o.catalog, s->batch, err));
@@ -79,12 +79,12 @@ static enum kl_rc mend_counter(struct kl_engine *e, struct kl_err *err) {
 }
 
 /* Starts the components that need the store, in dependency order. */
-static enum kl_rc start_parts(struct kl_engine *e, struct kl_err *err) {
+static enum kl_rc start_components(struct kl_engine *e, struct kl_err *err) {
     KL_TRY(kl__cold_start(e, err));
     kl__topics_open(e);
-    KL_TRY(make_shards(e, err));
+    KL_TRY(create_shards(e, err));
     if (!e->follows) {
-        KL_TRY(mend_counter(e, err));
+        KL_TRY(fix_id_counter(e, err));
     }
     e->first_id = kl_snowflake_next(e->o.ids);
     kl__admins_changed(e);
@@ -92,7 +92,7 @@ static enum kl_rc start_parts(struct kl_engine *e, struct kl_err *err) {
     KL_TRY(kl__standing_start(e, err));
     KL_TRY(kl__writers_start(e, err));
     if (!e->follows) {
-        return kl__take_lead(e, err);
+        return kl__resume_leader_work(e, err);
     }
     KL_TRY(kl__jobs_start(e->jobs, false, err));
     return kl__erasures_start(e, err);
@@ -131,20 +131,20 @@ enum kl_rc kl_engine_start(const struct kl_engine_options *o, struct kl_engine *
     e->open_txns = kl__open_list_new();
     e->long_writes = kl_budget_new(KL__LONG_WRITES_BYTES, KL__LONG_WRITES_BYTES);
     e->hashing = kl__hashing_new();
-    e->guesses = kl_guesses_new();
-    e->history = kl__history_new();
+    e->login_throttle = kl_throttle_new();
+    e->history = kl__stats_history_new();
     e->log_readers = kl__log_readers_new(e);
     e->requests = kl__request_log_new();
     e->storage_health = kl__storage_health_new();
-    e->survey = kl__survey_new();
+    e->survey = kl__size_cache_new();
     e->digests = kl__digests_new();
     kl_map_init(&e->gc_horizons);
-    kl_map_init(&e->looked_at);
+    kl_map_init(&e->flush_checked_seqs);
     kl_map_init(&e->files_seen);
-    kl_store_try_again(o->store); /* reserves disk space that the next startup may need */
+    kl_store_poll_disk(o->store); /* reserves disk space that the next startup may need */
     kl__pools_start(e);
     kl__housekeeping_start(e);
-    enum kl_rc rc = start_parts(e, err);
+    enum kl_rc rc = start_components(e, err);
     if (rc != KL_OK) {
         kl_engine_stop(e);
         kl_engine_free(e);
@@ -167,15 +167,16 @@ void kl_engine_stop(struct kl_engine *e) {
     kl_pool_stop(e->loading);
     kl__hashing_stop(e->hashing);
     if (e->cluster != NULL) {
-        kl__asking_stop(e->asking);
+        kl__peer_pools_stop(e->peer_pools);
         kl__relay_in_stop(e->relay_in);
         kl__relay_drain(e);
-        kl__log_readers_end(e); /* while the other nodes are still reachable; the next leader archives later commits */
+        kl__log_readers_final_flush(
+            e); /* while the other nodes are still reachable; the next leader archives later commits */
         kl_cluster_stop(e->cluster);
     }
     kl__writers_stop(e);
     if (e->cluster == NULL) {
-        kl__log_readers_end(e);
+        kl__log_readers_final_flush(e);
     }
 }
 
@@ -187,7 +188,7 @@ void kl_engine_free(struct kl_engine *e) {
     kl__standing_free(e);
     kl_cluster_free(e->cluster);
     kl__repair_free(e->repair);
-    kl__asking_free(e->asking);
+    kl__peer_pools_free(e->peer_pools);
     kl__relay_in_free(e->relay_in);
     kl__relay_out_free(e->relay_out);
     kl__open_list_free(e->open_txns);
@@ -240,11 +241,11 @@ void kl_engine_free(struct kl_engine *e) {
     kl__connections_free(e->connections);
     kl_budget_free(e->long_writes);
     kl__hashing_free(e->hashing);
-    kl_guesses_free(e->guesses);
-    kl__history_free(e->history);
+    kl_throttle_free(e->login_throttle);
+    kl__stats_history_free(e->history);
     kl__request_log_free(e->requests);
     kl__storage_health_free(e->storage_health);
-    kl__survey_free(e->survey);
+    kl__size_cache_free(e->survey);
     kl__digests_free(e);
     free(e);
 }

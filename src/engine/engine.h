@@ -24,7 +24,7 @@
 #include "engine/files/files.h"
 #include "engine/jobs/connections.h"
 #include "engine/request/request.h"
-#include "engine/scan/guard.h"
+#include "engine/scan/policy_state.h"
 #include "engine/system/system.h"
 #include "engine/topics/topic_request.h"
 #include "engine/users/users.h"
@@ -56,23 +56,23 @@ enum kl_rc kl_engine_join(struct kl_engine *e, const struct kl_cluster_options *
 /* Returns the engine's cluster, or NULL on a standalone server. */
 struct kl_cluster *kl_engine_cluster(const struct kl_engine *e);
 /* The signal that the engine sends to its own process to request a restart, when a received snapshot is ready for
- * kl_cluster_install. */
+ * kl_cluster_install_snapshot. */
 #define KL_ENGINE_RESTART SIGRTMIN
-/* Returns true if this server has the STREAM rows that were written before the last kl_cluster_when_read began. They
+/* Returns true if this server has the STREAM rows that were written before the last kl_cluster_read_barrier began. They
  * are replicated outside the log. */
 bool kl_engine_has_streams(const struct kl_engine *e);
 /* Waits up to a second for those rows, and returns false on timeout. Call it in the query pool. */
 bool kl_engine_wait_for_streams(struct kl_engine *e);
 /* Waits up to a few seconds for the followers to receive this node's STREAM rows, and logs a warning if they do not.
  * Call it before transferring leadership. */
-void kl_engine_share_streams(struct kl_engine *e);
+void kl_engine_sync_streams(struct kl_engine *e);
 /* Returns true if the engine has signaled its process to exit because it can no longer take part in the cluster. The
  * process should then exit with an error status. */
-bool kl_engine_is_out(const struct kl_engine *e);
+bool kl_engine_left_cluster(const struct kl_engine *e);
 
 /* Receives the findings of kl_engine_check (check.c). */
 struct kl_check_report {
-    void (*say)(void *ctx, const char *problem); /* called for each of the first 100 problems */
+    void (*on_problem)(void *ctx, const char *problem); /* called for each of the first 100 problems */
     void *ctx;
     uint64_t tables, partitions, rows, files, problems; /* output: numbers of objects checked and of problems found */
 };

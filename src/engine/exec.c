@@ -9,8 +9,8 @@
 #include "engine/dml/allowance.h"
 #include "engine/request/copy.h"
 #include "engine/request/describe.h"
-#include "engine/request/elsewhere.h"
-#include "engine/request/once.h"
+#include "engine/request/other_nodes.h"
+#include "engine/request/idempotency.h"
 
 /* ---- steps that run in the query pool ---- */
 
@@ -59,7 +59,7 @@ static enum kl_rc use_namespace(struct kl__run *r, struct kl_slice name) {
 static enum kl_rc change_setting(struct kl__run *r, const struct kl_plan *p) {
     if (kl_slice_eq_str(p->name, "statement_timeout")) { /* every other setting has only one valid value */
         r->timeout_ms = r->e->o.statement_timeout_ms;
-        r->timeout_given = kl_parse_i64(p->text, &r->timeout_ms); /* an empty value restores the default */
+        r->timeout_is_explicit = kl_parse_i64(p->text, &r->timeout_ms); /* an empty value restores the default */
     }
     kl__run_message(r, 0, "SET");
     return KL_OK;
@@ -81,7 +81,7 @@ static const char *transaction_command_name(enum kl_plan_kind kind) {
 
 /* Runs a statement that completes immediately on the event loop, and sets r->rc. Returns false if the statement is of
  * another kind. */
-static bool answer_at_once(struct kl__run *r, const struct kl__stmt *s) {
+static bool run_immediately(struct kl__run *r, const struct kl__stmt *s) {
     const struct kl_plan *p = s->bound.plan;
     switch (p->kind) {
     case KL_PLAN_COMMIT:
@@ -91,13 +91,13 @@ static bool answer_at_once(struct kl__run *r, const struct kl__stmt *s) {
     case KL_PLAN_RELEASE:
         r->rc = kl_fail(
             r->err, KL_E_EXEC, "%s requires an active explicit SQL transaction", transaction_command_name(p->kind));
-        kl_err_hint(
-            r->err, "%s", r->x->keep_transaction ? "No transaction is open. Use BEGIN to start one." : KL__ONE_REQUEST);
+        kl_err_hint(r->err, "%s",
+            r->x->keep_transaction ? "No transaction is open. Use BEGIN to start one." : KL__ONE_REQUEST_HINT);
         return true;
     case KL_PLAN_LOCK:
         r->rc = kl_fail(r->err, KL_E_EXEC, "%s requires an active explicit SQL transaction", "LOCK TABLE");
         return true;
-    case KL_PLAN_NOTHING:
+    case KL_PLAN_NO_OP:
         kl__run_message(r, 0, "%.*s. Notice: %s", KL_FMT(p->name), p->notice);
         r->rc = KL_OK;
         return true;
@@ -141,8 +141,8 @@ static bool start_in_pool(struct kl__run *r, void (*step)(struct kl__run *r)) {
 }
 
 static bool start_read(struct kl__run *r, const struct kl_bound *b) {
-    if (kl__choose_executor(r, b, NULL) == KL__READ_HERE) {
-        r->rc = kl__read_here(r, b, r->err);
+    if (kl__choose_executor(r, b, NULL) == KL__READ_ON_LOOP) {
+        r->rc = kl__read_on_loop(r, b, r->err);
         if (r->rc != KL_E_COSTLY && r->rc != KL_E_ARCHIVED) {
             return true;
         }
@@ -170,7 +170,7 @@ static bool start_statement(struct kl__run *r, struct kl__stmt *s) {
     if (s->bound.plan->kind == KL_PLAN_KILL_LIVE || s->bound.plan->kind == KL_PLAN_KILL_QUERY) {
         return kl__kill_start(r);
     }
-    if (answer_at_once(r, s)) {
+    if (run_immediately(r, s)) {
         return true;
     }
     kl__run_enter(r);
@@ -245,7 +245,7 @@ static bool end_statement(struct kl__run *r) {
         r->x->sink->message(r->x->sink, 0, r->message);
         r->message = KL_SLICE_NONE;
     }
-    if (r->gathering != NULL && r->stmts[r->i].piece + 1 >= r->stmts[r->i].n_pieces) {
+    if (r->piece_results != NULL && r->stmts[r->i].piece + 1 >= r->stmts[r->i].n_pieces) {
         if (kl__pieces_must_commit(r)) {
             kl__open_commit(r);
             return false;
@@ -293,14 +293,14 @@ static void start_binding_ahead(struct kl__run *r) {
 /* Starts collecting the results of a statement that runs in pieces or needs its own transaction, and opens that
  * transaction if none is open. If the whole request is one transaction, that transaction must begin first. */
 static enum kl_rc begin_pieces(struct kl__run *r, const struct kl__stmt *s) {
-    bool begins = r->gathering == NULL &&
+    bool begins = r->piece_results == NULL &&
                   (s->n_pieces > 0 || kl__ddl_alters_each_row(s->bound.plan) || s->bound.plan->drop_on_commit);
     return begins && (r->open != NULL || !r->x->transaction || r->i > 0) ? kl__pieces_begin(r) : KL_OK;
 }
 
 /* Starts a transaction for work that must be atomic: all statements of a transactional request, the steps of one
  * statement, UNDO or SHOW CHANGE. Returns false, without starting anything, in every other case. */
-static bool start_together(struct kl__run *r, const struct kl__stmt *s) {
+static bool start_atomic(struct kl__run *r, const struct kl__stmt *s) {
     bool whole = r->x->transaction && r->i == 0 && r->open == NULL && s->bound.plan->kind != KL_PLAN_BEGIN;
     enum kl_plan_kind kind = s->bound.plan->kind;
     if (!whole && s->step == NULL && kind != KL_PLAN_UNDO && kind != KL_PLAN_SHOW_CHANGE) {
@@ -315,8 +315,8 @@ static bool start_together(struct kl__run *r, const struct kl__stmt *s) {
     return true;
 }
 
-static void start_in_open(struct kl__run *r, struct kl__stmt *s) {
-    if (!kl__open_defines(r, s)) {
+static void start_in_open_txn(struct kl__run *r, struct kl__stmt *s) {
+    if (!kl__open_accepts_ddl(r, s)) {
         kl__open_run(r);
         return;
     }
@@ -358,13 +358,13 @@ static void run_statements(struct kl__run *r) {
         if (turn_end_ns == 0) {
             turn_end_ns = r->started_ns + KL__TURN_NS;
         }
-        bool limited = r->timeout_ms > 0 && (r->timeout_given || s->bound.plan->kind != KL_PLAN_COPY_TO);
+        bool limited = r->timeout_ms > 0 && (r->timeout_is_explicit || s->bound.plan->kind != KL_PLAN_COPY_TO);
         r->ctx.until.deadline_ns = limited ? r->started_ns + r->timeout_ms * 1000000 : 0;
-        if (r->open != NULL && kl__open_concerns(r, s)) {
-            start_in_open(r, s);
+        if (r->open != NULL && kl__open_includes(r, s)) {
+            start_in_open_txn(r, s);
             return;
         }
-        if (start_together(r, s) || !start_statement(r, s)) {
+        if (start_atomic(r, s) || !start_statement(r, s)) {
             return;
         }
         r->bound_until = 0;
@@ -400,7 +400,7 @@ static void next_statement(struct kl__run *r) {
     if (r->defined.own != NULL && r->rc == KL_OK && kl__index_build_committed(r)) {
         return;
     }
-    kl_catalog_forget(&r->defined);
+    kl_catalog_state_release(&r->defined);
     if (r->rc == KL_E_STALE_PLAN && r->retries < KL__STALE_RETRIES) {
         r->retries++;
         r->binding = (struct kl_sql_budget){.cpu_ns = KL__TURN_NS};
@@ -422,7 +422,7 @@ static void next_statement(struct kl__run *r) {
 
 /* Checks that a request with a streamed body consists of a single COPY. Its idempotency key does not identify a stored
  * response, so the caller skips that lookup. */
-static enum kl_rc check_fed(struct kl__run *r) {
+static enum kl_rc check_copy_request(struct kl__run *r) {
     if (r->n != 1 || r->stmts[0].bound.plan->kind != KL_PLAN_COPY) {
         return kl_fail(r->err, KL_E_INVALID_INPUT, "/v1/api/copy accepts only a single COPY ... FROM STDIN statement");
     }
@@ -431,9 +431,9 @@ static enum kl_rc check_fed(struct kl__run *r) {
 
 static void run_bound(struct kl__run *r) {
     if (r->x->feed != NULL) {
-        r->rc = r->rc == KL_OK ? check_fed(r) : r->rc;
-    } else if (r->x->once_key.len > 0) {
-        r->rc = kl__once_begin(r);
+        r->rc = r->rc == KL_OK ? check_copy_request(r) : r->rc;
+    } else if (r->x->idempotency_key.len > 0) {
+        r->rc = kl__idempotency_begin(r);
     }
     if (r->rc != KL_OK) {
         kl__run_end(r, r->rc == KL_E_END ? KL_OK : r->rc);
@@ -449,7 +449,7 @@ static void begin_statements(struct kl__run *r) {
         return;
     }
     r->rc = r->rc == KL_OK ? kl__run_check_audit(r) : r->rc;
-    kl__run_with_others(r, run_bound);
+    kl__run_fetch_remote_rows(r, run_bound);
 }
 
 static enum kl_rc prepare(struct kl__run *r, struct kl_plan_cache *cache) {
@@ -458,9 +458,9 @@ static enum kl_rc prepare(struct kl__run *r, struct kl_plan_cache *cache) {
 
 /* Prepares the request on the loop. Returns false, with nothing changed, if that exceeds the loop's budget. */
 static bool prepare_on_loop(struct kl__run *r) {
-    struct kl_description given = {0};
+    struct kl_description original = {0};
     if (r->x->describe != NULL) {
-        given = *r->x->describe;
+        original = *r->x->describe;
     }
     r->rc = prepare(r, r->l->cache);
     if (r->rc != KL_E_COSTLY) {
@@ -471,7 +471,7 @@ static bool prepare_on_loop(struct kl__run *r) {
     r->x->failed_sql = KL_SLICE_NONE;
     kl_err_clear(r->err);
     if (r->x->describe != NULL) {
-        *r->x->describe = given;
+        *r->x->describe = original;
     }
     return false;
 }
@@ -479,7 +479,7 @@ static bool prepare_on_loop(struct kl__run *r) {
 /* Continues on the event loop after the query pool has prepared the request. Adds the plans to the loop's cache, so
  * that the same statements need not move to the pool again. */
 static void prepared_in_pool(struct kl__run *r) {
-    size_t n = kl__binds_long(r) ? 0 : r->n;
+    size_t n = kl__must_bind_in_pool(r) ? 0 : r->n;
     for (size_t i = 0; i < n && r->stmts[i].is_bound; i++) {
         kl_plan_cache_adopt(r->l->cache, &r->stmts[i].bound);
     }
@@ -488,15 +488,16 @@ static void prepared_in_pool(struct kl__run *r) {
 
 static void prepare_in_pool(struct kl__run *r) {
     struct kl__worker *w = kl_pool_thread_state();
-    r->rc = kl_until_check(&r->ctx.until, r->err);
+    r->rc = kl_deadline_check(&r->ctx.until, r->err);
     r->rc = r->rc == KL_OK ? prepare(r, w->cache) : r->rc;
     kl__run_to_loop(r, prepared_in_pool);
 }
 
 static void begin_request(struct kl__run *r) {
-    r->rc = r->e->stopping ? kl_fail(r->err, KL_E_SHUTTING_DOWN, "the server is shutting down") : kl__run_take_open(r);
+    r->rc =
+        r->e->stopping ? kl_fail(r->err, KL_E_SHUTTING_DOWN, "the server is shutting down") : kl__run_acquire_open(r);
     r->rc = r->rc == KL_OK ? kl__run_check_limits(r) : r->rc;
-    if (r->rc == KL_OK && (kl__binds_long(r) || !prepare_on_loop(r))) {
+    if (r->rc == KL_OK && (kl__must_bind_in_pool(r) || !prepare_on_loop(r))) {
         set_binding_deadline(r);
         if (!start_in_pool(r, prepare_in_pool)) {
             return;
@@ -508,13 +509,13 @@ static void begin_request(struct kl__run *r) {
 
 /* If this node is a follower that is too far behind and a leader is known, the error is KL_E_NOT_LEADER, so that the
  * leader can serve the request instead. */
-enum kl_rc kl_engine_not_fresh(struct kl_engine *e, bool passed_on, struct kl_err *err) {
+enum kl_rc kl_engine_read_barrier_error(struct kl_engine *e, bool forwarded, struct kl_err *err) {
     struct kl_cluster_state s;
-    if (!passed_on) {
+    if (!forwarded) {
         KL_TRY(kl_cluster_check_majority(e->cluster, err));
     }
     kl_cluster_state(e->cluster, &s);
-    if (passed_on) {
+    if (forwarded) {
         return kl_fail(err, KL_E_NOT_LEADER, "this node is not the leader");
     }
     if (s.leader != 0 && s.role != KL_ROLE_LEADER) {
@@ -524,9 +525,9 @@ enum kl_rc kl_engine_not_fresh(struct kl_engine *e, bool passed_on, struct kl_er
 }
 
 /* Called when the read barrier completes or fails. Checks the caller again and then begins the request. */
-static void begin_fresh(struct kl__run *r) {
+static void after_read_barrier(struct kl__run *r) {
     struct kl_exec *x = r->x;
-    enum kl_rc rc = r->is_fresh ? KL_OK : kl_engine_not_fresh(r->e, x->passed_on, r->err);
+    enum kl_rc rc = r->is_caught_up ? KL_OK : kl_engine_read_barrier_error(r->e, x->forwarded, r->err);
     rc = rc == KL_OK && x->check_caller != NULL ? x->check_caller(x) : rc;
     if (rc == KL_OK) {
         begin_request(r);
@@ -536,12 +537,12 @@ static void begin_fresh(struct kl__run *r) {
 }
 
 /* Returns true for the system tables that describe this node's own state, or its view of the other nodes. */
-static bool is_own(uint32_t relation) {
-    static const uint32_t own[] = {KL_SYS_CLUSTER, KL_SYS_CLUSTER_GROUPS, KL_SYS_PROBLEMS, KL_SYS_SERVER_LOGS,
+static bool is_status_table(uint32_t relation) {
+    static const uint32_t status_tables[] = {KL_SYS_CLUSTER, KL_SYS_CLUSTER_GROUPS, KL_SYS_PROBLEMS, KL_SYS_SERVER_LOGS,
         KL_SYS_STATS, KL_SYS_STATS_HISTORY, KL_SYS_REQUESTS, KL_SYS_QUERIES, KL_SYS_TRANSACTIONS, KL_SYS_LIVE,
         KL_SYS_SETTINGS};
-    for (size_t i = 0; i < KL_LEN(own); i++) {
-        if (own[i] == relation) {
+    for (size_t i = 0; i < KL_LEN(status_tables); i++) {
+        if (status_tables[i] == relation) {
             return true;
         }
     }
@@ -550,37 +551,37 @@ static bool is_own(uint32_t relation) {
 
 /* Returns true if the request is a single SELECT from a status table such as system.cluster. Such a query skips the
  * read barrier, because it is needed most when the cluster has no leader. */
-static bool asks_how_things_are(struct kl__run *r) {
+static bool is_status_query(struct kl__run *r) {
     struct kl_stmt_text *texts;
     struct kl_slice sql = r->x->n_parts == 1 ? r->x->parts[0].sql : KL_SLICE_NONE;
     size_t n;
     if (sql.len == 0 || memmem(sql.ptr, sql.len, "system.", 7) == NULL || r->x->transaction_id.len > 0 ||
-        kl__binds_long(r) || kl_sql_split(sql, r->x->arena, &texts, &n, r->err) != KL_OK || n != 1) {
+        kl__must_bind_in_pool(r) || kl_sql_split(sql, r->x->arena, &texts, &n, r->err) != KL_OK || n != 1) {
         return false;
     }
     struct kl__stmt s = {.text = texts[0], .part = &r->x->parts[0], .number = 1};
-    bool does = kl__run_bind(r, &s, r->l->cache) == KL_OK && s.bound.plan->kind == KL_PLAN_SELECT;
-    does = does && s.bound.plan->table != NULL && is_own(s.bound.plan->table->id);
+    bool matches = kl__run_bind(r, &s, r->l->cache) == KL_OK && s.bound.plan->kind == KL_PLAN_SELECT;
+    matches = matches && s.bound.plan->table != NULL && is_status_table(s.bound.plan->table->id);
     if (s.is_bound) {
         kl_bound_release(&s.bound);
     }
     kl_err_clear(r->err);
     r->binding = (struct kl_sql_budget){.cpu_ns = KL__TURN_NS};
-    return does;
+    return matches;
 }
 
 /* Returns true if this node's data is recent enough to run the request without a read barrier. */
-static bool is_fresh_enough(struct kl_cluster *c, const struct kl_exec *x) {
+static bool can_skip_read_barrier(struct kl_cluster *c, const struct kl_exec *x) {
     struct kl_cluster_state s;
-    if (c == NULL || kl_cluster_may_read(c)) {
+    if (c == NULL || kl_cluster_has_lease(c)) {
         return true;
     }
-    if (x->max_staleness_ms >= 0 || x->passed_on) {
-        return !x->passed_on && kl_cluster_staleness_ms(c) <= x->max_staleness_ms;
+    if (x->max_staleness_ms >= 0 || x->forwarded) {
+        return !x->forwarded && kl_cluster_staleness_ms(c) <= x->max_staleness_ms;
     }
     kl_cluster_state(c, &s);
     /* the store of a node that awaits a snapshot may be a placeholder that will be discarded */
-    return !kl_cluster_is_filling(&s);
+    return !kl_cluster_needs_snapshot(&s);
 }
 
 void kl_engine_exec(struct kl_engine_loop *l, struct kl_exec *x) {
@@ -591,8 +592,8 @@ void kl_engine_exec(struct kl_engine_loop *l, struct kl_exec *x) {
         return;
     }
     r->sequences.call = kl__sequence_call;
-    if (!is_fresh_enough(l->engine->cluster, x) && !asks_how_things_are(r)) {
-        kl__run_when_fresh(r, begin_fresh);
+    if (!can_skip_read_barrier(l->engine->cluster, x) && !is_status_query(r)) {
+        kl__run_after_read_barrier(r, after_read_barrier);
     } else {
         begin_request(r);
     }

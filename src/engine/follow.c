@@ -42,21 +42,21 @@ struct follow {
     const struct kl_cat *cat; /* the catalog including this entry's changes; used in the second pass */
     struct kl_batch *batch;
     int64_t last_seq;
-    unsigned format;       /* the cluster's new data format, or 0 if the entry does not change it */
-    bool drafting;         /* true while a catalog draft is open */
-    bool keys_gone;        /* true if a range of primary keys was deleted, so any cached row may be stale */
-    bool claims_changed;   /* true if the token claims or quota changed for a user whose sessions remain valid */
-    bool admins_changed;   /* true if the set of usable administrators changed (see kl__admins_changed) */
-    struct kl_map catalog; /* keys of the changed catalog records */
-    struct kl_map users;   /* users whose sessions must end */
-    struct kl_map erased;  /* users whose data this entry erases */
-    struct kl_map flushes; /* flushes to report: table u32 | user -> struct kl_flushed */
-    struct kl_map topics;  /* changed topic partitions, as topic u32 | partition u16, both big-endian */
-    struct kl_map streams; /* hashes of the durable streams that changed */
-    struct kl_map queries; /* keys of the changed standing query definitions */
-    struct kl_map files;   /* records that may reference a file, for repair.c */
-    struct kl_map rows;    /* maps the _seq of each row in this entry to 1 + its index in writer->changes */
-    struct kl_until until; /* deadline for reading archived old versions; set at the first such read */
+    unsigned format;          /* the cluster's new data format, or 0 if the entry does not change it */
+    bool drafting;            /* true while a catalog draft is open */
+    bool keys_deleted;        /* true if a range of primary keys was deleted, so any cached row may be stale */
+    bool claims_changed;      /* true if the token claims or quota changed for a user whose sessions remain valid */
+    bool admins_changed;      /* true if the set of usable administrators changed (see kl__admins_changed) */
+    struct kl_map catalog;    /* keys of the changed catalog records */
+    struct kl_map users;      /* users whose sessions must end */
+    struct kl_map erased;     /* users whose data this entry erases */
+    struct kl_map flushes;    /* flushes to report: table u32 | user -> struct kl_flushed */
+    struct kl_map topics;     /* changed topic partitions, as topic u32 | partition u16, both big-endian */
+    struct kl_map streams;    /* hashes of the durable streams that changed */
+    struct kl_map queries;    /* keys of the changed standing query definitions */
+    struct kl_map files;      /* records that may reference a file, for repair.c */
+    struct kl_map rows;       /* maps the _seq of each row in this entry to 1 + its index in writer->changes */
+    struct kl_deadline until; /* deadline for reading archived old versions; set at the first such read */
 };
 typedef enum kl_rc visit_op(struct follow *f, const struct kl_op *op, struct kl_err *err);
 
@@ -98,7 +98,7 @@ static enum kl_rc follow_user(struct follow *f, const struct kl_op *op, struct k
 }
 
 static enum kl_rc follow_token(struct follow *f, const struct kl_op *op, struct kl_err *err) {
-    return kl_tokens_follow(f->engine->o.tokens, op->key, op->value, err);
+    return kl_tokens_apply_replicated(f->engine->o.tokens, op->key, op->value, err);
 }
 
 static uint32_t id_in(struct kl_slice key) {
@@ -126,13 +126,13 @@ static enum kl_rc follow_job(struct follow *f, const struct kl_op *op, struct kl
 static enum kl_rc follow_archived(struct follow *f, const struct kl_op *op, struct kl_err *err) {
     (void)err;
     if (op->value.ptr != NULL) {
-        kl__cold_note(f->engine, id_in(op->key));
+        kl__cold_register_table(f->engine, id_in(op->key));
     }
     return KL_OK;
 }
 
 static enum kl_rc follow_erasure(struct follow *f, const struct kl_op *op, struct kl_err *err) {
-    return op->value.ptr != NULL ? kl__erasure_follow(f->engine, op->key, op->value, err) : KL_OK;
+    return op->value.ptr != NULL ? kl__erasure_apply_replicated(f->engine, op->key, op->value, err) : KL_OK;
 }
 
 /* Takes the snapshot for system.digests. This can happen before the commit, because the marker entry changes no
@@ -149,7 +149,7 @@ static enum kl_rc follow_format(struct follow *f, const struct kl_op *op, struct
 
 #define TOPIC_PARTITION_BYTES 6
 
-static void note_topic(struct follow *f, struct kl_slice partition) {
+static void record_topic(struct follow *f, struct kl_slice partition) {
     if (partition.len >= TOPIC_PARTITION_BYTES) { /* a shorter key covers an entire topic that was dropped */
         kl_map_put(&f->topics, kl_slice(partition.ptr, TOPIC_PARTITION_BYTES), f);
     }
@@ -157,7 +157,7 @@ static void note_topic(struct follow *f, struct kl_slice partition) {
 
 static enum kl_rc follow_topic(struct follow *f, const struct kl_op *op, struct kl_err *err) {
     (void)err;
-    note_topic(f, kl_slice_from(op->key, 1));
+    record_topic(f, kl_slice_from(op->key, 1));
     return KL_OK;
 }
 
@@ -168,7 +168,7 @@ static visit_op *const records[] = {
 };
 
 /* Dispatches a metadata record to the handler for its kind. Fails if this version does not know the kind. */
-static enum kl_rc take_record(struct follow *f, const struct kl_op *op, struct kl_err *err) {
+static enum kl_rc apply_record(struct follow *f, const struct kl_op *op, struct kl_err *err) {
     uint8_t kind = op->key.len > 0 ? (uint8_t)op->key.ptr[0] : 0;
     if (kind >= KL_LEN(records) || records[kind] == NULL) {
         return kl_fail(err, KL_E_UNSUPPORTED,
@@ -180,12 +180,13 @@ static enum kl_rc take_record(struct follow *f, const struct kl_op *op, struct k
 /* ---- flushes ---- */
 
 /* Builds the key for f->flushes in `storage`. */
-static struct kl_slice flush_key(uint32_t table, struct kl_slice user, char room[sizeof(uint32_t) + KL_USER_ID_MAX]) {
-    memcpy(room, &table, sizeof(table));
+static struct kl_slice flush_key(
+    uint32_t table, struct kl_slice user, char storage[sizeof(uint32_t) + KL_USER_ID_MAX]) {
+    memcpy(storage, &table, sizeof(table));
     if (user.len > 0) {
-        memcpy(room + sizeof(table), user.ptr, user.len);
+        memcpy(storage + sizeof(table), user.ptr, user.len);
     }
-    return kl_slice(room, sizeof(table) + user.len);
+    return kl_slice(storage, sizeof(table) + user.len);
 }
 
 /* Sets *ret to a description of the flush that created a segment, or to NULL if there is nothing to report. Only a
@@ -216,22 +217,22 @@ static enum kl_rc read_flush(struct follow *f, const struct kl_op *op, struct kl
     return KL_OK;
 }
 
-static enum kl_rc note_segment(struct follow *f, const struct kl_op *op, struct kl_err *err) {
-    char room[sizeof(uint32_t) + KL_USER_ID_MAX];
+static enum kl_rc record_segment(struct follow *f, const struct kl_op *op, struct kl_err *err) {
+    char storage[sizeof(uint32_t) + KL_USER_ID_MAX];
     struct kl_flushed *flushed;
     KL_TRY(read_flush(f, op, &flushed, err));
     if (flushed != NULL) {
-        kl_map_put(&f->flushes, flush_key(f->entry.id, f->entry.scope.user, room), flushed);
+        kl_map_put(&f->flushes, flush_key(f->entry.id, f->entry.scope.user, storage), flushed);
     }
     return KL_OK;
 }
 
 /* ---- first pass ---- */
 
-static void note_key(struct follow *f, const struct kl_op *op) {
+static void record_key(struct follow *f, const struct kl_op *op) {
     struct kl_key key;
     if (op->kind == KL_OP_RANGE) {
-        f->keys_gone = true;
+        f->keys_deleted = true;
         return;
     }
     kl_key_pk(&key, &f->entry.scope, f->entry.id, op->key);
@@ -239,7 +240,7 @@ static void note_key(struct follow *f, const struct kl_op *op) {
 }
 
 /* Records a changed durable stream, so that its readers are woken after the commit. */
-static void note_stream(struct follow *f, const struct kl_op *op) {
+static void record_stream(struct follow *f, const struct kl_op *op) {
     if (f->entry.id == KL_STREAMS_ID && kl__durable_is_stream_key(op->key)) {
         uint64_t hash = kl__durable_hash(f->entry.scope.user, kl_slice_from(op->key, 1));
         kl_map_put(&f->streams, kl_slice(&hash, sizeof(hash)), (void *)(uintptr_t)hash);
@@ -247,25 +248,25 @@ static void note_stream(struct follow *f, const struct kl_op *op) {
 }
 
 /* Adds an operation to the batch, and records the in-memory updates that it requires. */
-static enum kl_rc take_op(struct follow *f, const struct kl_op *op, struct kl_err *err) {
+static enum kl_rc apply_op(struct follow *f, const struct kl_op *op, struct kl_err *err) {
     bool by_seq = op->kind == KL_OP_PUT && (op->cf == KL_CF_ROW || op->cf == KL_CF_SEG);
     if (by_seq && op->key.len != sizeof(int64_t)) {
         return kl_fail(err, KL_E_CORRUPT,
             "the log contains a row or segment of table %u without a valid sequence number", f->entry.id);
     }
     KL_TRY(kl_entry_apply(&f->entry, op, f->batch, err));
-    kl__repair_note(&f->files, &f->entry, op);
+    kl__repair_collect(&f->files, &f->entry, op);
     if (op->cf == KL_CF_DEAD && f->entry.id == KL_QUERIES_ID) {
-        kl__standing_follow(f->engine, &f->entry.scope, op, &f->queries);
+        kl__standing_apply_replicated(f->engine, &f->entry.scope, op, &f->queries);
     }
     switch (op->cf) {
     case KL_CF_META:
-        return take_record(f, op, err);
+        return apply_record(f, op, err);
     case KL_CF_LOG:
-        note_topic(f, op->key);
+        record_topic(f, op->key);
         return KL_OK;
     case KL_CF_PK:
-        note_key(f, op);
+        record_key(f, op);
         return KL_OK;
     case KL_CF_ROW:
         /* A range deletion without a table id erases a user. Other range deletions remove rows that were archived or
@@ -275,9 +276,9 @@ static enum kl_rc take_op(struct follow *f, const struct kl_op *op, struct kl_er
         }
         return KL_OK;
     case KL_CF_SEG:
-        return op->kind == KL_OP_PUT ? note_segment(f, op, err) : KL_OK;
+        return op->kind == KL_OP_PUT ? record_segment(f, op, err) : KL_OK;
     case KL_CF_DEAD:
-        note_stream(f, op);
+        record_stream(f, op);
         return KL_OK;
     default:
         return KL_OK;
@@ -301,20 +302,20 @@ static bool has_time(struct follow *f) {
 static struct kl_slice find_old_row(struct follow *f, const struct kl_change *c) {
     const struct kl__partition partition = {
         .engine = f->engine, .table = c->table, .scope = f->entry.scope, .until = &f->until};
-    uintptr_t own = (uintptr_t)kl_map_get(&f->rows, seq_key(&c->prev_seq));
+    uintptr_t change_number = (uintptr_t)kl_map_get(&f->rows, seq_key(&c->prev_seq));
     struct kl_slice found = KL_SLICE_NONE;
     struct kl_pinned p;
     struct kl_block *block;
     struct kl_key key;
     struct kl_err err;
-    if (own > 0) {
-        return f->writer->changes[own - 1].new_row;
+    if (change_number > 0) {
+        return f->writer->changes[change_number - 1].new_row;
     }
     kl_key_row(&key, &partition.scope, c->table->id, c->prev_seq);
     if (kl_store_get(f->engine->o.store, NULL, KL_CF_ROW, kl_key_view(&key), &p, &err) == KL_OK) {
         found = kl_arena_dup(&f->writer->scratch, p.value);
         kl_pinned_release(&p);
-    } else if (kl__cold_any(f->engine, c->table->id) && has_time(f) &&
+    } else if (kl__may_have_segments(f->engine, c->table->id) && has_time(f) &&
                kl__cold_row(&partition, c->prev_seq, &block, &found, &err) == KL_OK) {
         found = kl_arena_dup(&f->writer->scratch, found);
         kl_block_release(block);
@@ -323,14 +324,14 @@ static struct kl_slice find_old_row(struct follow *f, const struct kl_change *c)
 }
 
 /* Returns true if the engine's listener wants the changes of this partition. */
-static bool somebody_listens(const struct follow *f, const struct kl_change *c) {
+static bool has_listener(const struct follow *f, const struct kl_change *c) {
     const struct kl_engine_listener *l = &f->engine->o.listener;
     return l->committed != NULL && (l->listens == NULL || l->listens(l->ctx, c->table->id, c->shard, c->user));
 }
 
 /* Records a written row as a change for the caches and live queries. The old version is read only if the listener needs
  * it. Ignores all other operations. */
-static enum kl_rc tell_row(struct follow *f, const struct kl_op *op, struct kl_err *err) {
+static enum kl_rc record_row(struct follow *f, const struct kl_op *op, struct kl_err *err) {
     const struct kl_entry *e = &f->entry;
     struct kl_change c = {.shard = e->shard, .user = e->scope.user, .new_row = op->value};
     struct kl_row_head head;
@@ -352,7 +353,7 @@ static enum kl_rc tell_row(struct follow *f, const struct kl_op *op, struct kl_e
         c.op = head.prev_seq != 0 ? KL_CHANGE_UPDATE : KL_CHANGE_INSERT;
     }
     struct kl_arena_mark mark = kl_arena_mark(&f->writer->scratch);
-    if (somebody_listens(f, &c)) {
+    if (has_listener(f, &c)) {
         c.old_row = c.prev_seq != 0 ? find_old_row(f, &c) : KL_SLICE_NONE;
         kl_map_put(&f->rows, seq_key(&c.seq), (void *)(uintptr_t)(f->writer->n_changes + 1));
     }
@@ -390,16 +391,16 @@ static void publish_catalog(struct follow *f, int64_t seq) {
     kl_catalog_publish(e->o.catalog);
     f->drafting = false;
     for (struct kl_cat_diff d = {0}; kl_cat_diff(f->writer->cat, f->cat, &d);) {
-        if (d.was != NULL && d.is != NULL && d.is->type == KL_TABLE_STREAM) {
+        if (d.old_table != NULL && d.new_table != NULL && d.new_table->type == KL_TABLE_STREAM) {
             /* STREAM rows that are in transit may not match the new definition */
-            kl__relay_again(e);
+            kl__relay_restart(e);
         }
     }
     kl__tables_changed(e, f->writer->cat, f->cat, seq);
     kl__writer_refresh(f->writer);
 }
 
-static void tell_flushes_and_erasures(struct follow *f) {
+static void notify_flushes_and_erasures(struct follow *f) {
     const struct kl_engine_listener *l = &f->engine->o.listener;
     const struct kl_map_entry *en;
     for (size_t it = 0; (en = kl_map_next(&f->flushes, &it)) != NULL;) {
@@ -408,8 +409,8 @@ static void tell_flushes_and_erasures(struct follow *f) {
     for (size_t it = 0; (en = kl_map_next(&f->erased, &it)) != NULL;) {
         kl__erasure_drop_caches(f->engine, kl_slice(en->key, en->key_len));
     }
-    if (f->keys_gone) {
-        kl__keys_forget(f->engine->key_stamps);
+    if (f->keys_deleted) {
+        kl__keys_invalidate_all(f->engine->key_stamps);
     }
 }
 
@@ -450,7 +451,7 @@ static enum kl_rc read_topics(struct follow *f, struct kl_err *err) {
 /* Ensures that the store has disk space before a catalog change is announced. Threads that need the catalog, including
  * event loops, block from the announcement until publication, so the commit must not wait for space in between. The
  * test is a small commit that only rewrites the last applied position. */
-static enum kl_rc wait_for_room(const struct follow *f, struct kl_err *err) {
+static enum kl_rc wait_for_disk_space(const struct follow *f, struct kl_err *err) {
     struct kl_engine *e = f->engine;
     if (kl_store_is_writable(e->o.store)) {
         return KL_OK;
@@ -467,7 +468,7 @@ static enum kl_rc commit_entry(struct follow *f, const struct kl_position *at, s
     const struct kl_commit commit = {KL_SHARD_META, f->batch, f->last_seq};
     const int64_t seq = f->engine->shards[KL_SHARD_META].last_seq; /* highest _seq as of the previous entry */
     if (f->drafting) {
-        KL_TRY(wait_for_room(f, err));
+        KL_TRY(wait_for_disk_space(f, err));
     }
     f->engine->applied = *at;
     if (f->drafting) { /* announce first, because the commit may contain rows that use the new definitions */
@@ -481,7 +482,7 @@ static enum kl_rc commit_entry(struct follow *f, const struct kl_position *at, s
     if (f->drafting) {
         publish_catalog(f, seq);
     }
-    tell_flushes_and_erasures(f);
+    notify_flushes_and_erasures(f);
     return KL_OK;
 }
 
@@ -497,7 +498,7 @@ static enum kl_rc read_rows(struct follow *f, struct kl_slice bytes, struct kl_e
         f->cat = kl_catalog_draft(c);
         KL_TRY(rc);
     }
-    return read_entry(f, bytes, tell_row, err);
+    return read_entry(f, bytes, record_row, err);
 }
 
 /* Reads an entry in both passes, commits it, and then updates the in-memory state that depends on the commit. */
@@ -505,7 +506,7 @@ static enum kl_rc apply_entry(
     struct follow *f, struct kl_slice bytes, const struct kl_position *at, struct kl_err *err) {
     struct kl__writer *w = f->writer;
     struct kl__partition_cache *cache = f->engine->partition_cache;
-    KL_TRY(read_entry(f, bytes, take_op, err));
+    KL_TRY(read_entry(f, bytes, apply_op, err));
     KL_TRY(read_rows(f, bytes, err));
     struct kl__cache_commit cached = {.changes = w->changes, .n = w->n_changes};
     kl__cache_commit_begin(cache, &cached);
@@ -513,7 +514,7 @@ static enum kl_rc apply_entry(
     kl__cache_commit_end(cache, &cached, rc == KL_OK);
     KL_TRY(rc);
     kl__format_adopt(f->engine, f->format);
-    kl__repair_want(f->engine->repair, &f->files);
+    kl__repair_enqueue(f->engine->repair, &f->files);
     if (f->admins_changed) {
         kl__admins_changed(f->engine);
     }
@@ -543,7 +544,7 @@ enum kl_rc kl__follow(struct kl__writer *w, struct kl_slice entry, const struct 
 
 /* ---- entry point for other threads ---- */
 
-struct given {
+struct follow_call {
     struct kl_shard_call call;
     struct kl_slice entry;
     const struct kl_position *at;
@@ -552,15 +553,16 @@ struct given {
     struct kl_err *err;
 };
 
-static void run_given(struct kl_shard_call *call) {
-    struct given *g = KL_CONTAINER_OF(call, struct given, call);
+static void run_follow_call(struct kl_shard_call *call) {
+    struct follow_call *g = KL_CONTAINER_OF(call, struct follow_call, call);
     g->rc = kl__follow(kl__writer_current(), g->entry, g->at, g->err);
     kl__wait_done(&g->wait);
 }
 
 enum kl_rc kl_engine_follow(
     struct kl_engine *e, struct kl_slice entry, const struct kl_position *at, struct kl_err *err) {
-    struct given g = {.call = {.shard = KL_SHARD_META, .run = run_given}, .entry = entry, .at = at, .err = err};
+    struct follow_call g = {
+        .call = {.shard = KL_SHARD_META, .run = run_follow_call}, .entry = entry, .at = at, .err = err};
     KL_ASSERT(e->follows);
     kl__wait_init(&g.wait);
     kl_engine_call_always(e, &g.call);

@@ -11,13 +11,13 @@ enum kl_rc kl__follow(
 
 /* Resumes the jobs, cleanups, erasures and index builds that a previous leader or process left unfinished
  * (leadership.c). Called when this server starts to accept writes. Blocks on the writer thread. */
-enum kl_rc kl__take_lead(struct kl_engine *e, struct kl_err *err);
+enum kl_rc kl__resume_leader_work(struct kl_engine *e, struct kl_err *err);
 
 /* Retries a new leader's first commit if it was rejected, for example because disks were full. Runs on the background
  * thread. */
-void kl__retry_lead(struct kl_engine *e);
+void kl__retry_leadership(struct kl_engine *e);
 /* Reports to the cluster the log position that this node's store has written to disk, so that older log entries can be
  * discarded. Runs on the background thread. */
-void kl__tell_durable(struct kl_engine *e);
+void kl__report_durable(struct kl_engine *e);
 
 #endif

@@ -9,7 +9,7 @@
 #include "engine/follow.h"
 #include "engine/history/history.h"
 #include "engine/housekeeping.h"
-#include "engine/request/once.h"
+#include "engine/request/idempotency.h"
 #include "engine/scan/storages.h"
 #include "engine/shard/sequence.h"
 #include "engine/standing/standing.h"
@@ -29,23 +29,23 @@
 #define STORAGES_MS (60 * 1000) /* repeated because a storage's disk may be mounted after startup */
 #define INDEXES_MS (30 * 1000)
 #define STANDING_MS 500
-#define GIVE_UP_MS (5 * 1000)
+#define DEAD_LETTER_MS (5 * 1000)
 #define SCHEDULES_MS 1000
 #define OPEN_TXNS_MS 1000
 #define MEMBERS_MS 1000
 #define DISK_MS 1000
 #define DURABLE_MS 1000
 #define DIGESTS_MS (10 * 1000)
-#define TELL_MS 1000
+#define REPORT_MS 1000
 #define STORAGE_HEALTH_MS (5 * 1000)
 #define FIRST_SAMPLE_MS 1000 /* long enough for the rest of the server to have started */
 #define SAMPLE_MS (30 * 1000)
 
 /* Polls the free disk space, and logs when the disk becomes full or has space again. Each rejected write reports the
  * error to its client, but the log reports it only once. In a cluster, the cluster code logs this instead. */
-static void look_at_disk(struct kl_engine *e) {
-    kl_store_try_again(e->o.store);
-    kl__spend_reserve(e);
+static void check_disk(struct kl_engine *e) {
+    kl_store_poll_disk(e->o.store);
+    kl__release_disk_reserve(e);
     bool full = e->cluster == NULL && !kl_store_is_writable(e->o.store) && !kl_store_failed(e->o.store);
     if (full && !e->disk_is_full) {
         kl_log_error("engine", "the disk is full; writes are rejected until space is freed");
@@ -64,14 +64,14 @@ void kl__housekeeping_start(struct kl_engine *e) {
         kl__job_register(e->jobs, kinds[i]);
     }
     void (*const sweeps[])(struct kl_engine *) = {kl__retention_sweep, kl__audit_sweep, kl__jobs_sweep,
-        kl__garbage_look, kl__erasures_sweep, kl__once_sweep, kl__logins_sweep, kl__mail_tokens_sweep};
+        kl__garbage_tick, kl__erasures_sweep, kl__idempotency_sweep, kl__logins_sweep, kl__mail_tokens_sweep};
     for (size_t i = 0; i < KL_LEN(sweeps); i++) {
         kl__timer_add(e, sweeps[i], SWEEP_MS, SWEEP_MS, false);
     }
     kl__timer_add(e, kl__counters_sweep, SWEEP_MS, SWEEP_MS, true);
     kl__timer_add(e, kl__exports_sweep, SWEEP_MS, SWEEP_MS, true);
     kl__timer_add(e, kl__temporary_sweep, TEMPORARY_MS, TEMPORARY_MS, false);
-    kl__timer_add(e, kl__erasures_look, MEMBERS_MS, MEMBERS_MS, false);
+    kl__timer_add(e, kl__erasures_retry_waiting, MEMBERS_MS, MEMBERS_MS, false);
     /* runs before the file sweep, because expired history releases files */
     kl__timer_add(e, kl__history_sweep, FIRST_SAMPLE_MS, SWEEP_MS, false);
     kl__timer_add(e, kl__files_sweep, FIRST_SAMPLE_MS, SWEEP_MS, false);
@@ -79,27 +79,27 @@ void kl__housekeeping_start(struct kl_engine *e) {
     kl__timer_add(e, kl__durable_sweep, FIRST_SAMPLE_MS, SWEEP_MS, false);
     kl__timer_add(e, kl__topics_sweep, TOPICS_MS, TOPICS_MS, false);
     kl__timer_add(e, kl__storages_mark, STORAGES_MS, STORAGES_MS, false);
-    kl__timer_add(e, kl__history_sample, FIRST_SAMPLE_MS, KL__HISTORY_MS, true);
-    kl__timer_add(e, kl__schedules_look, SCHEDULES_MS, SCHEDULES_MS, false);
-    kl__timer_add(e, kl__log_readers_look, SCHEDULES_MS, SCHEDULES_MS, false);
+    kl__timer_add(e, kl__stats_history_sample, FIRST_SAMPLE_MS, KL__STATS_HISTORY_MS, true);
+    kl__timer_add(e, kl__schedules_poll, SCHEDULES_MS, SCHEDULES_MS, false);
+    kl__timer_add(e, kl__log_readers_poll, SCHEDULES_MS, SCHEDULES_MS, false);
     kl__timer_add(e, kl__storage_health_check, FIRST_SAMPLE_MS, STORAGE_HEALTH_MS, true);
-    kl__timer_add(e, look_at_disk, DISK_MS, DISK_MS, true);
-    kl__timer_add(e, kl__tell_durable, DURABLE_MS, DURABLE_MS, true);
+    kl__timer_add(e, check_disk, DISK_MS, DISK_MS, true);
+    kl__timer_add(e, kl__report_durable, DURABLE_MS, DURABLE_MS, true);
     kl__timer_add(e, kl__digests_sweep, DIGESTS_MS, DIGESTS_MS, true);
-    kl__timer_add(e, kl__retry_lead, TELL_MS, TELL_MS, true);
-    kl__timer_add(e, kl__tell_cluster, 1, TELL_MS, true);
-    kl__timer_add(e, kl__topics_give_up, GIVE_UP_MS, GIVE_UP_MS, false);
-    kl__timer_add(e, kl__standing_look, STANDING_MS, STANDING_MS, false);
-    kl__timer_add(e, kl__index_look, INDEXES_MS, INDEXES_MS, false);
+    kl__timer_add(e, kl__retry_leadership, REPORT_MS, REPORT_MS, true);
+    kl__timer_add(e, kl__publish_node_report, 1, REPORT_MS, true);
+    kl__timer_add(e, kl__topics_dead_letter_exhausted, DEAD_LETTER_MS, DEAD_LETTER_MS, false);
+    kl__timer_add(e, kl__standing_schedule_maintenance, STANDING_MS, STANDING_MS, false);
+    kl__timer_add(e, kl__index_retry_builds, INDEXES_MS, INDEXES_MS, false);
     kl__timer_add(e, kl__open_sweep, OPEN_TXNS_MS, OPEN_TXNS_MS, true);
     if (e->o.follows) {
-        kl__timer_add(e, kl__logins_tell, LOGINS_MS, LOGINS_MS, true);
+        kl__timer_add(e, kl__logins_report_used, LOGINS_MS, LOGINS_MS, true);
     }
     if (e->o.dba_stats) {
         /* starts just after the first metrics sample, which it stores */
         kl__timer_add(e, kl__dba_sample, FIRST_SAMPLE_MS + 1, SAMPLE_MS, false);
     }
     if (e->o.flush_check_ms > 0) {
-        kl__timer_add(e, kl__flush_look, e->o.flush_check_ms, e->o.flush_check_ms, false);
+        kl__timer_add(e, kl__flush_check, e->o.flush_check_ms, e->o.flush_check_ms, false);
     }
 }

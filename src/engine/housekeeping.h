@@ -10,7 +10,7 @@ void kl__housekeeping_start(struct kl_engine *e);
 /* ---- tables of the dba namespace (dba_tables.c) ---- */
 /* Creates dba.stats and dba.notifications, unless they were already created once in this data directory. Blocks on the
  * metadata writer. */
-enum kl_rc kl__dba_tables(struct kl_engine *e, struct kl_err *err);
+enum kl_rc kl__dba_create_tables(struct kl_engine *e, struct kl_err *err);
 /* Writes the newest sample of system.stats_history to dba.stats, and deletes expired samples. Runs on the background
  * thread. */
 void kl__dba_sample(struct kl_engine *e);

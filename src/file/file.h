@@ -97,10 +97,10 @@ struct kl_slice kl_file_served_type(struct kl_slice mime, bool *ret_inline);
 
 /* ---- staging uploads (stage.c) ---- */
 struct kl_file_rules {
-    uint64_t max_bytes;    /* maximum size of one file */
-    uint64_t user_bytes;   /* maximum total size of the files in a user's partitions; 0 means no limit */
-    uint32_t max_files;    /* maximum number of files in one request */
-    uint32_t folder_files; /* number of files per subdirectory */
+    uint64_t max_bytes;     /* maximum size of one file */
+    uint64_t user_bytes;    /* maximum total size of the files in a user's partitions; 0 means no limit */
+    uint32_t max_files;     /* maximum number of files in one request */
+    uint32_t files_per_dir; /* number of files per subdirectory */
     /* allowed media types, such as "image/png" or "image/" followed by a star; if empty, all are allowed */
     const char *const *types;
     size_t n_types;

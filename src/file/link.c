@@ -46,13 +46,13 @@ void kl_file_put_link(struct kl_slice user, const struct kl_file *f, int64_t exp
 
 bool kl_file_check_link(struct kl_slice user, int64_t id, int64_t expires_s, struct kl_slice signature) {
     uint8_t mac[MAC_BYTES], previous[MAC_BYTES];
-    struct kl_buf given = {0};
-    bool good = signature.len < 64 && kl_base64_decode(&given, signature, true) && given.len == sizeof(mac);
+    struct kl_buf decoded = {0};
+    bool good = signature.len < 64 && kl_base64_decode(&decoded, signature, true) && decoded.len == sizeof(mac);
     sign(links.key, user, id, expires_s, mac);
     sign(links.previous_key, user, id, expires_s, previous);
-    good = good &&
-           (CRYPTO_memcmp(mac, given.data, sizeof(mac)) == 0 || CRYPTO_memcmp(previous, given.data, sizeof(mac)) == 0);
+    good = good && (CRYPTO_memcmp(mac, decoded.data, sizeof(mac)) == 0 ||
+                       CRYPTO_memcmp(previous, decoded.data, sizeof(mac)) == 0);
     good = good && kl_clock_wall_us() / 1000000 < expires_s;
-    kl_buf_deinit(&given);
+    kl_buf_deinit(&decoded);
     return good;
 }

@@ -4,7 +4,7 @@
 #include "base/json.h"
 
 #define SLUG_MAX 50
-#define ENDING_MAX 10
+#define EXTENSION_MAX 10
 
 void kl_file_put_reference(const struct kl_file *f, struct kl_buf *out) {
     kl_buf_puts(out, "{\"id\":\"");
@@ -57,17 +57,17 @@ static struct kl_slice base_name(struct kl_slice name) {
 
 /* Removes the extension from *name and returns it. Returns "bin" if the extension is missing, too long or not
  * alphanumeric. */
-static struct kl_slice take_ending(struct kl_slice *name) {
+static struct kl_slice split_extension(struct kl_slice *name) {
     const char *dot = name->len > 0 ? memrchr(name->ptr, '.', name->len) : NULL;
-    struct kl_slice ending = dot != NULL ? kl_slice_from(*name, (size_t)(dot + 1 - name->ptr)) : KL_SLICE_NONE;
-    bool good = ending.len > 0 && ending.len <= ENDING_MAX;
-    for (size_t i = 0; good && i < ending.len; i++) {
-        good = is_alphanumeric(ending.ptr[i]);
+    struct kl_slice extension = dot != NULL ? kl_slice_from(*name, (size_t)(dot + 1 - name->ptr)) : KL_SLICE_NONE;
+    bool good = extension.len > 0 && extension.len <= EXTENSION_MAX;
+    for (size_t i = 0; good && i < extension.len; i++) {
+        good = is_alphanumeric(extension.ptr[i]);
     }
     if (dot != NULL) {
         name->len = (size_t)(dot - name->ptr);
     }
-    return good ? ending : KL_S("bin");
+    return good ? extension : KL_S("bin");
 }
 
 /* Converts a name to lowercase letters and digits separated by single dashes. Returns the length of the result, which
@@ -89,7 +89,7 @@ static size_t make_slug(struct kl_slice name, char out[SLUG_MAX]) {
 
 void kl_file_put_stored_name(const struct kl_file *f, struct kl_buf *out) {
     char slug[SLUG_MAX];
-    struct kl_slice name = base_name(f->name), ending = take_ending(&name);
+    struct kl_slice name = base_name(f->name), extension = split_extension(&name);
     size_t n = make_slug(name, slug);
     kl_buf_i64(out, f->id);
     if (n > 0) {
@@ -97,8 +97,8 @@ void kl_file_put_stored_name(const struct kl_file *f, struct kl_buf *out) {
         kl_buf_append(out, slug, n);
     }
     kl_buf_putc(out, '.');
-    for (size_t i = 0; i < ending.len; i++) {
-        kl_buf_putc(out, lower(ending.ptr[i]));
+    for (size_t i = 0; i < extension.len; i++) {
+        kl_buf_putc(out, lower(extension.ptr[i]));
     }
 }
 

@@ -31,19 +31,19 @@ static bool is_control(uint32_t code) {
 
 /* Returns a copy of a file name without control characters and invalid UTF-8, truncated to KL_FILE_NAME_MAX bytes at a
  * character boundary. The caller frees it. */
-static char *clean_name(struct kl_slice given) {
+static char *clean_name(struct kl_slice raw_name) {
     struct kl_buf out = {.limit = KL_FILE_NAME_MAX + 1};
-    while (given.len > 0) {
+    while (raw_name.len > 0) {
         uint32_t code = 0;
-        size_t n = kl_utf8_char(given, &code);
-        bool good = kl_utf8_valid(kl_slice(given.ptr, n)) && !is_control(code);
+        size_t n = kl_utf8_char(raw_name, &code);
+        bool good = kl_utf8_valid(kl_slice(raw_name.ptr, n)) && !is_control(code);
         if (good && out.len + n > KL_FILE_NAME_MAX) {
             break;
         }
         if (good) {
-            kl_buf_append(&out, given.ptr, n);
+            kl_buf_append(&out, raw_name.ptr, n);
         }
-        given = kl_slice_from(given, n);
+        raw_name = kl_slice_from(raw_name, n);
     }
     kl_buf_putc(&out, '\0');
     return out.data;
@@ -69,7 +69,7 @@ enum kl_rc kl_staged_new(const struct kl_file_rules *rules, struct kl_slice name
     enum kl_rc rc = KL_OK;
     if (s->fd < 0) {
         rc = fail_write(s, errno, err);
-    } else if (kl_process_needs_file(s->fd)) {
+    } else if (kl_process_fd_is_reserved(s->fd)) {
         rc = kl_fail(err, KL_E_OVERLOADED, "too many files are open, try again");
     }
     if (rc == KL_OK && (s->digest == NULL || s->checksum == NULL || XXH3_64bits_reset(s->checksum) != XXH_OK ||

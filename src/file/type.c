@@ -6,10 +6,10 @@ struct mark {
     const char *type;
     size_t at;
     struct kl_slice bytes;
-    const char *kin; /* prefix of other media types that can have the same signature, or NULL */
+    const char *related; /* prefix of other media types that can have the same signature, or NULL */
 };
 
-static const struct mark marks[] = {
+static const struct mark signatures[] = {
     {"image/png", 0, KL_S("\x89PNG\r\n\x1a\n"), NULL},
     {"image/jpeg", 0, KL_S("\xff\xd8\xff"), NULL},
     {"image/gif", 0, KL_S("GIF87a"), NULL},
@@ -49,19 +49,19 @@ static const struct {
     const char *mark;
     size_t at;
     struct kl_slice bytes;
-} seconds[] = {
+} extra_checks[] = {
     {"WEBP", 0, KL_S("RIFF")}, {"WAVE", 0, KL_S("RIFF")}, {"BM", 6, KL_S("\0\0\0\0")}, {"ID3", 4, KL_S("\0")}};
 
 /* Media types that have no signature of their own, each paired with the detected type whose signature it shares. */
 static const struct {
     const char *mark, *type;
-} also[] = {{"video/mp4", "audio/mp4"}, {"video/mp4", "audio/x-m4a"}, {"video/mp4", "image/heic"},
+} shared_signatures[] = {{"video/mp4", "audio/mp4"}, {"video/mp4", "audio/x-m4a"}, {"video/mp4", "image/heic"},
     {"video/mp4", "image/heif"}, {"video/mp4", "image/avif"}, {"video/webm", "audio/webm"}, {"audio/ogg", "audio/opus"},
     {"audio/ogg", "application/ogg"}, {"application/zip", "model/3mf"}, {"audio/mpeg", "audio/mp3"}};
 
 static const struct {
     const char *ending, *type;
-} endings[] = {{"txt", "text/plain"}, {"md", "text/markdown"}, {"csv", "text/csv"}, {"json", "application/json"},
+} extensions[] = {{"txt", "text/plain"}, {"md", "text/markdown"}, {"csv", "text/csv"}, {"json", "application/json"},
     {"html", "text/html"}, {"htm", "text/html"}, {"svg", "image/svg+xml"}, {"xml", "application/xml"},
     {"css", "text/css"}, {"js", "text/javascript"}, {"mp3", "audio/mpeg"}, {"mov", "video/quicktime"},
     {"m4a", "audio/mp4"}, {"heic", "image/heic"}, {"avif", "image/avif"}, {"tar", "application/x-tar"},
@@ -84,18 +84,19 @@ static bool has_at(struct kl_slice head, size_t at, struct kl_slice bytes) {
     return head.len >= at && kl_slice_starts_with(kl_slice_from(head, at), bytes);
 }
 
-static bool is_marked(struct kl_slice head, const struct mark *m) {
+static bool matches_signature(struct kl_slice head, const struct mark *m) {
     bool has = has_at(head, m->at, m->bytes);
-    for (size_t i = 0; has && i < KL_LEN(seconds); i++) {
-        has = !kl_slice_eq_str(m->bytes, seconds[i].mark) || has_at(head, seconds[i].at, seconds[i].bytes);
+    for (size_t i = 0; has && i < KL_LEN(extra_checks); i++) {
+        has =
+            !kl_slice_eq_str(m->bytes, extra_checks[i].mark) || has_at(head, extra_checks[i].at, extra_checks[i].bytes);
     }
     return has;
 }
 
-static const struct mark *find_mark(struct kl_slice head) {
-    for (size_t i = 0; i < KL_LEN(marks); i++) {
-        if (is_marked(head, &marks[i])) {
-            return &marks[i];
+static const struct mark *find_signature(struct kl_slice head) {
+    for (size_t i = 0; i < KL_LEN(signatures); i++) {
+        if (matches_signature(head, &signatures[i])) {
+            return &signatures[i];
         }
     }
     return NULL;
@@ -116,30 +117,30 @@ static const char *find_markup(struct kl_slice head) {
     return starts_with(head, "<svg") || (xml && memmem(head.ptr, head.len, "<svg", 4) != NULL) ? "image/svg+xml" : NULL;
 }
 
-static bool has_mark(struct kl_slice type) {
-    for (size_t i = 0; i < KL_LEN(marks); i++) {
-        if (kl_slice_ieq_str(type, marks[i].type)) {
+static bool has_signature(struct kl_slice type) {
+    for (size_t i = 0; i < KL_LEN(signatures); i++) {
+        if (kl_slice_ieq_str(type, signatures[i].type)) {
             return true;
         }
     }
     return false;
 }
 
-static bool may_be(const struct mark *m, struct kl_slice claimed) {
-    for (size_t i = 0; i < KL_LEN(also); i++) {
-        if (strcmp(also[i].mark, m->type) == 0 && kl_slice_ieq_str(claimed, also[i].type)) {
+static bool is_compatible(const struct mark *m, struct kl_slice claimed) {
+    for (size_t i = 0; i < KL_LEN(shared_signatures); i++) {
+        if (strcmp(shared_signatures[i].mark, m->type) == 0 && kl_slice_ieq_str(claimed, shared_signatures[i].type)) {
             return true;
         }
     }
-    return m->kin != NULL && starts_with(claimed, m->kin) && !has_mark(claimed);
+    return m->related != NULL && starts_with(claimed, m->related) && !has_signature(claimed);
 }
 
 static struct kl_slice type_of_name(struct kl_slice name) {
     const char *dot = name.len > 0 ? memrchr(name.ptr, '.', name.len) : NULL;
     struct kl_slice ending = dot != NULL ? kl_slice_from(name, (size_t)(dot + 1 - name.ptr)) : KL_SLICE_NONE;
-    for (size_t i = 0; i < KL_LEN(endings); i++) {
-        if (kl_slice_ieq_str(ending, endings[i].ending)) {
-            return kl_slice_str(endings[i].type);
+    for (size_t i = 0; i < KL_LEN(extensions); i++) {
+        if (kl_slice_ieq_str(ending, extensions[i].ending)) {
+            return kl_slice_str(extensions[i].type);
         }
     }
     return KL_SLICE_NONE;
@@ -158,7 +159,7 @@ static bool is_type(struct kl_slice s) {
 }
 
 struct kl_slice kl_file_type(struct kl_slice head, struct kl_slice claimed, struct kl_slice name) {
-    const struct mark *m = find_mark(head);
+    const struct mark *m = find_signature(head);
     const char *markup = m == NULL ? find_markup(head) : NULL;
     const char *end = claimed.len > 0 ? memchr(claimed.ptr, ';', claimed.len) : NULL;
     claimed = kl_slice_trim(end != NULL ? kl_slice(claimed.ptr, (size_t)(end - claimed.ptr)) : claimed);
@@ -166,12 +167,12 @@ struct kl_slice kl_file_type(struct kl_slice head, struct kl_slice claimed, stru
         claimed = type_of_name(name);
     }
     if (m != NULL) {
-        return may_be(m, claimed) ? claimed : kl_slice_str(m->type);
+        return is_compatible(m, claimed) ? claimed : kl_slice_str(m->type);
     }
     if (markup != NULL) {
         return starts_with(claimed, "text/") ? claimed : kl_slice_str(markup);
     }
-    return claimed.len == 0 || has_mark(claimed) ? KL_S("application/octet-stream") : claimed;
+    return claimed.len == 0 || has_signature(claimed) ? KL_S("application/octet-stream") : claimed;
 }
 
 /* ---- serving ---- */
@@ -201,20 +202,21 @@ static bool ends_with(struct kl_slice type, const char *end) {
 }
 
 /* Returns true if a browser would execute content of this type, as a page or as part of one. */
-static bool is_run(struct kl_slice type) {
+static bool is_executable(struct kl_slice type) {
     return has_word(type, "html") || has_word(type, "script") || has_word(type, "css") || ends_with(type, "/xml") ||
            ends_with(type, "+xml") || ends_with(type, "/xsl") || starts_with(type, "multipart/") ||
            starts_with(type, "message/");
 }
 
 struct kl_slice kl_file_served_type(struct kl_slice mime, bool *ret_inline) {
-    static const char *const shown[] = {"image/png", "image/jpeg", "image/gif", "image/webp", "image/bmp", "image/avif",
-        "image/heic", "image/heif", "application/pdf", "text/plain"};
+    static const char *const inline_types[] = {"image/png", "image/jpeg", "image/gif", "image/webp", "image/bmp",
+        "image/avif", "image/heic", "image/heif", "application/pdf", "text/plain"};
     /* SVG keeps its type: an <img> element needs the type, and does not execute scripts in the image. */
-    if (is_run(mime) && !kl_slice_ieq_str(mime, "image/svg+xml")) {
+    if (is_executable(mime) && !kl_slice_ieq_str(mime, "image/svg+xml")) {
         *ret_inline = false;
         return KL_S("application/octet-stream");
     }
-    *ret_inline = is_one_of(mime, shown, KL_LEN(shown)) || starts_with(mime, "audio/") || starts_with(mime, "video/");
+    *ret_inline = is_one_of(mime, inline_types, KL_LEN(inline_types)) || starts_with(mime, "audio/") ||
+                  starts_with(mime, "video/");
     return kl_slice_ieq_str(mime, "text/plain") ? KL_S("text/plain; charset=utf-8") : mime;
 }

@@ -32,7 +32,7 @@ void kl_http_reset(struct kl_http *h) {
 }
 
 /* Returns the first line of *rest without its line break, and advances *rest to the next line. */
-static struct kl_slice take_line(struct kl_slice *rest) {
+static struct kl_slice read_line(struct kl_slice *rest) {
     const char *lf = memchr(rest->ptr, '\n', rest->len);
     size_t n = lf ? (size_t)(lf - rest->ptr) : rest->len;
     struct kl_slice line = kl_slice(rest->ptr, n);
@@ -45,7 +45,7 @@ static struct kl_slice take_line(struct kl_slice *rest) {
 
 bool kl_http_next_header(struct kl_slice *rest, struct kl_slice *ret_name, struct kl_slice *ret_value) {
     while (rest->len > 0) {
-        struct kl_slice line = take_line(rest);
+        struct kl_slice line = read_line(rest);
         const char *colon = line.len ? memchr(line.ptr, ':', line.len) : NULL;
         if (colon != NULL) {
             *ret_name = kl_slice(line.ptr, (size_t)(colon - line.ptr));
@@ -123,7 +123,7 @@ static enum kl_rc parse_length(struct kl_http *h, struct kl_slice rest, bool *re
 /* Parses the complete header section, and determines how the body is framed. */
 static enum kl_rc parse_head(struct kl_http *h, struct kl_err *err) {
     struct kl_slice rest = kl_buf_view(&h->head), value;
-    KL_TRY(parse_status(h, take_line(&rest), err));
+    KL_TRY(parse_status(h, read_line(&rest), err));
     if (h->status < 200 && h->status != 101) {
         kl_http_reset(h);
         return KL_OK;
@@ -216,7 +216,7 @@ static enum kl_rc parse_chunk_size(struct kl_http *h, struct kl_err *err) {
 }
 
 /* Processes the complete line in h->line, which is a chunk size, the end of a chunk, or a trailer line. */
-static enum kl_rc chunk_line(struct kl_http *h, struct kl_err *err) {
+static enum kl_rc process_chunk_line(struct kl_http *h, struct kl_err *err) {
     if (h->state == KL_HTTP_CHUNK_SIZE) {
         return parse_chunk_size(h, err);
     }
@@ -250,7 +250,7 @@ static enum kl_rc feed_line(struct kl_http *h, struct kl_slice in, size_t *ret_u
     if (h->line.len > 0 && h->line.data[h->line.len - 1] == '\r') {
         h->line.len--;
     }
-    enum kl_rc rc = chunk_line(h, err);
+    enum kl_rc rc = process_chunk_line(h, err);
     kl_buf_clear(&h->line);
     return rc;
 }

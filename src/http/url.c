@@ -26,7 +26,7 @@ static bool host_ok(struct kl_slice host) {
 
 /* Validates the host and port, and stores them in `ret`. Port 0 selects the default: 443 for TLS, which a proxy usually
  * serves, and the server's own port for plain HTTP. */
-static enum kl_rc fill(struct kl_slice host, int port, struct kl_url *ret, struct kl_err *err) {
+static enum kl_rc set_host_and_port(struct kl_slice host, int port, struct kl_url *ret, struct kl_err *err) {
     if (port == 0) {
         port = ret->tls ? 443 : KL_URL_DEFAULT_PORT;
     }
@@ -49,7 +49,7 @@ enum kl_rc kl_url_from_host(struct kl_slice host, int port, struct kl_url *ret, 
         host = kl_slice(host.ptr + 1, host.len - 2);
     }
     struct kl_url url = {.tls = !is_loopback(host)};
-    KL_TRY(fill(host, port, &url, err));
+    KL_TRY(set_host_and_port(host, port, &url, err));
     *ret = url;
     return KL_OK;
 }
@@ -112,7 +112,7 @@ enum kl_rc kl_url_parse(struct kl_slice text, struct kl_url *ret, struct kl_err 
     if (!has_scheme) {
         url.tls = !is_loopback(host);
     }
-    KL_TRY(fill(host, port, &url, err));
+    KL_TRY(set_host_and_port(host, port, &url, err));
     *ret = url;
     return KL_OK;
 }

@@ -62,7 +62,7 @@ static void check_client(struct kl_live_client *c, struct kl_slice user) {
             kl_live__sub_end(s, "UNAUTHORIZED", kl_slice_str(err.msg));
         }
     } else {
-        kl_live__follow_claims(c, user, session.claims);
+        kl_live__update_claims(c, user, session.claims);
     }
     kl_arena_deinit(&arena);
 }

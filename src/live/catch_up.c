@@ -28,7 +28,7 @@ static void on_synced(struct kl_live__sync_point *p);
 
 /* Returns true if the subscription needs a load, because the client requested the initial rows or has already
  * started. */
-static bool has_rows(const struct kl_live__sub *s) { return s->snapshot || s->flags & KL_LIVE__SUB_STARTED; }
+static bool needs_load(const struct kl_live__sub *s) { return s->snapshot || s->flags & KL_LIVE__SUB_STARTED; }
 
 static void on_slot(struct kl_live__sub *s) {
     if (s->state != KL_LIVE__ENDED) {
@@ -38,13 +38,13 @@ static void on_slot(struct kl_live__sub *s) {
     kl_live__sub_release(s);
 }
 
-static void ask_sync_point(struct kl_live__sub *s) {
+static void request_sync_point(struct kl_live__sub *s) {
     if (s->flags & KL_LIVE__SUB_SYNCING) {
         return;
     }
     s->flags |= KL_LIVE__SUB_SYNCING;
     if (kl_live__hub_take_slot(s->client->hub, s, on_slot)) {
-        kl_live__sync_point_post(s, has_rows(s), on_synced);
+        kl_live__sync_point_post(s, needs_load(s), on_synced);
     }
 }
 
@@ -53,15 +53,15 @@ void kl_live__sub_continue(struct kl_live__sub *s) {
     if (s->state == KL_LIVE__LOADING) {
         kl_live__load_continue(s->load);
     } else if (s->state == KL_LIVE__JOINING && !rerun) {
-        ask_sync_point(s);
+        request_sync_point(s);
     } else if (s->state == KL_LIVE__JOINING && !(s->flags & KL_LIVE__SUB_MEMBER)) {
         kl_live__rerun_join(s, kl_live__sub_table_altered);
     } else if (s->state == KL_LIVE__BEHIND && rerun) {
         kl_live__rerun_catch_up(s);
-    } else if (s->state == KL_LIVE__BEHIND && !kl_live__output_has_room(s->client)) {
+    } else if (s->state == KL_LIVE__BEHIND && !kl_live__output_has_space(s->client)) {
         kl_live__output_stall(s->client);
     } else if (s->state == KL_LIVE__BEHIND) {
-        ask_sync_point(s);
+        request_sync_point(s);
     }
 }
 
@@ -72,10 +72,10 @@ static void set_cursor(struct kl_live__sub *s, int64_t seq) {
 
 void kl_live__sub_fall_behind(struct kl_live__sub *s, int64_t seq) {
     if (s->state == KL_LIVE__LOADING) {
-        kl_live__load_lose(s->load);
+        kl_live__load_drop_buffered(s->load);
     } else if (s->state == KL_LIVE__LIVE) {
         set_cursor(s, seq);
-        kl_live__sub_move(s, KL_LIVE__BEHIND);
+        kl_live__sub_set_state(s, KL_LIVE__BEHIND);
         kl_count(&s->client->hub->to_catch_up, 1);
         kl_live__sub_continue(s);
     }
@@ -83,7 +83,7 @@ void kl_live__sub_fall_behind(struct kl_live__sub *s, int64_t seq) {
 
 void kl_live__sub_deliver(struct kl_live__sub *s, struct kl_frame *f, int64_t seq) {
     if (s->state == KL_LIVE__LOADING) {
-        kl_live__load_keep(s->load, f);
+        kl_live__load_buffer(s->load, f);
     } else if (s->state == KL_LIVE__LIVE && kl_live__output_is_full(s->client, kl_frame_json(f).len)) {
         kl_live__sub_fall_behind(s, seq - 1);
     } else if (s->state == KL_LIVE__LIVE) {
@@ -100,9 +100,9 @@ static bool is_dropped(struct kl_live *l, const struct kl_table *old, const stru
         return false;
     }
     struct kl_cat *cat = kl_catalog_acquire(kl_engine_catalog(l->engine));
-    bool gone = kl_cat_table_by_id(cat, old->id) == NULL;
+    bool dropped = kl_cat_table_by_id(cat, old->id) == NULL;
     kl_cat_release(cat);
-    return gone || (now != NULL && now->plan->table != NULL && now->plan->table->id != old->id);
+    return dropped || (now != NULL && now->plan->table != NULL && now->plan->table->id != old->id);
 }
 
 /* Returns true if column `a` of `t` and column `b` of `u` have the same id and type, or are the same system column
@@ -119,7 +119,8 @@ static bool is_same_column(const struct kl_table *t, int a, const struct kl_tabl
 /* Returns true if the schema and the rows that the client received under plan `a` are still correct under plan `b`. */
 static bool is_same_result(const struct kl_plan *a, const struct kl_plan *b) {
     const struct kl_plan_live *p = a->live, *q = b->live;
-    bool same = p->n_cols == q->n_cols && p->n_slots == q->n_slots && a->guard == NULL && b->guard == NULL;
+    bool same =
+        p->n_cols == q->n_cols && p->n_slots == q->n_slots && a->policy_filter == NULL && b->policy_filter == NULL;
     for (size_t i = 0; same && i < p->n_cols; i++) {
         same = kl_slice_eq(p->desc[i].name, q->desc[i].name) && p->desc[i].flags == q->desc[i].flags;
     }
@@ -180,19 +181,19 @@ void kl_live__sub_table_altered(struct kl_live__sub *s, int64_t seq) {
         return;
     }
     if (s->state == KL_LIVE__LOADING) {
-        kl_live__load_lose(s->load);
+        kl_live__load_drop_buffered(s->load);
         return;
     }
     if (s->state == KL_LIVE__LIVE) {
         set_cursor(s, KL_MAX(seq, s->cursor)); /* on a follower, the cursor may already be past `seq` */
     }
-    kl_live__sub_move(s, KL_LIVE__JOINING);
+    kl_live__sub_set_state(s, KL_LIVE__JOINING);
     kl_live__sub_continue(s);
 }
 
 /* ---- changed claims ---- */
 
-void kl_live__follow_claims(struct kl_live_client *c, struct kl_slice as, struct kl_slice claims) {
+void kl_live__update_claims(struct kl_live_client *c, struct kl_slice as, struct kl_slice claims) {
     struct kl_live__sub **stale = NULL; /* collected first, because ending a subscription modifies the map */
     size_t n = 0, cap = 0;
     for (struct kl_live__map_link *at = NULL; (at = kl_live__map_next(&c->subs, at)) != NULL;) {
@@ -231,28 +232,28 @@ static void replace_sets(struct kl_sets **at, struct kl_sets *sets) {
 /* Completes a load by sending the changes that were buffered during it. The subscription becomes LIVE, unless changes
  * were dropped and must be read from storage. */
 static void finish_load(struct kl_live__sub *s, struct kl_live__load *ld) {
-    for (size_t i = 0; i < ld->kept.n; i++) {
-        kl_live__sub_send(s, ld->kept.at[i].frame);
+    for (size_t i = 0; i < ld->buffered.n; i++) {
+        kl_live__sub_send(s, ld->buffered.at[i].frame);
     }
-    ld->kept.n = 0;
+    ld->buffered.n = 0;
     if (ld->resync) {
         kl_count(&ld->hub->resyncs, 1);
     }
     set_cursor(s, ld->upto);
     if (!ld->lost) {
-        kl_live__sub_move(s, KL_LIVE__LIVE);
+        kl_live__sub_set_state(s, KL_LIVE__LIVE);
     }
 }
 
 /* Saves the position of a load whose snapshot has expired, so that a new load can continue there. Snapshots must be
  * short-lived because they prevent the removal of files and erased rows. */
-static void break_off_load(struct kl_live__sub *s, const struct kl_live__load *ld) {
+static void interrupt_load(struct kl_live__sub *s, const struct kl_live__load *ld) {
     kl_count(&ld->hub->to_catch_up, 1);
     /* If so, the client's rows match neither the old nor the new policy sets, so it must get all rows again. */
-    bool between_sets = kl_live__load_tells_sets(ld);
+    bool between_sets = kl_live__load_in_sets_phase(ld);
     if (ld->mode != KL_LIVE__LOAD_CATCH_UP || between_sets) {
-        s->rest = kl_xmalloc(sizeof(*s->rest));
-        *s->rest = (struct kl_live__load_rest){ld->mode == KL_LIVE__LOAD_FULL ? ld->upto : 0, ld->batch_num};
+        s->remainder = kl_xmalloc(sizeof(*s->remainder));
+        *s->remainder = (struct kl_live__load_remainder){ld->mode == KL_LIVE__LOAD_FULL ? ld->upto : 0, ld->batch_num};
     }
     s->flags |= between_sets ? KL_LIVE__SUB_NEW_COLUMNS : 0;
     s->cursor = between_sets ? ld->from : ld->cursor; /* the cursor may move backward, because a resync restarts at 0 */
@@ -262,21 +263,21 @@ static void break_off_load(struct kl_live__sub *s, const struct kl_live__load *l
 static void on_loaded(struct kl_live__load *ld) {
     struct kl_live__sub *s = ld->sub;
     s->load = NULL;
-    free(s->rest);
-    s->rest = NULL;
+    free(s->remainder);
+    s->remainder = NULL;
     if (s->state != KL_LIVE__ENDED && ld->rc != KL_OK) {
         kl_live__sub_fail(s, &ld->err);
     } else if (s->state != KL_LIVE__ENDED) {
-        if (ld->group->guarded != NULL) {
-            replace_sets(&ld->group->guarded->told, ld->sets);
+        if (ld->group->policy_sets != NULL) {
+            replace_sets(&ld->group->policy_sets->sent, ld->sets);
         }
         if (ld->phase == KL_LIVE__DONE) {
             finish_load(s, ld);
         } else {
-            break_off_load(s, ld);
+            interrupt_load(s, ld);
         }
         if (s->state == KL_LIVE__LOADING) {
-            kl_live__sub_move(s, s->flags & KL_LIVE__SUB_MEMBER ? KL_LIVE__BEHIND : KL_LIVE__JOINING);
+            kl_live__sub_set_state(s, s->flags & KL_LIVE__SUB_MEMBER ? KL_LIVE__BEHIND : KL_LIVE__JOINING);
             kl_live__sub_continue(s);
         }
     }
@@ -291,22 +292,22 @@ static void on_loaded(struct kl_live__load *ld) {
 static void start_sending(struct kl_live__sub *s, struct kl_live__sync_point *p) {
     int64_t from = s->options != NULL ? s->options->from : -1;
     bool started = s->flags & KL_LIVE__SUB_STARTED;
-    bool rows = has_rows(s);
+    bool rows = needs_load(s);
     s->flags |= KL_LIVE__SUB_STARTED;
     if (!rows) {
         const struct kl_plan_live *plan = s->group->query->plan->live;
         struct kl_live__ack ack = {
             .cols = plan->desc, .n_cols = plan->n_cols, .plan = s->group->query->plan, .last_seq = p->upto};
         kl_live__sub_send_ack(s, &ack);
-        kl_live__sub_move(s, KL_LIVE__LIVE);
+        kl_live__sub_set_state(s, KL_LIVE__LIVE);
         kl_live__hub_free_slot(p->hub, p->sub);
-        if (s->group->guarded != NULL) {
-            replace_sets(&s->group->guarded->told, p->sets);
+        if (s->group->policy_sets != NULL) {
+            replace_sets(&s->group->policy_sets->sent, p->sets);
             set_cursor(s, p->upto);
         }
         return;
     }
-    kl_live__sub_move(s, KL_LIVE__LOADING);
+    kl_live__sub_set_state(s, KL_LIVE__LOADING);
     if (started) {
         kl_live__load_start(p, KL_LIVE__LOAD_CATCH_UP, s->cursor, on_loaded);
     } else { /* a client that resumes from 0 has no rows, so it needs no deletions */
@@ -317,7 +318,7 @@ static void start_sending(struct kl_live__sub *s, struct kl_live__sync_point *p)
 /* Loads with policy sets that the writer thread has not validated, because the previous ones were already stale at
  * their second sync point. The writer thread sends no changes meanwhile, so the subscription catches up again
  * afterwards. */
-static void load_once(struct kl_live__sub *s, struct kl_live__sync_point *p) {
+static void load_unvalidated(struct kl_live__sub *s, struct kl_live__sync_point *p) {
     if (!kl_table_is_stored(p->group->query->plan->table)) {
         kl_snapshot_release(p->hub->live->store, p->snap);
         p->snap = NULL;
@@ -330,25 +331,25 @@ static void load_once(struct kl_live__sub *s, struct kl_live__sync_point *p) {
  * attempt, loads with them directly so that the client makes progress. */
 static void on_sets_read(struct kl_live__sync_point *p, const struct kl_err *err) {
     struct kl_live__sub *s = p->sub;
-    struct kl_live__guarded *x = p->group->guarded;
-    bool stays = s->state != KL_LIVE__ENDED && s->group == p->group;
+    struct kl_live__policy_sets *x = p->group->policy_sets;
+    bool is_current = s->state != KL_LIVE__ENDED && s->group == p->group;
     s->flags &= (uint8_t)~KL_LIVE__SUB_SYNCING;
-    if (stays && p->rc == KL_OK) {
-        replace_sets(&x->read, x->told != NULL && kl_sets_equal(x->told, p->sets) ? x->told : p->sets);
+    if (is_current && p->rc == KL_OK) {
+        replace_sets(&x->read, x->sent != NULL && kl_sets_equal(x->sent, p->sets) ? x->sent : p->sets);
         replace_sets(&p->sets, x->read);
         x->is_rereading = !x->is_rereading;
         if (!x->is_rereading) {
-            load_once(s, p);
+            load_unvalidated(s, p);
             return;
         }
         s->flags |= KL_LIVE__SUB_SYNCING;
-        kl_live__sync_point_post(s, has_rows(s), on_synced);
+        kl_live__sync_point_post(s, needs_load(s), on_synced);
         return;
     }
     kl_live__hub_free_slot(p->hub, p->sub);
-    if (stays && p->rc == KL_E_STALE_PLAN) { /* an index was dropped */
+    if (is_current && p->rc == KL_E_STALE_PLAN) { /* an index was dropped */
         kl_live__sub_table_altered(s, s->cursor);
-    } else if (stays) {
+    } else if (is_current) {
         kl_live__sub_fail(s, err);
     } else if (s->state != KL_LIVE__ENDED) {
         kl_live__sub_continue(s);
@@ -357,7 +358,7 @@ static void on_sets_read(struct kl_live__sync_point *p, const struct kl_err *err
 
 /* Handles the reply to a sync point: reads the policy sets if they are missing, or starts sending. If the plan is
  * stale, binds the query again and retries. */
-static void take_sync_point(struct kl_live__sub *s, struct kl_live__sync_point *p) {
+static void handle_sync_point(struct kl_live__sub *s, struct kl_live__sync_point *p) {
     bool altered = p->group != s->group; /* the query was bound again while the sync point was pending */
     s->flags &= (uint8_t)~KL_LIVE__SUB_SYNCING;
     if (p->joined != NULL && p->joined != s->group) {
@@ -365,14 +366,14 @@ static void take_sync_point(struct kl_live__sub *s, struct kl_live__sync_point *
     }
     if (p->rc == KL_OK && !altered) {
         s->tries = 0;
-        if (s->group->guarded != NULL && p->sets == NULL) {
+        if (s->group->policy_sets != NULL && p->sets == NULL) {
             s->flags |= KL_LIVE__SUB_SYNCING;
-            replace_sets(&s->group->guarded->read, NULL);
+            replace_sets(&s->group->policy_sets->read, NULL);
             kl_live__sets_read(p, on_sets_read);
             return;
         }
-        if (s->group->guarded != NULL) {
-            s->group->guarded->is_rereading = false;
+        if (s->group->policy_sets != NULL) {
+            s->group->policy_sets->is_rereading = false;
         }
         start_sending(s, p);
         return;
@@ -390,7 +391,7 @@ static void on_synced(struct kl_live__sync_point *p) {
     if (p->sub->state == KL_LIVE__ENDED) {
         kl_live__hub_free_slot(p->hub, p->sub);
     } else {
-        take_sync_point(p->sub, p);
+        handle_sync_point(p->sub, p);
     }
     kl_live__sub_release(p->sub);
 }

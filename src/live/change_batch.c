@@ -37,7 +37,7 @@ static size_t backlog_of(const struct kl_live__registry *r, struct kl_live__hub 
     return atomic_load_explicit(&h->backlog, memory_order_relaxed) + filling;
 }
 
-void kl_live__batch_lose(struct kl_live__registry *r, struct kl_live__group *g, int64_t seq) {
+void kl_live__batch_mark_lost(struct kl_live__registry *r, struct kl_live__group *g, int64_t seq) {
     if (!g->lost) {
         g->lost = true;
         add_event(r, &(struct kl_live__event){.kind = KL_LIVE__LOST, .group = g, .seq = seq});
@@ -53,7 +53,7 @@ void kl_live__batch_sets_changed(struct kl_live__registry *r, struct kl_live__gr
 
 void kl_live__batch_change(struct kl_live__registry *r, struct kl_live__group *g, struct kl_frame *event, int64_t seq) {
     if (backlog_of(r, g->hub) > r->live->o.max_backlog_bytes) {
-        kl_live__batch_lose(r, g, seq);
+        kl_live__batch_mark_lost(r, g, seq);
     } else if (!g->lost) {
         kl_frame_ref(event);
         add_event(r, &(struct kl_live__event){.kind = KL_LIVE__CHANGED, .group = g, .text = event, .seq = seq});

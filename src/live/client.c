@@ -33,7 +33,7 @@ void kl_live_client_set_session(struct kl_live_client *c, const uint8_t session[
     pthread_mutex_unlock(&c->hub->lock);
     free(c->claims);
     c->claims = kl_xprintf("%.*s", KL_FMT(claims));
-    kl_live__follow_claims(c, KL_SLICE_NONE, claims);
+    kl_live__update_claims(c, KL_SLICE_NONE, claims);
 }
 
 void kl_live_client_close(struct kl_live_client *c) {
@@ -61,9 +61,9 @@ void kl_live_client_sent(struct kl_live_client *c, size_t bytes) {
     bytes = KL_MIN(bytes, c->bytes);
     kl_count(&c->bytes, (uint64_t)-bytes);
     kl_count(&c->hub->queued_bytes, (uint64_t)-bytes);
-    c->answers -= (uint32_t)KL_MIN(bytes, c->answers);
+    c->response_bytes -= (uint32_t)KL_MIN(bytes, c->response_bytes);
     atomic_store_explicit(&c->active_cs, kl_live__now_cs(c->hub->live), memory_order_relaxed);
-    if (!c->stalled || !kl_live__output_has_room(c)) {
+    if (!c->stalled || !kl_live__output_has_space(c)) {
         return;
     }
     c->stalled = false;

@@ -11,9 +11,9 @@ struct addressed {
 /* Returns the message that carries `event` to subscription `s`, or NULL if out of memory. The frame is borrowed from
  * `cache`. */
 static struct kl_frame *address_change(
-    struct kl_live__hub *h, struct addressed made[16], const struct kl_live__sub *s, struct kl_slice event) {
+    struct kl_live__hub *h, struct addressed cache[16], const struct kl_live__sub *s, struct kl_slice event) {
     struct kl_slice id = kl_live__sub_id(s);
-    struct addressed *a = &made[s->link.hash % 16];
+    struct addressed *a = &cache[s->link.hash % 16];
     if (a->frame != NULL && kl_slice_eq(a->id, id)) {
         return a->frame;
     }
@@ -28,18 +28,18 @@ static struct kl_frame *address_change(
 }
 
 static void deliver_change(struct kl_live__hub *h, const struct kl_live__event *e) {
-    struct addressed made[16] = {0};
+    struct addressed cache[16] = {0};
     for (uint32_t i = 0; i < e->group->n_subs; i++) {
         struct kl_live__sub *s = kl_live__group_sub(e->group, i);
-        struct kl_frame *f = address_change(h, made, s, kl_frame_json(e->text));
+        struct kl_frame *f = address_change(h, cache, s, kl_frame_json(e->text));
         if (f != NULL) {
             kl_live__sub_deliver(s, f, e->seq);
         } else {
             kl_live__sub_fall_behind(s, e->seq - 1);
         }
     }
-    for (size_t i = 0; i < KL_LEN(made); i++) {
-        kl_frame_unref(made[i].frame);
+    for (size_t i = 0; i < KL_LEN(cache); i++) {
+        kl_frame_unref(cache[i].frame);
     }
 }
 
@@ -47,7 +47,7 @@ static void deliver_change(struct kl_live__hub *h, const struct kl_live__event *
 static void end_group(const struct kl_live__event *e) {
     struct kl_live__group *g = e->group;
     kl_live__group_hold(g);
-    g->unused = NULL;
+    g->on_unused = NULL;
     while (g->n_subs > 0) {
         struct kl_live__sub *s = kl_live__group_sub(g, g->n_subs - 1);
         if (e->kind == KL_LIVE__ALTERED) {

@@ -113,10 +113,10 @@ static void put_replaced(
 }
 
 /* Writes the old_values of a delete for which only the primary key is sent. */
-static void put_deleted_key(struct kl_buf *out, const struct kl_plan *q, const struct kl_live__row *gone) {
+static void put_deleted_key(struct kl_buf *out, const struct kl_plan *q, const struct kl_live__row *deleted_row) {
     const struct kl_plan_live *p = q->live;
-    put_key(out, q, gone->vals, true);
-    put_seq(out, KL_S("_seq"), gone->seq);
+    put_key(out, q, deleted_row->vals, true);
+    put_seq(out, KL_S("_seq"), deleted_row->seq);
     for (size_t i = 0; i < p->n_cols; i++) {
         if (p->cols[i] == KL_COL_DELETED) {
             put_deleted(out, p->desc[i].name, true);
@@ -147,16 +147,16 @@ void kl_live__encode_update(
 }
 
 void kl_live__encode_delete(
-    struct kl_buf *out, const struct kl_plan *q, const struct kl_live__row *gone, bool key_only) {
+    struct kl_buf *out, const struct kl_plan *q, const struct kl_live__row *deleted_row, bool key_only) {
     kl_msg_put_delete_event(out, NULL);
     kl_buf_putc(out, '{');
     if (key_only) {
-        put_deleted_key(out, q, gone);
+        put_deleted_key(out, q, deleted_row);
     } else {
-        put_selected(out, q, gone, ROW_DELETED);
-        put_key(out, q, gone->vals, false);
+        put_selected(out, q, deleted_row, ROW_DELETED);
+        put_key(out, q, deleted_row->vals, false);
     }
-    put_prev_seq(out, q, gone->prev_seq);
+    put_prev_seq(out, q, deleted_row->prev_seq);
     kl_buf_putc(out, '}');
     kl_msg_put_delete_event_after_old_values(out, NULL);
 }
@@ -185,8 +185,8 @@ static struct kl_msg_batch_control batch_control(uint32_t num, bool has_more, in
  * the columns belong to another version of the query. */
 static const struct kl_sink_col *find_column(const struct kl_live__ack *ack, const struct kl_live_order *o) {
     if (o->name.len == 0) {
-        int place = o->place < 0 ? (int)ack->n_cols + o->place : o->place;
-        return place >= 0 && (size_t)place < ack->n_cols ? &ack->cols[place] : NULL;
+        int position = o->position < 0 ? (int)ack->n_cols + o->position : o->position;
+        return position >= 0 && (size_t)position < ack->n_cols ? &ack->cols[position] : NULL;
     }
     for (size_t i = 0; i < ack->n_cols; i++) {
         if (kl_slice_eq(ack->cols[i].name, o->name)) {

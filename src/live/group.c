@@ -15,23 +15,23 @@ struct kl_live__group *kl_live__group_new(const struct kl_live__sub *s, struct k
     g->query = q;
     size_t n = q->plan->n_subqueries;
     if (n > 0) {
-        g->guarded = kl_xcalloc(1, sizeof(*g->guarded) + n * sizeof(*g));
-        g->guarded->group = g;
+        g->policy_sets = kl_xcalloc(1, sizeof(*g->policy_sets) + n * sizeof(*g));
+        g->policy_sets->group = g;
     }
     for (size_t i = 0; i < n; i++) {
-        g->guarded->watchers[i] =
-            (struct kl_live__group){.hub = h, .query = q, .guarded = g->guarded, .subquery = (uint16_t)(i + 1)};
+        g->policy_sets->watchers[i] =
+            (struct kl_live__group){.hub = h, .query = q, .policy_sets = g->policy_sets, .subquery = (uint16_t)(i + 1)};
     }
     return g;
 }
 
 void kl_live__group_free(struct kl_live__group *g) {
     KL_ASSERT(g->n_subs == 0 && g->rerun == NULL);
-    if (g->guarded != NULL) {
-        kl_sets_unref(g->guarded->active);
-        kl_sets_unref(g->guarded->read);
-        kl_sets_unref(g->guarded->told);
-        free(g->guarded);
+    if (g->policy_sets != NULL) {
+        kl_sets_unref(g->policy_sets->active);
+        kl_sets_unref(g->policy_sets->read);
+        kl_sets_unref(g->policy_sets->sent);
+        free(g->policy_sets);
     }
     kl_live__query_free(g->query);
     free(g);
@@ -44,8 +44,8 @@ void kl_live__group_unhold(struct kl_live__group *g) {
     if (--g->holds > 0 || g->leaving) {
         return;
     }
-    if (g->unused != NULL) {
-        g->unused(g);
+    if (g->on_unused != NULL) {
+        g->on_unused(g);
     } else {
         kl_live__group_free(g);
     }

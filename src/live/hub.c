@@ -34,7 +34,7 @@ static void wake_connections(struct kl_live__hub *h) {
         /* the `ready` callback may add more clients */
         struct kl_live_client *c = h->to_wake[h->first_to_wake++];
         if (c->syncs != NULL) {
-            h->live->answer_syncs(c);
+            h->live->respond_to_syncs(c);
         }
         c->to_wake = false;
         if (c->closed) {

@@ -163,8 +163,8 @@ enum kl_rc kl_live__query_test(const struct kl_live__query *q, const struct kl_l
 /* Sets *ret to whether a row passes the policy filter, which must be tested before the query's own filter. `vals` is
  * indexed by column. The writer thread passes NULL for `until`, and gets KL_E_COSTLY if the test exceeds its step
  * budget. */
-enum kl_rc kl_live__guard_test(const struct kl_live__query *q, struct kl_sets *sets, const struct kl_val *vals,
-    const struct kl_until *until, struct kl_arena *arena, bool *ret, struct kl_err *err);
+enum kl_rc kl_live__policy_test(const struct kl_live__query *q, struct kl_sets *sets, const struct kl_val *vals,
+    const struct kl_deadline *until, struct kl_arena *arena, bool *ret, struct kl_err *err);
 /* Sets *ret to whether a row of the subquery's table belongs to the subquery's set. Returns KL_E_AGAIN if that depends
  * on other sets that have not been read. */
 enum kl_rc kl_live__subquery_test(const struct kl_live__query *q, const struct kl_subquery *subquery,
@@ -228,7 +228,7 @@ void kl_live__encode_update(
 /* Appends a delete event. `gone` has the values of the deleted row, with the _seq and _prev_seq of the deletion. If
  * `key_only` is set, the primary key is sent without the other values. */
 void kl_live__encode_delete(
-    struct kl_buf *out, const struct kl_plan *p, const struct kl_live__row *gone, bool key_only);
+    struct kl_buf *out, const struct kl_plan *p, const struct kl_live__row *deleted, bool key_only);
 /* Appends an event that reports that rows were flushed to a storage. */
 void kl_live__encode_flush(struct kl_buf *out, const struct kl_flushed *f);
 /* Appends a change message that carries `event` to subscription `id`. `has_more` announces that further changes of the
@@ -248,14 +248,14 @@ static inline struct kl_frame *kl_live__frame_of(const struct kl_buf *b) {
 struct kl_live__frames {
     struct kl_live__queued_frame {
         struct kl_frame *frame;
-        bool answer; /* the frame is a response to a request; see kl_live__output_append */
+        bool is_response; /* the frame is a response to a request; see kl_live__output_append */
     } * at;
     size_t n, cap, bytes;
 };
 /* Appends a frame to the list, which takes over the caller's reference. */
-static inline void kl_live__frames_add(struct kl_live__frames *list, struct kl_frame *f, bool answer) {
+static inline void kl_live__frames_add(struct kl_live__frames *list, struct kl_frame *f, bool is_response) {
     KL_GROW(list->at, list->cap, list->n + 1);
-    list->at[list->n++] = (struct kl_live__queued_frame){f, answer};
+    list->at[list->n++] = (struct kl_live__queued_frame){f, is_response};
     list->bytes += kl_frame_json(f).len;
 }
 
@@ -289,7 +289,7 @@ struct kl_live_client {
     struct kl_live__sync *syncs; /* pending sync requests, oldest first; owned */
     /* bytes that are queued, or taken by the connection but not sent yet; written by the event loop */
     _Atomic uint64_t bytes;
-    uint32_t answers;           /* number of unsent bytes that belong to responses to requests */
+    uint32_t response_bytes;    /* number of unsent bytes that belong to responses to requests */
     _Atomic uint32_t active_cs; /* time at which the client last read output or subscribed */
     char *claims;               /* claims of the client's login, or NULL; owned */
     uint8_t session[16];        /* id of the login session, or all zeros; modified under hub->lock */
@@ -315,11 +315,11 @@ static inline struct kl_session kl_live__client_session(const struct kl_live_cli
 /* Queues a frame for the client, taking over the caller's reference. If `f` is NULL because its allocation failed, the
  * client is disconnected. Frames with `is_response` set may exceed the queue's limit, up to a higher limit at which the
  * client is disconnected. */
-void kl_live__output_append(struct kl_live_client *c, struct kl_frame *f, bool answer);
+void kl_live__output_append(struct kl_live_client *c, struct kl_frame *f, bool is_response);
 /* Returns true if adding `more` bytes would exceed the queue's limit. An empty queue is never full. */
 bool kl_live__output_is_full(const struct kl_live_client *c, size_t more);
 /* Returns true if the queue has drained to half of its limit, so that waiting subscriptions may continue. */
-bool kl_live__output_has_room(const struct kl_live_client *c);
+bool kl_live__output_has_space(const struct kl_live_client *c);
 /* Records that a subscription or a load is waiting for space in the output queue. */
 void kl_live__output_stall(struct kl_live_client *c);
 /* Discards all queued frames of a client that is closing. */
@@ -339,7 +339,7 @@ struct kl_live__sub_options {
     int64_t from_error;                  /* maximum rounding error of `from`, in either direction */
 };
 /* The state of an interrupted load. The next load continues with it at sub->cursor. */
-struct kl_live__load_rest {
+struct kl_live__load_remainder {
     int64_t upto; /* highest _seq that the interrupted full load covers; 0 if the load was a resume */
     uint32_t batch_num;
 };
@@ -347,9 +347,10 @@ struct kl_live__sub {
     /* entry in client->subs; the tag is the subscription's index among the members of its group */
     struct kl_live__map_link link;
     struct kl_live_client *client;
-    struct kl_live__group *group;         /* the subscription has a hold on this group */
-    struct kl_live__load *load;           /* load in progress, or NULL */
-    struct kl_live__load_rest *rest;      /* state of an interrupted load until the next load ends, or NULL; owned */
+    struct kl_live__group *group; /* the subscription has a hold on this group */
+    struct kl_live__load *load;   /* load in progress, or NULL */
+    struct kl_live__load_remainder
+        *remainder;                       /* state of an interrupted load until the next load ends, or NULL; owned */
     struct kl_live__sub_options *options; /* NULL if the client specified no options; owned */
     /* The client has every change up to this _seq, unless `remainder` is set. In state LIVE, the cursor advances only
      * for re-run queries. */
@@ -393,7 +394,7 @@ static inline struct kl_live__sub *kl_live__sub_of(struct kl_live__map_link *lin
     return KL_CONTAINER_OF(link, struct kl_live__sub, link);
 }
 /* Sets the subscription's state, and asserts that the transition is allowed. No other function assigns the state. */
-void kl_live__sub_move(struct kl_live__sub *s, enum kl_live__state to);
+void kl_live__sub_set_state(struct kl_live__sub *s, enum kl_live__state to);
 /* Returns the client's subscription with this id, or NULL. */
 struct kl_live__sub *kl_live__sub_find(const struct kl_live_client *c, struct kl_slice id);
 /* Queues a change message for the client, taking over the caller's reference to `f`. */
@@ -435,11 +436,11 @@ void kl_live__sub_fall_behind(struct kl_live__sub *s, int64_t seq);
 void kl_live__sub_table_altered(struct kl_live__sub *s, int64_t seq);
 /* Restarts the subscriptions that were bound with claims other than `claims`. `as` selects the subscriptions that act
  * as that user; if it is empty, those of the client's own user are checked. */
-void kl_live__follow_claims(struct kl_live_client *c, struct kl_slice as, struct kl_slice claims);
+void kl_live__update_claims(struct kl_live_client *c, struct kl_slice as, struct kl_slice claims);
 
 /* ---- sync requests, which wait until a client has all committed changes (sync.c) ---- */
 /* Sends `synced` for each completed sync request of the client, in order. Called through live->respond_to_syncs. */
-void kl_live__syncs_answer(struct kl_live_client *c);
+void kl_live__syncs_respond(struct kl_live_client *c);
 /* Discards the pending sync requests of a client that is closing. */
 void kl_live__syncs_drop(struct kl_live_client *c);
 
@@ -478,19 +479,19 @@ struct kl_live__group {
     uint8_t lane; /* constant: lane of the subscription for which the group was created */
     /* constant: 0 for an ordinary group; for a watcher, the 1-based index of its subquery in the plan */
     uint16_t subquery;
-    struct kl_live__guarded *guarded; /* constant and owned; NULL if the plan has no policy subqueries */
+    struct kl_live__policy_sets *policy_sets; /* constant and owned; NULL if the plan has no policy subqueries */
     /* event loop: called when the last hold is released; if NULL, the group is freed instead */
-    void (*unused)(struct kl_live__group *g);
+    void (*on_unused)(struct kl_live__group *g);
 };
 /* The policy sets of a group, which has exactly one subscription. Each pointer to sets is a counted reference or
  * NULL. */
-struct kl_live__guarded {
+struct kl_live__policy_sets {
     struct kl_live__group *group;
     struct kl_sets *active; /* writer thread: sets used to match changes; NULL while the group receives no changes */
     bool is_stale;          /* writer thread: a commit since the last sync point has changed the sets */
     struct kl_sets *read;   /* event loop: sets read from the snapshot of the last sync point */
     /* event loop: sets under which the client's rows are correct at its cursor; NULL if unknown */
-    struct kl_sets *told;
+    struct kl_sets *sent;
     bool is_rereading;                /* event loop: the pending sync point directly follows a read of the sets */
     struct kl_live__group watchers[]; /* one watcher for each policy subquery */
 };
@@ -515,7 +516,7 @@ static inline struct kl_live__sub *kl_live__group_sub(const struct kl_live__grou
 /* Returns true if `a` can be used in place of `b`: both are on the same event loop, their queries are equal, and `a`
  * has no policy sets. */
 static inline bool kl_live__group_same(const struct kl_live__group *a, const struct kl_live__group *b) {
-    return a->hub == b->hub && a->guarded == NULL && kl_live__query_equal(a->query, b->query);
+    return a->hub == b->hub && a->policy_sets == NULL && kl_live__query_equal(a->query, b->query);
 }
 
 /* ---- sync points (sync_point.c) ---- */
@@ -537,7 +538,7 @@ struct kl_live__sync_point {
     struct kl_sets *sets;
     /* output: _seq of the last UPDATE that may have changed a column read by the policy filter, or by a policy
      * subquery */
-    int64_t rows_moved, sets_moved;
+    int64_t rows_changed_seq, sets_changed_seq;
     void (*done)(struct kl_live__sync_point *p);
 };
 /* Requests a sync point from the writer thread. `done` runs on the event loop and must call kl_live__sub_release. */
@@ -681,7 +682,7 @@ struct kl_live__change_batch {
  * loop's backlog is too large, marks the group as lost instead. */
 void kl_live__batch_change(struct kl_live__registry *r, struct kl_live__group *g, struct kl_frame *event, int64_t seq);
 /* Stops sending changes to the group. Its subscriptions read the changes from `seq` onward from storage. */
-void kl_live__batch_lose(struct kl_live__registry *r, struct kl_live__group *g, int64_t seq);
+void kl_live__batch_mark_lost(struct kl_live__registry *r, struct kl_live__group *g, int64_t seq);
 /* Stops sending changes to the group, because the commit that starts at `seq` changes its policy sets. */
 void kl_live__batch_sets_changed(struct kl_live__registry *r, struct kl_live__group *g, int64_t seq);
 /* Removes the group from the registry, and adds an event that makes its subscriptions bind their query again. */
@@ -706,9 +707,9 @@ struct kl_live {
     struct kl_live__registry *_Atomic registries; /* one for each writer thread; set by kl_live_attach */
     unsigned n_registries;
     void (*deliver)(struct kl_task *t); /* handles a change batch on its event loop */
-    void (*answer_syncs)(struct kl_live_client *c);
+    void (*respond_to_syncs)(struct kl_live_client *c);
     int64_t started_us, started_ns; /* start time according to the wall clock and to the monotonic clock */
-    bool over;                      /* the engine and the event loops have stopped */
+    bool stopped;                   /* the engine and the event loops have stopped */
     _Atomic uint64_t next_client, n_subs, n_subs_peak, n_flush_subs;
     pthread_mutex_t lock;
     struct kl_live__hub *_Atomic hubs; /* list of hubs, newest first; hubs are added under `lock` and never removed */
@@ -722,8 +723,8 @@ static inline uint32_t kl_live__now_cs(const struct kl_live *l) {
 
 /* Returns the maximum number of rows per batch: the subscription's option, or else the server's default. */
 static inline int64_t kl_live__sub_batch_size(const struct kl_live__sub *s) {
-    int64_t given = s->options != NULL ? s->options->batch_size : -1;
-    return given > 0 ? given : s->client->hub->live->o.default_batch_size;
+    int64_t requested = s->options != NULL ? s->options->batch_size : -1;
+    return requested > 0 ? requested : s->client->hub->live->o.default_batch_size;
 }
 
 /* ---- callbacks for the engine (struct kl_engine_listener) ---- */

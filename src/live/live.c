@@ -5,14 +5,14 @@ struct kl_live *kl_live_new(const struct kl_live_options *o) {
     struct kl_live *l = kl_xcalloc(1, sizeof(*l));
     l->o = *o;
     l->o.max_output_bytes = o->max_output_bytes > 0 ? o->max_output_bytes : (size_t)1 << 20;
-    l->o.max_kept_bytes = o->max_kept_bytes > 0 ? o->max_kept_bytes : (size_t)256 << 10;
+    l->o.max_buffered_bytes = o->max_buffered_bytes > 0 ? o->max_buffered_bytes : (size_t)256 << 10;
     l->o.max_backlog_bytes = o->max_backlog_bytes > 0 ? o->max_backlog_bytes : (size_t)64 << 20;
     l->o.default_batch_size = o->default_batch_size > 0 ? o->default_batch_size : 1000;
     l->o.max_snapshot_ms = o->max_snapshot_ms > 0 ? o->max_snapshot_ms : 5000;
     l->o.reevaluate_min_interval_ms = o->reevaluate_min_interval_ms > 0 ? o->reevaluate_min_interval_ms : 50;
     l->o.max_result_bytes = o->max_result_bytes > 0 ? o->max_result_bytes : (size_t)4 << 20;
     l->deliver = kl_live__deliver;
-    l->answer_syncs = kl_live__syncs_answer;
+    l->respond_to_syncs = kl_live__syncs_respond;
     l->started_us = kl_clock_wall_us();
     l->started_ns = kl_clock_mono_ns();
     pthread_mutex_init(&l->lock, NULL);
@@ -78,7 +78,7 @@ void kl_live_free(struct kl_live *l) {
     if (l == NULL) {
         return;
     }
-    l->over = true;
+    l->stopped = true;
     /* The subscriptions release their groups first. Groups that are still registered are freed with their registry. */
     for (struct kl_live__hub *h = l->hubs, *next; h != NULL; h = next) {
         next = h->next;

@@ -41,7 +41,7 @@ struct kl_live_options {
     /* If one of the next three limits is exceeded, the subscription falls behind and reads the missed changes from
      * storage. */
     size_t max_output_bytes;     /* output queued for one connection; 0 means 1 MiB */
-    size_t max_kept_bytes;       /* changes buffered while a subscription's rows are being read; 0 means 256 KiB */
+    size_t max_buffered_bytes;   /* changes buffered while a subscription's rows are being read; 0 means 256 KiB */
     size_t max_backlog_bytes;    /* changes that an event loop has not processed yet; 0 means 64 MiB */
     int64_t max_snapshot_ms;     /* maximum time for reading from one snapshot of the store; 0 means 5000 */
     uint32_t max_per_user;       /* maximum number of subscriptions per user; 0 means no limit */
@@ -89,7 +89,7 @@ void kl_live_client_push(struct kl_live_client *c, struct kl_slice json);
 /* Queues a copy of a data message that the client has requested. Check kl_live_client_has_space first. */
 void kl_live_client_send(struct kl_live_client *c, struct kl_slice json);
 /* Returns true if the output queue is at most half full, so that more data may be queued. */
-bool kl_live_client_has_room(const struct kl_live_client *c);
+bool kl_live_client_has_space(const struct kl_live_client *c);
 /* Sends a `synced` message with this id as soon as the client has been sent everything that is committed at the time of
  * the call. */
 void kl_live_client_sync(struct kl_live_client *c, int64_t id);

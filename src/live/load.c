@@ -23,29 +23,29 @@
 
 /* ---- changes that arrive during a load ---- */
 
-void kl_live__load_lose(struct kl_live__load *ld) {
+void kl_live__load_drop_buffered(struct kl_live__load *ld) {
     if (!ld->lost) {
-        kl_live__frames_clear(&ld->kept);
+        kl_live__frames_clear(&ld->buffered);
         ld->lost = true;
         kl_count(&ld->hub->to_catch_up, 1);
     }
 }
 
-void kl_live__load_keep(struct kl_live__load *ld, struct kl_frame *f) {
+void kl_live__load_buffer(struct kl_live__load *ld, struct kl_frame *f) {
     if (ld->lost) {
         return;
     }
-    if (ld->kept.bytes + kl_frame_json(f).len > ld->live->o.max_kept_bytes) {
-        kl_live__load_lose(ld);
+    if (ld->buffered.bytes + kl_frame_json(f).len > ld->live->o.max_buffered_bytes) {
+        kl_live__load_drop_buffered(ld);
         return;
     }
     kl_frame_ref(f);
-    kl_live__frames_add(&ld->kept, f, false);
+    kl_live__frames_add(&ld->buffered, f, false);
 }
 
 /* ---- in the query pool ---- */
 
-static void run_back(struct kl_task *t);
+static void on_page_read(struct kl_task *t);
 
 /* Reads one page of messages in the query pool, and posts the load back to its event loop. */
 static void run_load(struct kl_task *t) {
@@ -66,13 +66,13 @@ static void run_load(struct kl_task *t) {
         ld->snap = NULL;
     }
     ld->run_us = (uint64_t)(kl_clock_mono_ns() - began_ns) / 1000;
-    ld->task.run = run_back;
+    ld->task.run = on_page_read;
     kl_loop_post(ld->hub->loop, &ld->task);
 }
 
 static void post_to_pool(struct kl_live__load *ld) {
-    ld->place = (struct kl_turn){.task.run = run_load};
-    kl_engine_pool_post_for(ld->live->engine, &ld->place, kl_live__query_user(ld->group->query));
+    ld->pool_task = (struct kl_fair_task){.task.run = run_load};
+    kl_engine_pool_post_for(ld->live->engine, &ld->pool_task, kl_live__query_user(ld->group->query));
 }
 
 /* ---- on the event loop ---- */
@@ -91,7 +91,7 @@ static void end_load(struct kl_live__load *ld) {
 
 static void queue_page(struct kl_live__load *ld) {
     for (size_t i = 0; i < ld->page.n; i++) {
-        kl_live__output_append(ld->sub->client, ld->page.at[i].frame, ld->page.at[i].answer);
+        kl_live__output_append(ld->sub->client, ld->page.at[i].frame, ld->page.at[i].is_response);
     }
     ld->page.n = ld->page.bytes = 0;
     kl_count(&ld->sub->rows, ld->n_rows);
@@ -124,7 +124,7 @@ static void run_sweep(struct kl_task *t) {
     h->sweeping = false;
     for (struct kl_live__load *ld = h->waiting_loads, *next; ld != NULL; ld = next) {
         next = ld->next;
-        if (kl_live__load_is_old(ld)) {
+        if (kl_live__load_is_expired(ld)) {
             leave_waiting(ld);
             end_load(ld);
         }
@@ -149,7 +149,7 @@ static void wait_for_client(struct kl_live__load *ld) {
 
 /* Queues the page that the query pool has read. Then ends the load, waits for the client to read, or requests the next
  * page. */
-static void run_back(struct kl_task *t) {
+static void on_page_read(struct kl_task *t) {
     struct kl_live__load *ld = KL_CONTAINER_OF(t, struct kl_live__load, task);
     struct kl_live__hub *h = ld->hub;
     struct kl_live__sub *s = ld->sub;
@@ -157,7 +157,7 @@ static void run_back(struct kl_task *t) {
     if (s->state != KL_LIVE__ENDED) {
         queue_page(ld);
     }
-    if (s->state == KL_LIVE__ENDED || ld->rc != KL_OK || ld->phase == KL_LIVE__DONE || kl_live__load_is_old(ld)) {
+    if (s->state == KL_LIVE__ENDED || ld->rc != KL_OK || ld->phase == KL_LIVE__DONE || kl_live__load_is_expired(ld)) {
         end_load(ld);
     } else if (s->client->bytes > ld->live->o.max_output_bytes) {
         wait_for_client(ld);
@@ -186,18 +186,18 @@ void kl_live__load_cancel(struct kl_live__load *ld) {
 
 /* Sets up `ld` to continue an interrupted load. A full load keeps its original _seq boundary, so that its batches
  * contain only rows; the subscription catches up from that boundary afterwards. */
-static void continue_rest(struct kl_live__load *ld, const struct kl_live__load_rest *rest) {
+static void continue_interrupted(struct kl_live__load *ld, const struct kl_live__load_remainder *saved) {
     ld->continues = true;
-    ld->batch_num = rest->batch_num;
-    ld->mode = rest->upto > 0 ? KL_LIVE__LOAD_FULL : KL_LIVE__LOAD_RESUME;
-    ld->lost = rest->upto > 0;
-    ld->upto = rest->upto > 0 ? rest->upto : ld->upto;
+    ld->batch_num = saved->batch_num;
+    ld->mode = saved->upto > 0 ? KL_LIVE__LOAD_FULL : KL_LIVE__LOAD_RESUME;
+    ld->lost = saved->upto > 0;
+    ld->upto = saved->upto > 0 ? saved->upto : ld->upto;
 }
 
 /* Sets up `ld` after the result's columns or policies have changed. A client that has rows receives all of them again,
  * and any other client receives only the schema. */
 static void announce_columns(struct kl_live__load *ld, struct kl_live__sub *s) {
-    ld->resync = s->snapshot || s->rest != NULL;
+    ld->resync = s->snapshot || s->remainder != NULL;
     ld->new_columns = !ld->resync;
     s->flags &= (uint8_t)~KL_LIVE__SUB_NEW_COLUMNS;
 }
@@ -217,13 +217,13 @@ void kl_live__load_start(
     ld->upto = p->upto;
     ld->from = ld->maybe_from = from;
     ld->sets = kl_sets_ref(p->sets);
-    ld->old_sets = s->group->guarded != NULL ? kl_sets_ref(s->group->guarded->told) : NULL;
-    ld->rows_moved = p->rows_moved;
-    ld->sets_moved = p->sets_moved;
-    if (s->flags & KL_LIVE__SUB_NEW_COLUMNS || (s->rest != NULL && ld->sets != ld->old_sets)) {
+    ld->old_sets = s->group->policy_sets != NULL ? kl_sets_ref(s->group->policy_sets->sent) : NULL;
+    ld->rows_changed_seq = p->rows_changed_seq;
+    ld->sets_changed_seq = p->sets_changed_seq;
+    if (s->flags & KL_LIVE__SUB_NEW_COLUMNS || (s->remainder != NULL && ld->sets != ld->old_sets)) {
         announce_columns(ld, s);
-    } else if (s->rest != NULL) {
-        continue_rest(ld, s->rest);
+    } else if (s->remainder != NULL) {
+        continue_interrupted(ld, s->remainder);
     } else if (mode == KL_LIVE__LOAD_RESUME) {
         ld->from -= o->from_error;
         ld->maybe_from += o->from_error;
@@ -249,13 +249,13 @@ void kl_live__load_free(struct kl_live__load *ld) {
     kl_snapshot_release(ld->live->store, ld->snap);
     kl_sets_unref(ld->sets);
     kl_sets_unref(ld->old_sets);
-    free(ld->found.seqs);
+    free(ld->index_lookup.seqs);
     kl_arena_deinit(&ld->arena);
     kl_buf_deinit(&ld->rows);
     kl_buf_deinit(&ld->text);
     kl_buf_deinit(&ld->event);
     kl_live__frames_deinit(&ld->page);
-    kl_live__frames_deinit(&ld->kept);
+    kl_live__frames_deinit(&ld->buffered);
     kl_live__frames_deinit(&ld->pending);
     kl_live__group_unhold(ld->group);
     free(ld);

@@ -22,7 +22,7 @@ enum kl_live__load_phase {
     KL_LIVE__DONE
 };
 /* The cached _seq values of the rows that the query's index access path selects (reader.c). */
-struct kl_live__found {
+struct kl_live__index_lookup {
     bool is_known;
     const struct kl_sets *sets; /* policy sets with which the rows were looked up */
     enum kl_rc rc;
@@ -31,8 +31,8 @@ struct kl_live__found {
 };
 struct kl_live__load {
     union {
-        struct kl_task task;  /* posted to the event loop */
-        struct kl_turn place; /* posted to the query pool; its first member overlays `task` */
+        struct kl_task task;           /* posted to the event loop */
+        struct kl_fair_task pool_task; /* posted to the query pool; its first member overlays `task` */
     };
     struct kl_live *live;
     struct kl_live__hub *hub;
@@ -60,8 +60,8 @@ struct kl_live__load {
     /* Counted references to the policy sets at the snapshot, and at `from` (NULL if unknown). Equal sets are the same
      * pointer. */
     struct kl_sets *sets, *old_sets;
-    int64_t rows_moved, sets_moved; /* copied from the sync point; see struct kl_live__sync_point */
-    struct kl_live__found found;
+    int64_t rows_changed_seq, sets_changed_seq; /* copied from the sync point; see struct kl_live__sync_point */
+    struct kl_live__index_lookup index_lookup;
     struct kl_live__frames page; /* messages that have been read but not yet queued for the client */
     size_t page_bytes;
     uint64_t n_rows, run_us; /* statistics that the event loop has not yet added to the subscription */
@@ -73,10 +73,10 @@ struct kl_live__load {
     struct kl_buf rows, text, event;
     struct kl_live__frames pending; /* in phase MIXED, the changes that must wait for the batch that precedes them */
     /* The following fields belong to the event loop. */
-    struct kl_live__frames kept; /* changes that have arrived during the load */
-    bool lost;                   /* changes were dropped, so the subscription must catch up after the load */
-    bool waits;                  /* the load is waiting for its client to read, and is listed in hub->waiting_loads */
-    bool has_slot;               /* the load occupies one of its event loop's load slots */
+    struct kl_live__frames buffered; /* changes that have arrived during the load */
+    bool lost;                       /* changes were dropped, so the subscription must catch up after the load */
+    bool waits;    /* the load is waiting for its client to read, and is listed in hub->waiting_loads */
+    bool has_slot; /* the load occupies one of its event loop's load slots */
     struct kl_live__load *prev, *next; /* links in hub->waiting_loads */
 };
 /* Starts a load for p->sub in the query pool. The load takes over the snapshot of `p` and the subscription's load
@@ -85,9 +85,9 @@ void kl_live__load_start(
     struct kl_live__sync_point *p, enum kl_live__load_mode mode, int64_t from, void (*done)(struct kl_live__load *ld));
 /* Buffers a change that arrives during the load, or drops all buffered changes if they exceed the limit. The caller
  * keeps its reference to `f`. */
-void kl_live__load_keep(struct kl_live__load *ld, struct kl_frame *f);
+void kl_live__load_buffer(struct kl_live__load *ld, struct kl_frame *f);
 /* Drops the buffered changes and stops buffering. The subscription reads them from storage after the load. */
-void kl_live__load_lose(struct kl_live__load *ld);
+void kl_live__load_drop_buffered(struct kl_live__load *ld);
 void kl_live__load_continue(struct kl_live__load *ld); /* Resumes the load if it is waiting for its client. */
 /* Cancels a load whose subscription has ended. The `done` callback still runs. */
 void kl_live__load_cancel(struct kl_live__load *ld);
@@ -97,7 +97,7 @@ void kl_live__load_free(struct kl_live__load *ld);
  * phase is complete. */
 enum kl_rc kl_live__load_read(struct kl_live__load *ld);
 /* Returns true if the load is in one of the phases that send the effects of changed policy sets. */
-static inline bool kl_live__load_tells_sets(const struct kl_live__load *ld) {
+static inline bool kl_live__load_in_sets_phase(const struct kl_live__load *ld) {
     return ld->phase >= KL_LIVE__LEFT_CHANGED && ld->phase <= KL_LIVE__ENTERED;
 }
 /* Returns true if the policy sets are known to have changed since `from`. */
@@ -106,16 +106,16 @@ static inline bool kl_live__load_sets_differ(const struct kl_live__load *ld) {
 }
 /* Sets *ret to whether the policies made the row visible at `from`, given that it is visible now. Runs in the query
  * pool. */
-enum kl_rc kl_live__load_was_shown(struct kl_live__load *ld, const struct kl_live__row *row, bool *ret);
+enum kl_rc kl_live__load_was_visible(struct kl_live__load *ld, const struct kl_live__row *row, bool *ret);
 /* Returns true if the load's snapshot has expired. */
-static inline bool kl_live__load_is_old(const struct kl_live__load *ld) {
+static inline bool kl_live__load_is_expired(const struct kl_live__load *ld) {
     return kl_clock_mono_ms() >= ld->snap_due_ms;
 }
 
 /* Returns true if the current step should end, because the page is full, the snapshot has expired or the load was
  * canceled. */
 static inline bool kl_live__load_page_full(const struct kl_live__load *ld) {
-    return ld->page.bytes >= ld->page_bytes || kl_live__load_is_old(ld) ||
+    return ld->page.bytes >= ld->page_bytes || kl_live__load_is_expired(ld) ||
            atomic_load_explicit(&ld->cancelled, memory_order_relaxed);
 }
 

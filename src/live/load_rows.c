@@ -84,10 +84,11 @@ static bool is_due(const struct kl_live__load *ld, int64_t began) {
 
 /* Sets *ret to true if a row that the client may have has changed more than once since `from`, so that the _seq of the
  * client's version is unknown. */
-static enum kl_rc has_open_chain(struct kl_live__load *ld, bool *ret) {
+static enum kl_rc has_unknown_client_version(struct kl_live__load *ld, bool *ret) {
     struct kl_live__reader r;
     struct kl_live__read read = rows_after_cursor(ld, true);
-    read.sees_all = kl_live__load_sets_differ(ld); /* either the old or the new policy sets may make the row visible */
+    read.bypass_policies =
+        kl_live__load_sets_differ(ld); /* either the old or the new policy sets may make the row visible */
     *ret = false;
     enum kl_rc rc = kl_live__reader_open(ld, &r, read);
     while (rc == KL_OK && !*ret) {
@@ -113,10 +114,10 @@ static enum kl_rc needs_resync(struct kl_live__load *ld, bool *ret) {
         return KL_OK;
     }
     *ret = false;
-    if (ld->group->query->plan->guard != NULL) {
+    if (ld->group->query->plan->policy_filter != NULL) {
         KL_TRY(kl_live__policies_need_resync(ld, ret));
     }
-    return *ret || ld->group->query->plan->live->keyed ? KL_OK : has_open_chain(ld, ret);
+    return *ret || ld->group->query->plan->live->keyed ? KL_OK : has_unknown_client_version(ld, ret);
 }
 
 /* Runs the PREPARE phase: decides whether a resync is needed, sets the starting position and the deadlines, and selects
@@ -154,7 +155,7 @@ static enum kl_rc prepare_load(struct kl_live__load *ld) {
 
 /* Performs one step of a full load: adds matching rows in batches until the page is full or the scan ends. */
 static enum kl_rc read_rows(struct kl_live__load *ld, struct kl_live__reader *r) {
-    int64_t most = KL_MIN(ld->batch_size, BATCH_ROWS_MAX), n = 0, last = ld->cursor, began = last;
+    int64_t max_rows = KL_MIN(ld->batch_size, BATCH_ROWS_MAX), n = 0, last = ld->cursor, began = last;
     kl_buf_clear(&ld->rows);
     for (;;) {
         bool match;
@@ -164,7 +165,7 @@ static enum kl_rc read_rows(struct kl_live__load *ld, struct kl_live__reader *r)
         }
         KL_TRY(rc);
         KL_TRY(kl_live__reader_test(ld, r, &match));
-        bool full = match && (n >= most || ld->rows.len >= KL_LIVE__BATCH_BYTES);
+        bool full = match && (n >= max_rows || ld->rows.len >= KL_LIVE__BATCH_BYTES);
         if (full || is_due(ld, began)) {
             if (n > 0 || !ld->acked) {
                 KL_TRY(add_batch(ld, true, last));
@@ -190,8 +191,8 @@ static enum kl_rc read_rows(struct kl_live__load *ld, struct kl_live__reader *r)
 /* Returns whether a deletion is sent with the whole row or only with its key. Only the key remains if the row was
  * deleted while there were no listeners and compaction has since dropped it. A user who is subject to policies always
  * gets only the key, because a forged cursor could otherwise reveal rows that others have deleted. */
-static enum kl_live__change deletion(const struct kl_live__load *ld, const struct kl_live__reader *r) {
-    return r->origin > 0 && ld->group->query->plan->guard == NULL ? KL_LIVE__DELETE_ROW : KL_LIVE__DELETE_KEY;
+static enum kl_live__change deletion_kind(const struct kl_live__load *ld, const struct kl_live__reader *r) {
+    return r->origin > 0 && ld->group->query->plan->policy_filter == NULL ? KL_LIVE__DELETE_ROW : KL_LIVE__DELETE_KEY;
 }
 
 /* Returns the kind of change to send in a resume for a row version that is not sent in a batch. */
@@ -201,7 +202,7 @@ static enum kl_live__change resumed_change(
         return KL_LIVE__NOTHING;
     }
     if (r->row.deleted) {
-        return deletion(ld, r);
+        return deletion_kind(ld, r);
     }
     return match ? KL_LIVE__UPDATE : KL_LIVE__DELETE_KEY;
 }
@@ -211,7 +212,7 @@ static enum kl_live__change resumed_change(
 static enum kl_live__change caught_up_change(
     const struct kl_live__load *ld, const struct kl_live__reader *r, bool match, bool known) {
     if (r->row.deleted) {
-        return known ? deletion(ld, r) : KL_LIVE__NOTHING;
+        return known ? deletion_kind(ld, r) : KL_LIVE__NOTHING;
     }
     if (match) {
         return known ? KL_LIVE__UPDATE : KL_LIVE__INSERT;
@@ -235,7 +236,7 @@ static enum kl_rc read_changes(struct kl_live__load *ld, struct kl_live__reader 
         }
         bool known = r->origin <= ld->from;
         if (known) {
-            KL_TRY(kl_live__load_was_shown(ld, &r->row, &known));
+            KL_TRY(kl_live__load_was_visible(ld, &r->row, &known));
         }
         KL_TRY(kl_live__load_add_change(ld, &ld->page, &r->row, caught_up_change(ld, r, match, known)));
         ld->cursor = r->row.seq;
@@ -276,7 +277,7 @@ static enum kl_rc finish_mixed(struct kl_live__load *ld, int64_t last_row) {
 /* Performs one step of a resume: adds matching rows in batches and other differences as changes, in _seq order, until
  * the page is full or the scan ends. */
 static enum kl_rc read_mixed(struct kl_live__load *ld, struct kl_live__reader *r) {
-    size_t most = (size_t)KL_MIN(ld->batch_size, BATCH_ROWS_MAX), n = 0;
+    size_t max_rows = (size_t)KL_MIN(ld->batch_size, BATCH_ROWS_MAX), n = 0;
     int64_t last_row = ld->cursor, began = last_row;
     kl_buf_clear(&ld->rows);
     for (;;) {
@@ -290,8 +291,8 @@ static enum kl_rc read_mixed(struct kl_live__load *ld, struct kl_live__reader *r
             KL_TRY(kl_live__reader_test(ld, r, &match));
         }
         bool row = match && !replaces_known(ld, r);
-        bool full =
-            row ? ld->pending.n > 0 || n >= most || ld->rows.len >= KL_LIVE__BATCH_BYTES : ld->pending.n == PENDING_MAX;
+        bool full = row ? ld->pending.n > 0 || n >= max_rows || ld->rows.len >= KL_LIVE__BATCH_BYTES
+                        : ld->pending.n == PENDING_MAX;
         if (full || is_due(ld, began)) {
             KL_TRY(add_mixed(ld, n, last_row));
             n = 0;
@@ -314,7 +315,7 @@ enum kl_rc kl_live__load_read(struct kl_live__load *ld) {
     if (ld->phase == KL_LIVE__PREPARE) {
         return prepare_load(ld);
     }
-    if (kl_live__load_tells_sets(ld)) {
+    if (kl_live__load_in_sets_phase(ld)) {
         return kl_live__load_sets(ld);
     }
     enum kl_rc rc = kl_live__reader_open(ld, &r, rows_after_cursor(ld, ld->phase != KL_LIVE__ROWS));

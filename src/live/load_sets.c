@@ -11,9 +11,9 @@
  * to its memberships. A resume does not know the old sets, so the client receives all rows if they may have changed. */
 #include "live/reader.h"
 
-static enum kl_rc is_shown(struct kl_live__load *ld, struct kl_sets *sets, const struct kl_val *vals, bool *ret) {
-    const struct kl_until until = {.cancelled = &ld->cancelled};
-    return kl_live__guard_test(ld->group->query, sets, vals, &until, &ld->arena, ret, &ld->err);
+static enum kl_rc is_visible(struct kl_live__load *ld, struct kl_sets *sets, const struct kl_val *vals, bool *ret) {
+    const struct kl_deadline until = {.cancelled = &ld->cancelled};
+    return kl_live__policy_test(ld->group->query, sets, vals, &until, &ld->arena, ret, &ld->err);
 }
 
 /* ---- deciding whether a resync is needed ---- */
@@ -22,16 +22,16 @@ static enum kl_rc is_shown(struct kl_live__load *ld, struct kl_sets *sets, const
  * That is the case if the policy's columns may have changed, and either the row is hidden now or the sets differ. */
 static enum kl_rc has_vanished_row(struct kl_live__load *ld, bool *ret) {
     struct kl_live__reader r;
-    bool moved = ld->rows_moved > ld->from;
-    enum kl_rc rc = kl_live__reader_open(
-        ld, &r, (struct kl_live__read){.after = ld->from, .upto = ld->upto, .tombstones = true, .sees_all = true});
+    bool columns_changed = ld->rows_changed_seq > ld->from;
+    enum kl_rc rc = kl_live__reader_open(ld, &r,
+        (struct kl_live__read){.after = ld->from, .upto = ld->upto, .tombstones = true, .bypass_policies = true});
     while (rc == KL_OK && !*ret && (rc = kl_live__reader_next(ld, &r)) == KL_OK) {
-        bool shown = r.origin != 0;
-        if (shown && moved && r.origin <= ld->maybe_from) {
-            rc = is_shown(ld, ld->sets, r.row.vals, &shown);
-            shown = shown && !kl_live__load_sets_differ(ld);
+        bool visible = r.origin != 0;
+        if (visible && columns_changed && r.origin <= ld->maybe_from) {
+            rc = is_visible(ld, ld->sets, r.row.vals, &visible);
+            visible = visible && !kl_live__load_sets_differ(ld);
         }
-        *ret = !shown;
+        *ret = !visible;
     }
     kl_live__reader_close(&r);
     return rc == KL_E_END ? KL_OK : rc;
@@ -51,7 +51,7 @@ static enum kl_rc find_set_change(
         for (size_t i = 0; i + 1 < q->n_slots; i++) {
             vals[q->slots[i]] = slots[i];
         }
-        if (origin == 0 || (had_version && ld->sets_moved > ld->from)) {
+        if (origin == 0 || (had_version && ld->sets_changed_seq > ld->from)) {
             *ret = true;
         } else if (deleted || !had_version || origin > ld->from) {
             /* otherwise the update affected only columns that the subquery does not read */
@@ -79,7 +79,7 @@ static enum kl_rc has_set_changed(struct kl_live__load *ld, const struct kl_subq
         .n_slots = q->n_slots + 2,
         .after_seq = ld->from,
         .tombstones = true,
-        .sees_all = true,
+        .bypass_policies = true,
         .arena = &ld->arena};
     *ret = kl_live__altered_since(q->table, ld->from) ||
            ld->from < kl_engine_gc_horizon(ld->live->engine, q->table, KL_SLICE_NONE);
@@ -103,9 +103,9 @@ enum kl_rc kl_live__policies_need_resync(struct kl_live__load *ld, bool *ret) {
 
 /* ---- rows that become visible or hidden ---- */
 
-enum kl_rc kl_live__load_was_shown(struct kl_live__load *ld, const struct kl_live__row *row, bool *ret) {
+enum kl_rc kl_live__load_was_visible(struct kl_live__load *ld, const struct kl_live__row *row, bool *ret) {
     *ret = true;
-    return kl_live__load_sets_differ(ld) ? is_shown(ld, ld->old_sets, row->vals, ret) : KL_OK;
+    return kl_live__load_sets_differ(ld) ? is_visible(ld, ld->old_sets, row->vals, ret) : KL_OK;
 }
 
 /* Sets *ret to whether the changed policy sets can affect the result. They cannot if the filter restricts the only
@@ -117,12 +117,13 @@ static enum kl_rc may_differ(struct kl_live__load *ld, bool *ret) {
     kl_arena_reset(&ld->arena);
     struct kl_val *vals = KL_ARENA_ARRAY(&ld->arena, struct kl_val, plan->table->n_cols);
     kl_live__query_scan_range(ld->group->query, &ld->arena, &range);
-    *ret = vals == NULL || plan->guard->n_cols != 1 || range.col != plan->guard->cols[0] || range.n_in == 0;
+    *ret = vals == NULL || plan->policy_filter->n_cols != 1 || range.col != plan->policy_filter->cols[0] ||
+           range.n_in == 0;
     for (size_t i = 0; !*ret && i < range.n_in; i++) {
         bool was, is;
         vals[range.col] = range.in[i];
-        KL_TRY(is_shown(ld, ld->old_sets, vals, &was));
-        KL_TRY(is_shown(ld, ld->sets, vals, &is));
+        KL_TRY(is_visible(ld, ld->old_sets, vals, &was));
+        KL_TRY(is_visible(ld, ld->sets, vals, &is));
         *ret = was != is;
     }
     return KL_OK;
@@ -130,14 +131,14 @@ static enum kl_rc may_differ(struct kl_live__load *ld, bool *ret) {
 
 /* Adds an insert or a delete for the current row if its visibility has changed. The row is known to be visible under
  * the policy sets that the reader uses. */
-static enum kl_rc tell_row(struct kl_live__load *ld, const struct kl_live__reader *r) {
+static enum kl_rc add_visibility_change(struct kl_live__load *ld, const struct kl_live__reader *r) {
     struct kl_live__row row = r->row;
-    bool entered = ld->phase == KL_LIVE__ENTERED, by_both, match = true;
-    KL_TRY(is_shown(ld, entered ? ld->old_sets : ld->sets, row.vals, &by_both));
-    if (!by_both && ld->phase != KL_LIVE__LEFT_CHANGED) {
+    bool entered = ld->phase == KL_LIVE__ENTERED, visible_in_both, match = true;
+    KL_TRY(is_visible(ld, entered ? ld->old_sets : ld->sets, row.vals, &visible_in_both));
+    if (!visible_in_both && ld->phase != KL_LIVE__LEFT_CHANGED) {
         KL_TRY(kl_live__reader_test(ld, r, &match));
     }
-    if (by_both || !match || r->origin > ld->from) {
+    if (visible_in_both || !match || r->origin > ld->from) {
         return KL_OK;
     }
     if (entered) {
@@ -171,7 +172,8 @@ enum kl_rc kl_live__load_sets(struct kl_live__load *ld) {
             .upto = changed ? ld->upto : ld->from,
             .tombstones = changed,
             .sets = ld->phase == KL_LIVE__ENTERED ? ld->sets : ld->old_sets});
-    while (rc == KL_OK && (rc = kl_live__reader_next(ld, &r)) == KL_OK && (rc = tell_row(ld, &r)) == KL_OK) {
+    while (
+        rc == KL_OK && (rc = kl_live__reader_next(ld, &r)) == KL_OK && (rc = add_visibility_change(ld, &r)) == KL_OK) {
         ld->cursor = r.row.seq;
         if (kl_live__load_page_full(ld)) {
             break;

@@ -70,7 +70,7 @@ static struct kl_frame *find_event(
 }
 
 /* Releases the events that were cached for the current change. */
-static void forget_events(struct kl_live__registry *r) {
+static void clear_event_cache(struct kl_live__registry *r) {
     for (size_t i = 0; i < r->n_encoded; i++) {
         kl_frame_unref(r->encoded[i].event);
         r->encoded[i].event = NULL;
@@ -86,9 +86,9 @@ static enum kl_rc test_row(struct kl_live__registry *r, const struct kl_live__gr
     bool *ret, struct kl_err *err) {
     struct kl_arena_mark mark = kl_arena_mark(&r->arena);
     *ret = row->vals != NULL;
-    if (*ret && g->query->plan->guard != NULL) {
-        struct kl_sets *sets = g->guarded != NULL ? g->guarded->active : NULL;
-        enum kl_rc rc = kl_live__guard_test(g->query, sets, row->vals, NULL, &r->arena, ret, err);
+    if (*ret && g->query->plan->policy_filter != NULL) {
+        struct kl_sets *sets = g->policy_sets != NULL ? g->policy_sets->active : NULL;
+        enum kl_rc rc = kl_live__policy_test(g->query, sets, row->vals, NULL, &r->arena, ret, err);
         if (rc != KL_OK) {
             kl_arena_rewind(&r->arena, mark);
             return rc == KL_E_COSTLY ? KL_E_DECLINED : rc;
@@ -102,13 +102,13 @@ static enum kl_rc test_row(struct kl_live__registry *r, const struct kl_live__gr
 }
 
 static enum kl_rc test_versions(struct kl_live__registry *r, const struct kl_live__group *g,
-    const struct kl_live__versions *v, bool *ret_was, bool *ret_is, struct kl_err *err) {
+    const struct kl_live__versions *v, bool *ret_old_matches, bool *ret_new_matches, struct kl_err *err) {
     int64_t *paid_until_ns = &r->paid_until_ns[g->lane], began_ns = kl_clock_mono_ns();
     if (*paid_until_ns - began_ns > TIME_SHARE * BURST_NS) {
         return KL_E_DECLINED;
     }
-    enum kl_rc rc = test_row(r, g, &v->new_row, ret_is, err);
-    rc = rc == KL_OK ? test_row(r, g, &v->old, ret_was, err) : rc;
+    enum kl_rc rc = test_row(r, g, &v->new_row, ret_new_matches, err);
+    rc = rc == KL_OK ? test_row(r, g, &v->old, ret_old_matches, err) : rc;
     int64_t took_ns = KL_MIN(kl_clock_mono_ns() - began_ns, TEST_NS_MAX);
     *paid_until_ns = KL_MAX(*paid_until_ns, began_ns) + TIME_SHARE * took_ns;
     return rc;
@@ -118,7 +118,7 @@ static enum kl_rc test_versions(struct kl_live__registry *r, const struct kl_liv
  * group if the test or the encoding fails. */
 static void match_group(struct kl_live__registry *r, struct kl_live__versions *v, struct kl_live__group *g) {
     struct kl_err err;
-    bool was = false, is = false;
+    bool old_matches = false, new_matches = false;
     if (g->subquery > 0 || g->lost) { /* skip watchers, and groups that are catching up from storage */
         return;
     }
@@ -128,10 +128,10 @@ static void match_group(struct kl_live__registry *r, struct kl_live__versions *v
         return;
     }
     kl_err_clear(&err);
-    enum kl_rc rc = test_versions(r, g, v, &was, &is, &err);
+    enum kl_rc rc = test_versions(r, g, v, &old_matches, &new_matches, &err);
     if (rc == KL_E_DECLINED) {
         /* The row may be hidden from this user, so it must not end the subscription. A load tests the row instead. */
-        kl_live__batch_lose(r, g, v->change->seq);
+        kl_live__batch_mark_lost(r, g, v->change->seq);
         return;
     }
     if (rc != KL_OK) {
@@ -139,12 +139,12 @@ static void match_group(struct kl_live__registry *r, struct kl_live__versions *v
         kl_live__batch_error(r, g, kl_live__error_code(rc), err.msg);
         return;
     }
-    if (!is && !was) {
+    if (!new_matches && !old_matches) {
         return;
     }
     int kind = KIND_DELETE;
-    if (is) {
-        kind = was ? KIND_UPDATE : KIND_INSERT;
+    if (new_matches) {
+        kind = old_matches ? KIND_UPDATE : KIND_INSERT;
     }
     struct kl_frame *event = find_event(r, g, v, kind);
     if (event == NULL) {
@@ -154,11 +154,11 @@ static void match_group(struct kl_live__registry *r, struct kl_live__versions *v
     kl_live__batch_change(r, g, event, v->change->seq);
 }
 
-static void lose_groups(struct kl_live__registry *r, const struct kl_live__partition *p, int64_t seq) {
+static void mark_groups_lost(struct kl_live__registry *r, const struct kl_live__partition *p, int64_t seq) {
     kl_live__registry_find_partition(r, p);
     for (size_t i = 0; i < r->n_matches; i++) {
         if (r->matches[i]->subquery == 0) {
-            kl_live__batch_lose(r, r->matches[i], seq);
+            kl_live__batch_mark_lost(r, r->matches[i], seq);
         }
     }
 }
@@ -189,7 +189,7 @@ static void match_change(struct kl_live__registry *r, const struct kl_change *c)
     kl_arena_reset(&r->arena);
     kl_live__watches_match(r, p, &v);
     if (v.change->op == KL_CHANGE_MANY) {
-        lose_groups(r, p, v.change->prev_seq);
+        mark_groups_lost(r, p, v.change->prev_seq);
         p->steps = ALL_LOST;
         return;
     }
@@ -198,7 +198,7 @@ static void match_change(struct kl_live__registry *r, const struct kl_change *c)
     for (size_t i = 0; i < r->n_matches; i++) { /* match_group may end the partition's last group, which frees p */
         match_group(r, &v, r->matches[i]);
     }
-    forget_events(r);
+    clear_event_cache(r);
 }
 
 void kl_live__committed(void *ctx, unsigned writer, const struct kl_change *changes, size_t n) {
@@ -210,7 +210,7 @@ void kl_live__committed(void *ctx, unsigned writer, const struct kl_change *chan
     r = &all[writer];
     kl_live__batches_begin(r);
     if (r->histories.count > 0) {
-        kl_live__guarded_commit(r, changes, n);
+        kl_live__policies_commit(r, changes, n);
     }
     for (size_t i = 0; i < n; i++) {
         match_change(r, &changes[i]);

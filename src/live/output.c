@@ -44,17 +44,17 @@ static void enqueue_frame(struct kl_live_client *c, struct kl_frame *f) {
     kl_count(&h->queued_bytes, kl_frame_json(f).len);
 }
 
-void kl_live__output_append(struct kl_live_client *c, struct kl_frame *f, bool answer) {
-    size_t most = KL_MAX(OVERRUN_FACTOR * c->hub->live->o.max_output_bytes, OVERRUN_MIN);
+void kl_live__output_append(struct kl_live_client *c, struct kl_frame *f, bool is_response) {
+    size_t limit = KL_MAX(OVERRUN_FACTOR * c->hub->live->o.max_output_bytes, OVERRUN_MIN);
     size_t len = f != NULL ? kl_frame_json(f).len : 0;
-    if (f == NULL || (answer && c->answers + len > most)) {
+    if (f == NULL || (is_response && c->response_bytes + len > limit)) {
         c->overrun = true;
     }
     if (c->closed || c->overrun) {
         kl_frame_unref(f);
     } else {
         enqueue_frame(c, f);
-        c->answers += answer ? (uint32_t)len : 0;
+        c->response_bytes += is_response ? (uint32_t)len : 0;
     }
     if (!c->closed) {
         kl_live__hub_wake(c->hub, c);
@@ -65,7 +65,7 @@ bool kl_live__output_is_full(const struct kl_live_client *c, size_t more) {
     return c->bytes > 0 && c->bytes + more > c->hub->live->o.max_output_bytes;
 }
 
-bool kl_live__output_has_room(const struct kl_live_client *c) {
+bool kl_live__output_has_space(const struct kl_live_client *c) {
     return c->bytes <= c->hub->live->o.max_output_bytes / 2;
 }
 
@@ -105,7 +105,7 @@ void kl_live_client_send(struct kl_live_client *c, struct kl_slice json) {
     kl_live__output_append(c, kl_live__frame_new(json), false);
 }
 
-bool kl_live_client_has_room(const struct kl_live_client *c) { return kl_live__output_has_room(c); }
+bool kl_live_client_has_space(const struct kl_live_client *c) { return kl_live__output_has_space(c); }
 
 void kl_live_client_error(
     struct kl_live_client *c, struct kl_slice subscription_id, const char *code, struct kl_slice message) {

@@ -38,7 +38,7 @@ static bool needs_user(const struct kl_plan *p) {
 
 /* Creates a query in a single allocation, with a reference to the plan and copies of the values and of the session
  * fields that it needs. */
-static struct kl_live__query *make_query(const struct kl_bound *b, const struct kl_session *session) {
+static struct kl_live__query *create_query(const struct kl_bound *b, const struct kl_session *session) {
     struct kl_slice user = needs_user(b->plan) ? session->user : KL_SLICE_NONE;
     struct kl_slice claims = uses_session(b->plan) ? session->claims : KL_SLICE_NONE;
     struct kl_slice ns = kl_slice_eq_str(session->ns, "default") ? KL_SLICE_NONE : session->ns;
@@ -100,7 +100,7 @@ enum kl_rc kl_live__query_bind(struct kl_live__hub *h, const struct kl_session *
         rc = kl_fail(err, KL_E_INVALID_SQL, "subscription query has more than %d values", UINT16_MAX);
     }
     if (rc == KL_OK) {
-        *ret = make_query(&bound, session);
+        *ret = create_query(&bound, session);
         if (options != NULL) {
             options->last_rows = bound.live.last_rows;
             options->batch_size = bound.live.batch_size;
@@ -113,7 +113,7 @@ enum kl_rc kl_live__query_bind(struct kl_live__hub *h, const struct kl_session *
     return rc;
 }
 
-static const char *behind_values(const struct kl_live__query *q) {
+static const char *end_of_values(const struct kl_live__query *q) {
     const char *at = (const char *)(q->vals + q->n_vals);
     for (size_t i = 0; i < q->n_vals; i++) {
         at += align_bytes(kl_val_borrowed(&q->vals[i]));
@@ -123,12 +123,13 @@ static const char *behind_values(const struct kl_live__query *q) {
 
 enum kl_rc kl_live__query_bind_again(struct kl_live__hub *h, const struct kl_live__query *q,
     const struct kl_session *session, struct kl_live__query **ret, struct kl_err *err) {
-    struct kl_session as_before = *session;
-    as_before.ns = q->ns_len > 0 ? kl_slice(behind_values(q) + q->user_len + q->claims_len, q->ns_len) : session->ns;
+    struct kl_session rebind_session = *session;
+    rebind_session.ns =
+        q->ns_len > 0 ? kl_slice(end_of_values(q) + q->user_len + q->claims_len, q->ns_len) : session->ns;
     struct kl_buf text;
     kl_buf_init(&text, 2 * KL_LIVE__QUERY_MAX);
     kl_live__query_text(q, &text);
-    enum kl_rc rc = kl_live__query_bind(h, &as_before, kl_buf_view(&text), &(struct kl_params){0}, ret, NULL, err);
+    enum kl_rc rc = kl_live__query_bind(h, &rebind_session, kl_buf_view(&text), &(struct kl_params){0}, ret, NULL, err);
     kl_buf_deinit(&text);
     return rc;
 }
@@ -136,12 +137,12 @@ enum kl_rc kl_live__query_bind_again(struct kl_live__hub *h, const struct kl_liv
 /* ---- properties ---- */
 
 size_t kl_live__query_bytes(const struct kl_live__query *q) {
-    size_t bytes = kl_plan_bytes(q->plan) + (size_t)(behind_values(q) - (const char *)q) + q->n_vals * INDEX_BYTES;
+    size_t bytes = kl_plan_bytes(q->plan) + (size_t)(end_of_values(q) - (const char *)q) + q->n_vals * INDEX_BYTES;
     return bytes > SMALL_BYTES ? bytes : 0;
 }
 
 struct kl_slice kl_live__query_user(const struct kl_live__query *q) {
-    return q->user_len > 0 ? kl_slice(behind_values(q), q->user_len) : KL_SLICE_NONE;
+    return q->user_len > 0 ? kl_slice(end_of_values(q), q->user_len) : KL_SLICE_NONE;
 }
 
 static struct kl_slice query_claims(const struct kl_live__query *q) {
@@ -282,13 +283,13 @@ enum kl_rc kl_live__query_test(const struct kl_live__query *q, const struct kl_l
     return test_slots(p->filter, p->slots, p->n_slots, row, &x.ev, ret, err);
 }
 
-enum kl_rc kl_live__guard_test(const struct kl_live__query *q, struct kl_sets *sets, const struct kl_val *vals,
-    const struct kl_until *until, struct kl_arena *arena, bool *ret, struct kl_err *err) {
+enum kl_rc kl_live__policy_test(const struct kl_live__query *q, struct kl_sets *sets, const struct kl_val *vals,
+    const struct kl_deadline *until, struct kl_arena *arena, bool *ret, struct kl_err *err) {
     struct kl_live__evaluation x;
     kl_live__evaluation_init(&x, q, sets, arena);
-    x.steps = until != NULL ? kl_steps_until(*until) : x.steps;
+    x.steps = until != NULL ? kl_steps_with_deadline(*until) : x.steps;
     x.ev.row = vals;
-    return kl_guard_test(q->plan->guard, &x.ev, ret, err);
+    return kl_policy_filter_test(q->plan->policy_filter, &x.ev, ret, err);
 }
 
 enum kl_rc kl_live__subquery_test(const struct kl_live__query *q, const struct kl_subquery *subquery,

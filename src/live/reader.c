@@ -37,8 +37,8 @@ static void choose_columns(struct kl_live__load *ld, struct kl_live__reader *r) 
     for (size_t i = 0; i < t->n_pk; i++) {
         add_column(r, added, t->pk[i]);
     }
-    for (size_t i = 0; plan->guard != NULL && i < plan->guard->n_cols; i++) {
-        add_column(r, added, plan->guard->cols[i]);
+    for (size_t i = 0; plan->policy_filter != NULL && i < plan->policy_filter->n_cols; i++) {
+        add_column(r, added, plan->policy_filter->cols[i]);
     }
 }
 
@@ -53,10 +53,10 @@ static bool has_index_path(const struct kl_plan *p) {
  * instead. */
 static enum kl_rc open_by_index(
     struct kl_live__load *ld, struct kl_live__reader *r, const struct kl_scan *scan, const struct kl_sets *sets) {
-    struct kl_live__found *f = &ld->found;
+    struct kl_live__index_lookup *f = &ld->index_lookup;
     if (!f->is_known || f->sets != sets) {
         free(f->seqs);
-        *f = (struct kl_live__found){.is_known = true, .sets = sets};
+        *f = (struct kl_live__index_lookup){.is_known = true, .sets = sets};
         f->rc = kl_engine_path_seqs(
             ld->live->engine, scan, &ld->group->query->plan->access, &r->evaluation.ev, &f->seqs, &f->n);
     }
@@ -70,10 +70,10 @@ enum kl_rc kl_live__reader_open(struct kl_live__load *ld, struct kl_live__reader
     choose_columns(ld, r);
     kl_live__evaluation_init(&r->evaluation, q, NULL, &ld->arena);
     /* allows cancellation even while the scan is skipping hidden rows */
-    r->evaluation.steps = kl_steps_until((struct kl_until){.cancelled = &ld->cancelled});
-    kl_guarding_init(&r->guarding, ld->live->engine, q->plan, &r->evaluation.ev);
-    r->guarding.subqueries.open = NULL;
-    r->guarding.subqueries.sets = kl_sets_ref(read.sets);
+    r->evaluation.steps = kl_steps_with_deadline((struct kl_deadline){.cancelled = &ld->cancelled});
+    kl_policy_state_init(&r->policy_state, ld->live->engine, q->plan, &r->evaluation.ev);
+    r->policy_state.subqueries.open = NULL;
+    r->policy_state.subqueries.sets = kl_sets_ref(read.sets);
     struct kl_scan scan = {.table = q->plan->table,
         .user = kl_live__query_user(q),
         .snap = kl_table_is_stored(q->plan->table) ? ld->snap : NULL,
@@ -84,9 +84,9 @@ enum kl_rc kl_live__reader_open(struct kl_live__load *ld, struct kl_live__reader
         .newest_first = read.newest_first,
         .tombstones = read.tombstones,
         .arena = &ld->arena,
-        .guard = read.sees_all ? NULL : q->plan->guard,
-        .sees_all = read.sees_all || !kl_auth_is_guarded(&r->evaluation.session, q->plan->table),
-        .guarding = &r->guarding};
+        .policy_filter = read.bypass_policies ? NULL : q->plan->policy_filter,
+        .bypass_policies = read.bypass_policies || !kl_auth_has_policy_filter(&r->evaluation.session, q->plan->table),
+        .policy_state = &r->policy_state};
     enum kl_rc rc = KL_E_DECLINED;
     if (!read.tombstones) { /* only matching rows are needed */
         kl_live__query_scan_range(q, &ld->arena, &r->range);
@@ -120,7 +120,7 @@ void kl_live__reader_close(struct kl_live__reader *r) {
         r->source->close(r->source);
         r->source = NULL;
     }
-    kl_guarding_deinit(&r->guarding);
+    kl_policy_state_deinit(&r->policy_state);
 }
 
 enum kl_rc kl_live__reader_test(struct kl_live__load *ld, const struct kl_live__reader *r, bool *ret) {
@@ -150,12 +150,12 @@ enum kl_rc kl_live__find_last_rows(struct kl_live__load *ld, int64_t *ret) {
 
 /* ---- messages ---- */
 
-enum kl_rc kl_live__load_add_message(struct kl_live__load *ld, struct kl_live__frames *to, bool answer) {
+enum kl_rc kl_live__load_add_message(struct kl_live__load *ld, struct kl_live__frames *to, bool is_response) {
     struct kl_frame *f = ld->rows.failed || ld->event.failed ? NULL : kl_live__frame_of(&ld->text);
     if (f == NULL) {
         return kl_fail(&ld->err, KL_E_TOO_LARGE, "a row is too large for one message");
     }
-    kl_live__frames_add(to, f, answer);
+    kl_live__frames_add(to, f, is_response);
     return KL_OK;
 }
 

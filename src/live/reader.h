@@ -12,7 +12,7 @@ struct kl_live__read {
      * rows. */
     bool tombstones;
     bool newest_first;
-    bool sees_all;        /* also return the rows that the policies hide */
+    bool bypass_policies; /* also return the rows that the policies hide */
     struct kl_sets *sets; /* policy sets with which the policy filter is evaluated */
 };
 /* A scan that decodes only the columns that the query needs, into an array with one value for each column of the
@@ -28,7 +28,7 @@ struct kl_live__reader {
     struct kl_arena_mark mark;
     struct kl_range_values range;
     struct kl_live__evaluation evaluation;
-    struct kl_guarding guarding;
+    struct kl_policy_state policy_state;
 };
 /* Opens a reader, and resets ld->arena. The reader must be closed even if this function fails. */
 enum kl_rc kl_live__reader_open(struct kl_live__load *ld, struct kl_live__reader *r, struct kl_live__read read);
@@ -41,7 +41,7 @@ enum kl_rc kl_live__reader_test(struct kl_live__load *ld, const struct kl_live__
 
 /* Creates a frame from the message in ld->text and adds it to `to`. Returns KL_E_TOO_LARGE if the message is too
  * large. */
-enum kl_rc kl_live__load_add_message(struct kl_live__load *ld, struct kl_live__frames *to, bool answer);
+enum kl_rc kl_live__load_add_message(struct kl_live__load *ld, struct kl_live__frames *to, bool is_response);
 enum kl_live__change { KL_LIVE__NOTHING, KL_LIVE__INSERT, KL_LIVE__UPDATE, KL_LIVE__DELETE_ROW, KL_LIVE__DELETE_KEY };
 /* Encodes `row` as the given kind of change message and adds it to `to`. Does nothing for KL_LIVE__NOTHING. */
 enum kl_rc kl_live__load_add_change(

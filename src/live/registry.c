@@ -66,7 +66,7 @@ static void free_partition(struct kl_live__partition *p) {
     for (size_t i = 0; i < p->n_range; i++) {
         kl_intervals_deinit(&p->range[i].intervals);
     }
-    kl_intervals_deinit(&p->rest);
+    kl_intervals_deinit(&p->unconstrained);
     free(p->range);
     free(p->eq);
     free(p);
@@ -242,27 +242,27 @@ static struct kl_live__group *find_same(
 static void range_of(
     struct kl_live__registry *r, const struct kl_live__group *g, struct kl_live__predicate_range *ret) {
     const struct kl_subquery *subquery = g->subquery > 0 ? g->query->plan->subqueries[g->subquery - 1] : NULL;
-    struct kl_sets *sets = g->guarded != NULL && subquery == NULL ? g->guarded->active : NULL;
+    struct kl_sets *sets = g->policy_sets != NULL && subquery == NULL ? g->policy_sets->active : NULL;
     kl_live__query_range(g->query, subquery, sets, &r->arena, ret);
 }
 
 /* Adds the group to the indexes of g->part and returns it. If an equal group is already there, returns that group
  * instead. */
-static struct kl_live__group *file_group(struct kl_live__registry *r, struct kl_live__group *g) {
+static struct kl_live__group *index_group(struct kl_live__registry *r, struct kl_live__group *g) {
     struct kl_live__predicate_range range;
     struct kl_live__partition *p = g->part;
     kl_arena_reset(&r->arena);
     range_of(r, g, &range);
     g->link.hash = range.col >= 0 && range.n_in == 1 ? value_hash(p, (uint16_t)range.col, &range.in[0])
                                                      : kl_live__query_hash(g->query);
-    struct kl_live__group *same = g->guarded == NULL ? find_same(r, p, g) : NULL;
+    struct kl_live__group *same = g->policy_sets == NULL ? find_same(r, p, g) : NULL;
     if (same != NULL) {
         return same;
     }
     g->link.tag = 0;
     kl_live__map_add(&r->eq, &g->link);
     if (range.col < 0) {
-        kl_intervals_add(&p->rest, 0, UINT64_MAX, g);
+        kl_intervals_add(&p->unconstrained, 0, UINT64_MAX, g);
     } else if (range.n_in == 0) {
         kl_intervals_add(&interval_col(p, (uint16_t)range.col)->intervals, range.lo, range.hi, g);
     } else {
@@ -275,14 +275,14 @@ static struct kl_live__group *file_group(struct kl_live__registry *r, struct kl_
 }
 
 /* Removes a group from the indexes of its partition. */
-static void unfile_group(struct kl_live__registry *r, struct kl_live__group *g) {
+static void unindex_group(struct kl_live__registry *r, struct kl_live__group *g) {
     struct kl_live__predicate_range range;
     struct kl_live__partition *p = g->part;
     struct kl_arena_mark mark = kl_arena_mark(&r->arena);
     range_of(r, g, &range);
     kl_live__map_remove(&r->eq, &g->link);
     if (range.col < 0) {
-        kl_intervals_remove(&p->rest, 0, g);
+        kl_intervals_remove(&p->unconstrained, 0, g);
     } else if (range.n_in == 0) {
         remove_interval(p, &range, g);
     } else {
@@ -305,32 +305,32 @@ struct kl_live__group *kl_live__registry_add(struct kl_live__registry *r, struct
         return g;
     }
     g->part = add_listener(r, plan->table->id, kl_live__query_owner(g->query));
-    struct kl_live__group *same = file_group(r, g);
+    struct kl_live__group *same = index_group(r, g);
     if (same != g) {
         leave_partition(r, g);
     }
     for (size_t i = 0; i < plan->n_subqueries; i++) {
-        g->guarded->watchers[i].part = add_listener(r, plan->subqueries[i]->table->id, KL_SLICE_NONE);
-        file_group(r, &g->guarded->watchers[i]);
+        g->policy_sets->watchers[i].part = add_listener(r, plan->subqueries[i]->table->id, KL_SLICE_NONE);
+        index_group(r, &g->policy_sets->watchers[i]);
     }
     return same;
 }
 
 void kl_live__registry_remove(struct kl_live__registry *r, struct kl_live__group *g) {
-    unfile_group(r, g);
+    unindex_group(r, g);
     leave_partition(r, g);
     for (size_t i = 0; i < g->query->plan->n_subqueries; i++) {
-        unfile_group(r, &g->guarded->watchers[i]);
-        leave_partition(r, &g->guarded->watchers[i]);
+        unindex_group(r, &g->policy_sets->watchers[i]);
+        leave_partition(r, &g->policy_sets->watchers[i]);
     }
 }
 
 void kl_live__registry_set_sets(struct kl_live__registry *r, struct kl_live__group *g, struct kl_sets *sets) {
-    if (sets != g->guarded->active) {
-        unfile_group(r, g);
-        kl_sets_unref(g->guarded->active);
-        g->guarded->active = kl_sets_ref(sets);
-        file_group(r, g);
+    if (sets != g->policy_sets->active) {
+        unindex_group(r, g);
+        kl_sets_unref(g->policy_sets->active);
+        g->policy_sets->active = kl_sets_ref(sets);
+        index_group(r, g);
     }
 }
 
@@ -376,7 +376,7 @@ void kl_live__registry_find_versions(
             find_values(r, p, v->old.vals);
         }
     }
-    kl_intervals_find(&p->rest, 0, add_match, r);
+    kl_intervals_find(&p->unconstrained, 0, add_match, r);
 }
 
 void kl_live__registry_find_table(struct kl_live__registry *r, uint32_t table) {

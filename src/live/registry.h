@@ -30,12 +30,12 @@ struct kl_live__partition {
     uint32_t n_listeners; /* number of groups and watches */
     int64_t last_seq;     /* _seq of the partition's latest change */
     /* groups whose filters constrain no column; each has an interval that contains every value */
-    struct kl_intervals rest;
-    struct kl_live__watch *watches; /* list of the watches of re-run queries */
-    struct kl_live__shape *shapes;  /* list of the column sets that the watched reads constrain */
-    uint32_t n_watches, n_told;     /* n_notified counts the watches notified of the latest commit */
-    uint64_t commit_no;             /* number of the latest commit that changed the partition */
-    int64_t changed_ns;             /* monotonic time at which that commit became visible, or slightly later */
+    struct kl_intervals unconstrained;
+    struct kl_live__watch *watches;          /* list of the watches of re-run queries */
+    struct kl_live__column_set *column_sets; /* list of the column sets that the watched reads constrain */
+    uint32_t n_watches, n_notified;          /* n_notified counts the watches notified of the latest commit */
+    uint64_t commit_no;                      /* number of the latest commit that changed the partition */
+    int64_t changed_ns;                      /* monotonic time at which that commit became visible, or slightly later */
     /* number of the latest commit matched against the partition; the next two fields refer to that commit */
     uint64_t matched_no;
     int64_t steps; /* remaining step budget; see match_changes.c */
@@ -133,7 +133,7 @@ void kl_live__watches_deinit(struct kl_live__registry *r);
  * per commit. */
 void kl_live__watches_match(struct kl_live__registry *r, struct kl_live__partition *p, struct kl_live__versions *v);
 /* Invalidates all re-run queries that watch the partition. Each watch is notified at most once per commit. */
-void kl_live__watches_tell_all(struct kl_live__registry *r, struct kl_live__partition *p);
+void kl_live__watches_notify_all(struct kl_live__registry *r, struct kl_live__partition *p);
 
 /* ---- the watches of one re-run query (rerun_watches.c); used by the event loop, or by the query pool during a run
  * ---- */
@@ -146,14 +146,15 @@ struct kl_live__watches {
 void kl_live__watches_begin(struct kl_live__watches *x, struct kl_live__group *g);
 /* Prepares the watches to cover `reads`, the read set of a run that started at `began_ns`. Calls kl_reads_finish on
  * `reads`. */
-void kl_live__watches_want(struct kl_live__watches *x, struct kl_reads *reads, int64_t began_ns);
+void kl_live__watches_update(struct kl_live__watches *x, struct kl_reads *reads, int64_t began_ns);
 /* Prepares the removal of all watches. */
 void kl_live__watches_end(struct kl_live__watches *x);
 /* Sends the prepared requests to the writer threads and returns their number. Runs on the event loop. Each request has
  * a hold on the group, which `replied` must release. */
 uint32_t kl_live__watches_post(struct kl_live__watches *x, void (*replied)(struct kl_task *reply));
 /* Returns true if `q` reads exactly the partitions that `x` watches. */
-bool kl_live__watches_fit(const struct kl_live__watches *x, struct kl_live *l, const struct kl_live__query *q);
+bool kl_live__watches_same_partitions(
+    const struct kl_live__watches *x, struct kl_live *l, const struct kl_live__query *q);
 /* Returns an estimate of the memory that the watches use, including their entries at the writer threads. */
 size_t kl_live__watches_bytes(const struct kl_live__watches *x);
 /* Frees the watches and their reads. */
@@ -162,10 +163,10 @@ void kl_live__watches_free(struct kl_live__watches *x);
 /* ---- queries with a policy filter (policies.c); on the writer thread ---- */
 /* Handles the policy state at a sync point, after the group has joined. Clears p->sets if they are stale, and records
  * in `p` when the columns that the policies read last changed. */
-void kl_live__guarded_sync(struct kl_live__registry *r, struct kl_live__group *g, struct kl_live__sync_point *p);
+void kl_live__policies_sync(struct kl_live__registry *r, struct kl_live__group *g, struct kl_live__sync_point *p);
 /* Updates the column histories for a commit, and stops the groups whose policy sets it changes. Must be called before
  * the changes are matched. */
-void kl_live__guarded_commit(struct kl_live__registry *r, const struct kl_change *changes, size_t n);
+void kl_live__policies_commit(struct kl_live__registry *r, const struct kl_change *changes, size_t n);
 /* Returns true if the writer thread records when the columns of this table change. */
 bool kl_live__has_history(const struct kl_live__registry *r, uint32_t table);
 /* Frees the column history of a dropped table. */

@@ -37,16 +37,16 @@
 enum run_state { IDLE, DELAYED, QUEUED, RUNNING };
 struct kl_live__rerun {
     union {
-        struct kl_task task;  /* posted to the event loop when a run has ended */
-        struct kl_turn place; /* posted to the query pool; its first member overlays `task` */
+        struct kl_task task;           /* posted to the event loop when a run has ended */
+        struct kl_fair_task pool_task; /* posted to the query pool; its first member overlays `task` */
     };
     struct kl_live__group *group;
     void (*altered)(struct kl_live__sub *s, int64_t seq);
     struct kl_live__watches watches;
-    uint32_t n_asked;      /* number of watch requests to which a writer thread has not replied yet */
+    uint32_t n_pending;    /* number of watch requests to which a writer thread has not replied yet */
     enum run_state state;  /* modified only by set_run_state */
     bool dirty;            /* data that the query reads has changed since the last run started */
-    bool over;             /* the group accepts no new subscribers */
+    bool closed;           /* the group accepts no new subscribers */
     int64_t sent_began_ns; /* began_ns of the last completed run */
     int64_t ran_ms;        /* monotonic time at which the last run started */
     struct kl_delayed timer;
@@ -63,16 +63,16 @@ struct kl_live__rerun {
     struct kl_live__frames changes; /* change events that the run has produced */
     int64_t seq;
     int64_t began_ns;
-    int64_t run_us;   /* duration of the run */
-    int64_t turns_us; /* microseconds until time changes the result; see struct kl_eval */
-    bool renewed;     /* no differences are available, so all subscribers receive the whole result */
+    int64_t run_us;          /* duration of the run */
+    int64_t until_change_us; /* microseconds until time changes the result; see struct kl_eval */
+    bool renewed;            /* no differences are available, so all subscribers receive the whole result */
     enum kl_rc rc;
     struct kl_err err;
 };
 
 static void schedule_run(struct kl_live__rerun *r);
 
-static void move_run(struct kl_live__rerun *r, enum run_state to) {
+static void set_run_state(struct kl_live__rerun *r, enum run_state to) {
     static const uint8_t allowed[] = {
         [IDLE] = 1 << DELAYED | 1 << QUEUED,
         [DELAYED] = 1 << IDLE,
@@ -116,7 +116,7 @@ static void send_batch(
 /* Sends the rows of the result to a subscriber in batches. The last_rows option applies only to the initial result, not
  * to a resync. */
 static void send_rows(struct kl_live__rerun *r, struct kl_live__sub *s, bool resync) {
-    size_t n = kl_live__result_count(r->result), most = (size_t)kl_live__sub_batch_size(s), in_batch = 0;
+    size_t n = kl_live__result_count(r->result), max_rows = (size_t)kl_live__sub_batch_size(s), in_batch = 0;
     struct kl_live__batch b = {.has_more = true, .last_seq = r->seq};
     struct kl_buf rows;
     int64_t first_seq = 0;
@@ -129,7 +129,7 @@ static void send_rows(struct kl_live__rerun *r, struct kl_live__sub *s, bool res
         if (first_seq > 0 && kl_live__result_seq(r->result, i) < first_seq) {
             continue;
         }
-        if (in_batch == most || rows.len >= KL_LIVE__BATCH_BYTES) {
+        if (in_batch == max_rows || rows.len >= KL_LIVE__BATCH_BYTES) {
             send_batch(r, s, resync, &rows, &b);
             in_batch = 0;
         }
@@ -156,12 +156,12 @@ static void send_result(struct kl_live__rerun *r, struct kl_live__sub *s) {
     }
     s->flags |= KL_LIVE__SUB_STARTED;
     s->cursor = r->seq;
-    kl_live__sub_move(s, KL_LIVE__LIVE);
+    kl_live__sub_set_state(s, KL_LIVE__LIVE);
 }
 
 void kl_live__rerun_catch_up(struct kl_live__sub *s) {
     struct kl_live__rerun *r = s->group->rerun;
-    if (!kl_live__output_has_room(s->client)) {
+    if (!kl_live__output_has_space(s->client)) {
         kl_live__output_stall(s->client);
     } else if (r->state != RUNNING) { /* otherwise the result is sent when the run ends */
         send_result(r, s);
@@ -170,7 +170,7 @@ void kl_live__rerun_catch_up(struct kl_live__sub *s) {
 
 /* ---- running the query in the query pool ---- */
 
-static void keep_change(void *ctx, struct kl_slice event) {
+static void collect_change(void *ctx, struct kl_slice event) {
     struct kl_live__rerun *r = ctx;
     struct kl_frame *f = kl_live__frame_new(event);
     if (f == NULL) {
@@ -180,7 +180,7 @@ static void keep_change(void *ctx, struct kl_slice event) {
     }
 }
 
-static void run_back(struct kl_task *t);
+static void on_run_done(struct kl_task *t);
 
 /* Executes the query in the query pool, computes the differences from the previous result, and posts the outcome to the
  * event loop. */
@@ -190,18 +190,18 @@ static void run_query(struct kl_task *t) {
     struct kl_engine *e = r->group->hub->live->engine;
     struct kl_session session = kl_live__query_session(q);
     struct kl_bound bound = {.plan = q->plan->query, .vals = q->vals, .n_vals = q->n_vals};
-    struct kl_reads reads = {.clock_lets_in = q->plan->uses & KL_USES_CLOCK && !q->plan->is_window};
+    struct kl_reads reads = {.clock_adds_rows = q->plan->uses & KL_USES_CLOCK && !q->plan->is_window};
     struct kl_query_run run = {.session = &session,
         .bound = &bound,
         .sink = kl_live__result_sink(r->result),
-        .turns_us = &r->turns_us,
+        .turns_us = &r->until_change_us,
         .reads = &reads};
     int64_t seq = kl_engine_cursor(e, KL_TABLE_USER);
     r->began_ns = kl_clock_mono_ns();
     /* the values are equal on a follower if the leader has written nothing since the last run */
     KL_ASSERT(seq >= r->seq);
     r->seq = seq;
-    r->turns_us = INT64_MAX;
+    r->until_change_us = INT64_MAX;
     kl_err_clear(&r->err);
     kl_live__result_expect_seq(r->result, q->plan->has_row_seq);
     r->rc = kl_engine_query(e, &run, &r->err);
@@ -209,14 +209,14 @@ static void run_query(struct kl_task *t) {
         r->renewed = kl_live__result_renewed(r->result);
         if (r->renewed) {
             kl_live__result_adopt(r->result);
-        } else if (kl_live__result_diff(r->result, keep_change, r, &r->err) != KL_OK) {
+        } else if (kl_live__result_diff(r->result, collect_change, r, &r->err) != KL_OK) {
             r->renewed = true;
         }
-        kl_live__watches_want(&r->watches, &reads, r->began_ns);
+        kl_live__watches_update(&r->watches, &reads, r->began_ns);
     }
     kl_reads_deinit(&reads);
     r->run_us = (kl_clock_mono_ns() - r->began_ns) / 1000;
-    r->task.run = run_back;
+    r->task.run = on_run_done;
     kl_loop_post(r->group->hub->loop, &r->task);
 }
 
@@ -288,7 +288,7 @@ static void evict_payer(struct kl_live__rerun *r) {
         }
     }
     charge_result(r);
-    r->over |= g->n_subs == 0;
+    r->closed |= g->n_subs == 0;
     kl_live__group_unhold(g);
 }
 
@@ -304,7 +304,7 @@ static void send_changes(struct kl_live__rerun *r, struct kl_live__sub *s) {
             &h->text, kl_live__sub_id(s), kl_frame_json(r->changes.at[i].frame), i + 1 < r->changes.n);
         struct kl_frame *f = kl_live__output_is_full(s->client, h->text.len) ? NULL : kl_live__frame_of(&h->text);
         if (f == NULL) {
-            kl_live__sub_move(s, KL_LIVE__BEHIND);
+            kl_live__sub_set_state(s, KL_LIVE__BEHIND);
             kl_count(&h->to_catch_up, 1);
             return;
         }
@@ -318,7 +318,7 @@ static void send_changes(struct kl_live__rerun *r, struct kl_live__sub *s) {
 
 /* Delivers a completed run. LIVE subscribers receive the differences, and new or lagging subscribers receive the whole
  * result. */
-static void tell_subscribers(struct kl_live__rerun *r) {
+static void notify_subscribers(struct kl_live__rerun *r) {
     struct kl_live__group *g = r->group;
     r->sent_began_ns = r->began_ns;
     for (uint32_t i = 0; i < g->n_subs; i++) {
@@ -331,7 +331,7 @@ static void tell_subscribers(struct kl_live__rerun *r) {
         } else if (s->state == KL_LIVE__JOINING) {
             send_result(r, s);
         } else if (s->state == KL_LIVE__LIVE && r->renewed) {
-            kl_live__sub_move(s, KL_LIVE__BEHIND);
+            kl_live__sub_set_state(s, KL_LIVE__BEHIND);
         } else if (s->state == KL_LIVE__LIVE) {
             send_changes(r, s);
         }
@@ -374,9 +374,9 @@ static void rebind_query(struct kl_live__rerun *r) {
     /* If the query did not depend on the session before, its subscribers may have different sessions and can no longer
      * share the group. */
     if (!kl_live__query_is_rerun(q) || kl_live__query_uses_session(q) != kl_live__query_uses_session(g->query) ||
-        !kl_live__watches_fit(&r->watches, g->hub->live, q)) {
+        !kl_live__watches_same_partitions(&r->watches, g->hub->live, q)) {
         kl_live__query_free(q);
-        r->over = true;
+        r->closed = true;
         while (g->n_subs > 0) {
             r->altered(kl_live__group_sub(g, g->n_subs - 1), r->seq);
         }
@@ -396,19 +396,19 @@ static void start_queued(struct kl_live__hub *h) {
         struct kl_live__rerun *r = KL_CONTAINER_OF(t, struct kl_live__rerun, turn);
         if (r->group->n_subs == 0) {
             kl_live__turn_end(h, t);
-            move_run(r, IDLE);
+            set_run_state(r, IDLE);
             kl_live__group_unhold(r->group);
             continue;
         }
-        move_run(r, RUNNING);
+        set_run_state(r, RUNNING);
         r->dirty = r->renewed = false;
         r->ran_ms = kl_clock_mono_ms();
-        r->place = (struct kl_turn){.task.run = run_query};
-        kl_engine_pool_post_for(h->live->engine, &r->place, kl_live__turn_user(t));
+        r->pool_task = (struct kl_fair_task){.task.run = run_query};
+        kl_engine_pool_post_for(h->live->engine, &r->pool_task, kl_live__turn_user(t));
     }
 }
 
-static void watch_memory(struct kl_live__hub *h);
+static void schedule_eviction(struct kl_live__hub *h);
 
 /* Evicts the payer of one group if the memory budget requires it, and returns true. The caller repeats the call,
  * because an eviction may free groups and invalidate the iteration. If there is nothing to evict, returns false and
@@ -439,12 +439,12 @@ static void run_eviction(struct kl_task *t) {
     while (evict_one(h, &any)) {
     }
     if (any) {
-        watch_memory(h);
+        schedule_eviction(h);
     }
     kl_live__hub_end(h);
 }
 
-static void watch_memory(struct kl_live__hub *h) {
+static void schedule_eviction(struct kl_live__hub *h) {
     if (!h->evicting) {
         h->evicting = true;
         h->evict.task.run = run_eviction;
@@ -463,25 +463,25 @@ static void run_clock(struct kl_task *t) {
 /* Sets the timer that runs a time-dependent query again, replacing any pending one. */
 static void set_clock(struct kl_live__rerun *r) {
     const struct kl_plan *p = query_of(r)->plan;
-    if (!(p->uses & KL_USES_CLOCK) || r->group->n_subs == 0 || (p->is_window && r->turns_us == INT64_MAX)) {
+    if (!(p->uses & KL_USES_CLOCK) || r->group->n_subs == 0 || (p->is_window && r->until_change_us == INT64_MAX)) {
         /* no timer is needed if the query ignores the clock, has no subscribers, or has no row that can expire */
         return;
     }
     if (r->ticking) {
-        kl_loop_take_back(r->group->hub->loop, &r->clock);
+        kl_loop_cancel(r->group->hub->loop, &r->clock);
     } else {
         kl_live__group_hold(r->group);
     }
     r->ticking = true;
     r->clock.task.run = run_clock;
     kl_loop_post_later(r->group->hub->loop, &r->clock,
-        p->is_window ? KL_MIN(r->turns_us / 1000 + 1, (int64_t)CLOCK_MAX_MS) : CLOCK_MS);
+        p->is_window ? KL_MIN(r->until_change_us / 1000 + 1, (int64_t)CLOCK_MAX_MS) : CLOCK_MS);
 }
 
-static void run_watched(struct kl_task *t) {
+static void on_watch_reply(struct kl_task *t) {
     struct kl_live__watch *w = KL_CONTAINER_OF(t, struct kl_live__watch, reply);
     struct kl_live__group *g = w->group;
-    g->rerun->n_asked--;
+    g->rerun->n_pending--;
     g->rerun->dirty |= w->missed;
     for (uint32_t i = 0; i < g->n_subs; i++) {
         struct kl_live_client *c = kl_live__group_sub(g, i)->client;
@@ -493,21 +493,23 @@ static void run_watched(struct kl_task *t) {
     kl_live__group_unhold(g);
 }
 
-static void ask_writers(struct kl_live__rerun *r) { r->n_asked += kl_live__watches_post(&r->watches, run_watched); }
+static void post_watches(struct kl_live__rerun *r) {
+    r->n_pending += kl_live__watches_post(&r->watches, on_watch_reply);
+}
 
 /* Handles the end of a run on the event loop. Delivers the result, binds a stale plan again or reports the error, and
  * then schedules further runs. */
-static void run_back(struct kl_task *t) {
+static void on_run_done(struct kl_task *t) {
     struct kl_live__rerun *r = KL_CONTAINER_OF(t, struct kl_live__rerun, task);
     struct kl_live__hub *h = r->group->hub;
     kl_live__hub_begin(h);
     kl_live__turn_end(h, &r->turn);
     kl_count(&h->runs, 1);
-    move_run(r, IDLE);
+    set_run_state(r, IDLE);
     if (r->rc == KL_OK) {
         charge_result(r);
-        ask_writers(r);
-        tell_subscribers(r);
+        post_watches(r);
+        notify_subscribers(r);
         set_clock(r);
     } else if (r->rc == KL_E_STALE_PLAN) {
         rebind_query(r);
@@ -516,7 +518,7 @@ static void run_back(struct kl_task *t) {
         end_subscribers(r, kl_live__error_code(r->rc), r->err.msg);
     }
     if (r->charge.taken > 0) {
-        watch_memory(h);
+        schedule_eviction(h);
     }
     kl_live__frames_clear(&r->changes);
     start_queued(h); /* let waiting queries start before this one is queued again */
@@ -527,7 +529,7 @@ static void run_back(struct kl_task *t) {
 
 static void run_timer(struct kl_task *t) {
     struct kl_live__rerun *r = KL_CONTAINER_OF(t, struct kl_live__rerun, timer.task);
-    move_run(r, IDLE);
+    set_run_state(r, IDLE);
     schedule_run(r);
     kl_live__group_unhold(r->group);
 }
@@ -553,17 +555,17 @@ static struct kl_slice choose_user(const struct kl_live__group *g) {
 static void schedule_run(struct kl_live__rerun *r) {
     struct kl_live__hub *h = r->group->hub;
     int64_t now = kl_clock_mono_ms(), due = r->ran_ms > 0 ? r->ran_ms + h->live->o.reevaluate_min_interval_ms : 0;
-    if (!r->dirty || r->state != IDLE || r->n_asked > 0 || r->group->n_subs == 0) {
+    if (!r->dirty || r->state != IDLE || r->n_pending > 0 || r->group->n_subs == 0) {
         return;
     }
     if (due > now) {
         kl_live__group_hold(r->group);
-        move_run(r, DELAYED);
+        set_run_state(r, DELAYED);
         r->timer.task.run = run_timer;
         kl_loop_post_later(h->loop, &r->timer, due - now);
     } else {
         kl_live__group_hold(r->group);
-        move_run(r, QUEUED);
+        set_run_state(r, QUEUED);
         kl_live__turn_wait(h, &r->turn, choose_user(r->group));
         start_queued(h);
     }
@@ -577,7 +579,7 @@ void kl_live__rerun_invalidate(struct kl_live__group *g) {
 int64_t kl_live__rerun_began_ns(const struct kl_live__group *g) { return g->rerun->sent_began_ns; }
 
 bool kl_live__rerun_is_current(const struct kl_live__group *g) {
-    return !g->rerun->dirty && g->rerun->state == IDLE && g->rerun->n_asked == 0;
+    return !g->rerun->dirty && g->rerun->state == IDLE && g->rerun->n_pending == 0;
 }
 
 /* ---- lifecycle ---- */
@@ -599,11 +601,11 @@ static void free_rerun(struct kl_live__group *g) {
 /* Handles the release of the group's last hold: removes the watches from the writer threads, and frees the group once
  * they have replied. */
 static void stop_watching(struct kl_live__group *g) {
-    g->rerun->over = true;
-    g->unused = free_rerun;
+    g->rerun->closed = true;
+    g->on_unused = free_rerun;
     if (g->rerun->watches.n > 0) {
         kl_live__watches_end(&g->rerun->watches);
-        ask_writers(g->rerun);
+        post_watches(g->rerun);
     } else {
         free_rerun(g);
     }
@@ -620,7 +622,7 @@ static struct kl_live__group *find_equal(struct kl_live__hub *h, const struct kl
     for (struct kl_live__map_link *at = kl_live__map_first(&h->reruns, kl_live__query_hash(q)); at != NULL;
          at = at->next) {
         struct kl_live__group *g = KL_CONTAINER_OF(at, struct kl_live__group, link);
-        if (!g->rerun->over && kl_live__query_equal(g->query, q)) {
+        if (!g->rerun->closed && kl_live__query_equal(g->query, q)) {
             return g;
         }
     }
@@ -634,11 +636,11 @@ static void begin_rerun(struct kl_live__group *g, struct kl_slice payer) {
     r->group = g;
     set_payer(r, payer);
     r->result = kl_live__result_new(p->row_key, p->n_row_key, h->live->o.max_result_bytes);
-    g->unused = stop_watching;
+    g->on_unused = stop_watching;
     g->link.hash = kl_live__query_hash(g->query);
     kl_live__map_add(&h->reruns, &g->link);
     kl_live__watches_begin(&r->watches, g);
-    ask_writers(r);
+    post_watches(r);
 }
 
 void kl_live__rerun_join(struct kl_live__sub *s, void (*altered)(struct kl_live__sub *s, int64_t seq)) {

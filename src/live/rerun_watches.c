@@ -12,7 +12,7 @@ static bool are_watched(const struct kl_live__watch *w, const struct kl_read *re
     return same;
 }
 
-static void give_task(struct kl_live__watch *w, enum kl_live__watch_task task, const struct kl_read *reads, size_t n) {
+static void set_task(struct kl_live__watch *w, enum kl_live__watch_task task, const struct kl_read *reads, size_t n) {
     free(w->wanted.at); /* may be left over from a run whose request was never posted */
     w->wanted = (struct kl_live__reads){.n = n};
     if (n > 0) {
@@ -27,22 +27,22 @@ void kl_live__watches_begin(struct kl_live__watches *x, struct kl_live__group *g
     size_t n = kl_engine_query_reads(g->hub->live->engine, g->query->plan->query, kl_live__query_user(g->query), parts);
     *x = (struct kl_live__watches){kl_xcalloc(n, sizeof(*x->at)), (uint32_t)n};
     for (size_t i = 0; i < n; i++) {
-        const struct kl_read whole = kl_reads_whole(parts[i].table->id);
+        const struct kl_read whole = kl_reads_whole_table(parts[i].table->id);
         x->at[i] = (struct kl_live__watch){
             .call.shard = parts[i].shard, .group = g, .table_id = parts[i].table->id, .user = parts[i].user};
-        give_task(&x->at[i], KL_LIVE__BEGIN, &whole, 1);
+        set_task(&x->at[i], KL_LIVE__BEGIN, &whole, 1);
     }
 }
 
-void kl_live__watches_want(struct kl_live__watches *x, struct kl_reads *reads, int64_t began_ns) {
+void kl_live__watches_update(struct kl_live__watches *x, struct kl_reads *reads, int64_t began_ns) {
     kl_reads_finish(reads);
     for (struct kl_live__watch *w = x->at; w < x->at + x->n; w++) {
         size_t n;
-        const struct kl_read *read = kl_reads_of(reads, w->table_id, &n);
+        const struct kl_read *read = kl_reads_for_table(reads, w->table_id, &n);
         if (are_watched(w, read, n)) {
-            give_task(w, KL_LIVE__STAY, NULL, 0);
+            set_task(w, KL_LIVE__STAY, NULL, 0);
         } else {
-            give_task(w, KL_LIVE__MOVE, read, n);
+            set_task(w, KL_LIVE__MOVE, read, n);
             w->unwatched_ns = kl_reads_cover(w->reads.at, w->reads.n, read, n) ? 0 : began_ns;
         }
     }
@@ -50,7 +50,7 @@ void kl_live__watches_want(struct kl_live__watches *x, struct kl_reads *reads, i
 
 void kl_live__watches_end(struct kl_live__watches *x) {
     for (uint32_t i = 0; i < x->n; i++) {
-        give_task(&x->at[i], KL_LIVE__END, NULL, 0);
+        set_task(&x->at[i], KL_LIVE__END, NULL, 0);
     }
 }
 
@@ -70,13 +70,13 @@ static void run_task(struct kl_shard_call *call) {
 }
 
 uint32_t kl_live__watches_post(struct kl_live__watches *x, void (*replied)(struct kl_task *reply)) {
-    uint32_t asked = 0;
+    uint32_t n_posted = 0;
     for (struct kl_live__watch *w = x->at; w < x->at + x->n; w++) {
         struct kl_live__group *g = w->group;
         if (w->task == KL_LIVE__STAY) {
             continue;
         }
-        asked++;
+        n_posted++;
         g->holds++;
         w->call.run = run_task;
         w->reply.run = replied;
@@ -87,10 +87,11 @@ uint32_t kl_live__watches_post(struct kl_live__watches *x, void (*replied)(struc
             g->holds--;
         }
     }
-    return asked;
+    return n_posted;
 }
 
-bool kl_live__watches_fit(const struct kl_live__watches *x, struct kl_live *l, const struct kl_live__query *q) {
+bool kl_live__watches_same_partitions(
+    const struct kl_live__watches *x, struct kl_live *l, const struct kl_live__query *q) {
     struct kl_partition parts[KL_QUERY_PARTITIONS_MAX];
     size_t n = kl_engine_query_reads(l->engine, q->plan->query, kl_live__query_user(q), parts);
     for (size_t i = 0; i < n; i++) {

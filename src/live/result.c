@@ -60,10 +60,10 @@ static struct kl_sink_col *copy_cols(const struct kl_sink_col *cols, size_t n) {
     }
     char *at = (char *)(copy + n);
     for (size_t i = 0; i < n; i++) {
-        struct kl_slice given = cols[i].name, name = kl_slice(at, given.len);
-        memcpy(at, given.ptr, given.len);
+        struct kl_slice source = cols[i].name, name = kl_slice(at, source.len);
+        memcpy(at, source.ptr, source.len);
         for (unsigned k = 2; has_name(copy, i, name); k++) {
-            name.len = given.len + (size_t)snprintf(at + given.len, SUFFIX_BYTES, "_%u", k);
+            name.len = source.len + (size_t)snprintf(at + source.len, SUFFIX_BYTES, "_%u", k);
         }
         copy[i] = cols[i];
         copy[i].name = name;
@@ -96,8 +96,8 @@ static bool same_cols(const struct kl_live__result *r, const struct kl_sink_col 
 
 /* Sets the columns for a new run. If they differ from the previous ones, discards the adopted rows and marks the result
  * as renewed. */
-static enum kl_rc take_cols(struct kl_live__result *r, const struct kl_sink_col *given, size_t n, struct kl_err *err) {
-    struct kl_sink_col *cols = copy_cols(given, n);
+static enum kl_rc set_cols(struct kl_live__result *r, const struct kl_sink_col *source, size_t n, struct kl_err *err) {
+    struct kl_sink_col *cols = copy_cols(source, n);
     if (!cols) {
         return no_memory(err);
     }
@@ -135,11 +135,11 @@ static enum kl_rc begin_run(struct kl_sink *s, const struct kl_sink_col *cols, s
     kl_buf_clear(&r->rows);
     kl_buf_clear(&r->seqs);
     r->ended = false;
-    return take_cols(r, cols, n - r->has_seq, err);
+    return set_cols(r, cols, n - r->has_seq, err);
 }
 
 /* Appends one row of a run as JSON text with its hash. Returns KL_E_TOO_LARGE if the rows exceed max_bytes. */
-static enum kl_rc take_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
+static enum kl_rc add_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
     struct kl_live__result *r = KL_CONTAINER_OF(s, struct kl_live__result, sink);
     struct kl_live__text_row row = {.at = (uint32_t)r->text.len};
     for (size_t i = 0; i < r->n_cols; i++) {
@@ -196,7 +196,7 @@ int64_t kl_live__result_newest_from(const struct kl_live__result *r, size_t n) {
 struct kl_live__result *kl_live__result_new(const uint16_t *row_key, size_t n_row_key, size_t max_bytes) {
     struct kl_live__result *r = kl_xcalloc(1, sizeof(*r) + n_row_key * sizeof(*row_key));
     KL_ASSERT(max_bytes > 0 && max_bytes <= UINT32_MAX);
-    r->sink = (struct kl_sink){.begin = begin_run, .row = take_row, .end = end_run};
+    r->sink = (struct kl_sink){.begin = begin_run, .row = add_row, .end = end_run};
     r->n_row_key = n_row_key;
     if (n_row_key > 0) {
         memcpy(r->row_key, row_key, n_row_key * sizeof(*row_key));
@@ -222,7 +222,7 @@ void kl_live__result_free(struct kl_live__result *r) {
 }
 
 /* Detaches the buffer's memory and returns it, shrunk to fit. The caller owns the memory. */
-static void *take_memory(struct kl_buf *b) {
+static void *detach_memory(struct kl_buf *b) {
     void *data = b->len > 0 ? realloc(b->data, b->len) : NULL;
     if (b->len == 0) {
         free(b->data);
@@ -243,7 +243,7 @@ void kl_live__result_adopt(struct kl_live__result *r) {
     KL_ASSERT(r->ended);
     size_t n = new_rows(r).n;
     free_last(r);
-    r->last = (struct kl_live__text_rows){.rows = take_memory(&r->rows), .text = take_memory(&r->text), .n = n};
+    r->last = (struct kl_live__text_rows){.rows = detach_memory(&r->rows), .text = detach_memory(&r->text), .n = n};
     r->ended = r->renewed = false;
 }
 
@@ -288,14 +288,14 @@ struct differ {
     struct kl_live__result *r;
     struct kl_live__text_rows new_;
     struct kl_buf out;
-    kl_live__result_told *told;
+    kl_live__result_change_fn *on_change;
     void *ctx;
     bool failed;
 };
 
 /* Encodes one insert, update or delete and passes it to the callback. `old` and `new_` are 1-based row numbers, and 0
  * means that the row does not exist in that run. */
-static void tell_change(struct differ *t, size_t old, size_t new_) {
+static void emit_change(struct differ *t, size_t old, size_t new_) {
     kl_buf_clear(&t->out);
     if (new_ == 0) {
         kl_msg_put_delete_event(&t->out, NULL);
@@ -314,38 +314,39 @@ static void tell_change(struct differ *t, size_t old, size_t new_) {
     }
     t->failed = t->failed || t->out.failed;
     if (!t->failed) {
-        t->told(t->ctx, kl_buf_view(&t->out));
+        t->on_change(t->ctx, kl_buf_view(&t->out));
     }
 }
 
 /* Emits all differences: first the deletes, then the updates, and then the inserts. */
-static void tell_changes(struct differ *t, const struct kl_live__row_match *m) {
+static void emit_changes(struct differ *t, const struct kl_live__row_match *m) {
     for (size_t i = 0; i < m->n_old; i++) {
         if (!m->continues[i]) {
-            tell_change(t, m->first + i + 1, 0);
+            emit_change(t, m->first + i + 1, 0);
         }
     }
     for (size_t j = 0; j < m->n_new; j++) {
         size_t old = m->first + m->from[j], new_ = m->first + j + 1;
         if (m->from[j] && !kl_live__row_equal(&t->r->last, old - 1, &t->new_, new_ - 1)) {
-            tell_change(t, old, new_);
+            emit_change(t, old, new_);
         }
     }
     for (size_t j = 0; j < m->n_new; j++) {
         if (!m->from[j]) {
-            tell_change(t, 0, m->first + j + 1);
+            emit_change(t, 0, m->first + j + 1);
         }
     }
 }
 
-enum kl_rc kl_live__result_diff(struct kl_live__result *r, kl_live__result_told *told, void *ctx, struct kl_err *err) {
-    struct differ t = {.r = r, .new_ = new_rows(r), .told = told, .ctx = ctx};
+enum kl_rc kl_live__result_diff(
+    struct kl_live__result *r, kl_live__result_change_fn *on_change, void *ctx, struct kl_err *err) {
+    struct differ t = {.r = r, .new_ = new_rows(r), .on_change = on_change, .ctx = ctx};
     struct kl_live__row_match m;
     KL_ASSERT(r->ended && !r->renewed);
     kl_buf_init(&t.out, 2 * r->max_bytes + NAMES_BYTES);
     bool ok = kl_live__row_match_init(&m, &r->last, &t.new_, r->row_key, r->n_row_key, r->n_cols);
     if (ok) {
-        tell_changes(&t, &m);
+        emit_changes(&t, &m);
     }
     kl_live__row_match_deinit(&m);
     kl_buf_deinit(&t.out);

@@ -42,11 +42,12 @@ bool kl_live__result_renewed(const struct kl_live__result *r);
 /* Makes the rows of the latest run the current result. */
 void kl_live__result_adopt(struct kl_live__result *r);
 /* Receives one difference as an encoded event (see encode.c), which is valid only during the call. */
-typedef void kl_live__result_told(void *ctx, struct kl_slice event);
+typedef void kl_live__result_change_fn(void *ctx, struct kl_slice event);
 /* Passes the differences between the current result and the latest run to `on_change`, and then adopts that run.
  * Deletes come first, then updates, then inserts. Must not be called for a renewed result. After KL_E_NOMEM, some
  * changes may be missing, so clients need all rows again. */
-enum kl_rc kl_live__result_diff(struct kl_live__result *r, kl_live__result_told *told, void *ctx, struct kl_err *err);
+enum kl_rc kl_live__result_diff(
+    struct kl_live__result *r, kl_live__result_change_fn *on_change, void *ctx, struct kl_err *err);
 
 /* Returns the number of rows in the current result. */
 size_t kl_live__result_count(const struct kl_live__result *r);

@@ -171,7 +171,7 @@ static bool chain_keys(struct matcher *x) {
     return unique;
 }
 
-static bool is_continued_by(const struct matcher *x, size_t i, size_t j) {
+static bool has_same_key_at(const struct matcher *x, size_t i, size_t j) {
     return x->old_keys[i] == x->new_keys[j] && same_key(x, old_text(x, i), new_text(x, j));
 }
 
@@ -181,7 +181,7 @@ static void match_keys(struct matcher *x) {
             continue;
         }
         uint32_t *link = &x->heads[x->new_keys[j] & x->mask];
-        while (*link > 0 && !is_continued_by(x, *link - 1, j)) {
+        while (*link > 0 && !has_same_key_at(x, *link - 1, j)) {
             link = &x->next[*link - 1];
         }
         if (*link > 0) {

@@ -17,15 +17,15 @@
 
 struct reading {
     union {
-        struct kl_task task;  /* posted to the event loop */
-        struct kl_turn place; /* posted to the query pool; its first member overlays `task` */
+        struct kl_task task;           /* posted to the event loop */
+        struct kl_fair_task pool_task; /* posted to the query pool; its first member overlays `task` */
     };
     struct kl_live__sync_point point; /* copy of the sync point, which owns the snapshot and has a hold on the group */
     struct kl_err err;
     void (*done)(struct kl_live__sync_point *p, const struct kl_err *err);
 };
 
-static void run_back(struct kl_task *t) {
+static void on_read_done(struct kl_task *t) {
     struct reading *r = KL_CONTAINER_OF(t, struct reading, task);
     struct kl_live__sync_point *p = &r->point;
     kl_live__hub_begin(p->hub);
@@ -49,18 +49,18 @@ static void run_read(struct kl_task *t) {
     /* with a read view, scans check that their index still exists */
     const struct kl__read_view view = {.snap = p->snap};
     struct kl_live__evaluation x;
-    struct kl_guarding g;
+    struct kl_policy_state g;
     struct kl_arena arena;
     kl_arena_init(&arena, ARENA_BYTES);
     kl_live__evaluation_init(&x, p->group->query, NULL, &arena);
     x.ev.steps = NULL;
-    kl_guarding_init(&g, p->hub->live->engine, p->group->query->plan, &x.ev);
-    g.moment = (struct kl_scan){.snap = p->snap, .view = &view};
+    kl_policy_state_init(&g, p->hub->live->engine, p->group->query->plan, &x.ev);
+    g.base_scan = (struct kl_scan){.snap = p->snap, .view = &view};
     p->rc = kl_subqueries_read(&x.ev, NULL, &r->err);
     p->sets = p->rc == KL_OK ? kl_sets_ref(g.subqueries.sets) : NULL;
-    kl_guarding_deinit(&g);
+    kl_policy_state_deinit(&g);
     kl_arena_deinit(&arena);
-    r->task.run = run_back;
+    r->task.run = on_read_done;
     kl_loop_post(p->hub->loop, &r->task);
 }
 
@@ -74,6 +74,6 @@ void kl_live__sets_read(
     p->snap = NULL;
     p->sub->tasks++;
     kl_live__group_hold(r->point.group);
-    r->place = (struct kl_turn){.task.run = run_read};
-    kl_engine_pool_post_for(p->hub->live->engine, &r->place, kl_live__query_user(r->point.group->query));
+    r->pool_task = (struct kl_fair_task){.task.run = run_read};
+    kl_engine_pool_post_for(p->hub->live->engine, &r->pool_task, kl_live__query_user(r->point.group->query));
 }

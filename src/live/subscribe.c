@@ -8,13 +8,13 @@
 /* Returns the maximum rounding error of a `from` value that was sent as a number, which JavaScript converts to a
  * double. A value can have been rounded only if a double represents it exactly or its last decimal digit is zero. */
 static int64_t rounding_error(int64_t n) {
-    bool held = n > 0 && n >> __builtin_ctzll((uint64_t)n) < (int64_t)1 << 53;
-    return n < (int64_t)1 << 53 || !(held || n % 10 == 0) ? 0 : (n >> 52) + 1;
+    bool is_exact_double = n > 0 && n >> __builtin_ctzll((uint64_t)n) < (int64_t)1 << 53;
+    return n < (int64_t)1 << 53 || !(is_exact_double || n % 10 == 0) ? 0 : (n >> 52) + 1;
 }
 
 /* Creates a subscription for a request. Options in the message take precedence over the OPTIONS (...) clause in the
  * SQL. */
-static struct kl_live__sub *make_sub(struct kl_live_client *c, const struct kl_live_subscribe *req,
+static struct kl_live__sub *create_sub(struct kl_live_client *c, const struct kl_live_subscribe *req,
     const struct kl_live_subscribe *in_text, struct kl_slice as) {
     struct kl_live__sub *s = kl_xcalloc(1, sizeof(*s) + req->id.len + as.len);
     struct kl_live__sub_options o = {
@@ -25,11 +25,11 @@ static struct kl_live__sub *make_sub(struct kl_live_client *c, const struct kl_l
     if (req->from >= 0 ? req->from_number : in_text->from_number) {
         o.from_error = rounding_error(o.from);
     }
-    bool given = o.from >= 0 || o.last_rows >= 0 || o.batch_size >= 0;
+    bool has_options = o.from >= 0 || o.last_rows >= 0 || o.batch_size >= 0;
     s->client = c;
     s->created_cs = kl_live__now_cs(c->hub->live);
     s->updated_cs = s->created_cs;
-    s->snapshot = req->snapshot || given;
+    s->snapshot = req->snapshot || has_options;
     s->id_len = (uint16_t)req->id.len;
     memcpy(s->id, req->id.ptr, req->id.len);
     s->as_len = (uint16_t)as.len;
@@ -38,7 +38,7 @@ static struct kl_live__sub *make_sub(struct kl_live_client *c, const struct kl_l
     }
     s->lane = (uint8_t)(kl_slice_hash(as.len > 0 ? as : kl_live__client_user(c)) % KL_LIVE__LANES);
     s->link.hash = (uint32_t)kl_slice_hash(req->id);
-    if (given) {
+    if (has_options) {
         s->options = kl_xmalloc(sizeof(*s->options));
         *s->options = o;
     }
@@ -47,7 +47,7 @@ static struct kl_live__sub *make_sub(struct kl_live_client *c, const struct kl_l
 
 /* ---- limits ---- */
 
-static bool refuse_request(struct kl_live_client *c, struct kl_slice id, const char *code, const char *text) {
+static bool reject_request(struct kl_live_client *c, struct kl_slice id, const char *code, const char *text) {
     kl_live_client_error(c, id, code, kl_slice_str(text));
     return false;
 }
@@ -65,20 +65,20 @@ static size_t query_bytes(const struct kl_live_subscribe *req) {
  * sending an error to the client. */
 static bool check_request(struct kl_live_client *c, const struct kl_live_subscribe *req) {
     const char *code = "INVALID_SUBSCRIPTION_ID";
-    uint32_t most = c->hub->live->o.max_per_connection;
+    uint32_t limit = c->hub->live->o.max_per_connection;
     if (kl_slice_trim(req->id).len == 0) {
-        return refuse_request(c, KL_S("invalid_subscription"), code, "subscription id must not be blank");
+        return reject_request(c, KL_S("invalid_subscription"), code, "subscription id must not be blank");
     }
     if (req->id.len > KL_LIVE__SUB_ID_MAX) {
-        return refuse_request(c, KL_S("invalid_subscription"), code, "subscription id is longer than 256 bytes");
+        return reject_request(c, KL_S("invalid_subscription"), code, "subscription id is longer than 256 bytes");
     }
     if (query_bytes(req) > KL_LIVE__QUERY_MAX) {
-        return refuse_request(
+        return reject_request(
             c, req->id, "INVALID_SQL", "subscription query and its parameters are longer than 65536 bytes");
     }
     kl_live_unsubscribe(c, req->id);
-    if (most > 0 && c->subs.n >= most) {
-        return refuse_request(c, req->id, "SUBSCRIPTION_LIMIT_EXCEEDED", "too many subscriptions on this connection");
+    if (limit > 0 && c->subs.n >= limit) {
+        return reject_request(c, req->id, "SUBSCRIPTION_LIMIT_EXCEEDED", "too many subscriptions on this connection");
     }
     return true;
 }
@@ -90,19 +90,19 @@ static bool check_options(struct kl_live__sub *s, const struct kl_live__query *q
     const struct kl_live__sub_options *o = s->options;
     bool last_rows = o != NULL && o->from < 0 && o->last_rows >= 0;
     if (req->batch_size == 0) {
-        return refuse_request(s->client, kl_live__sub_id(s), "UNSUPPORTED", "batch_size must be at least 1");
+        return reject_request(s->client, kl_live__sub_id(s), "UNSUPPORTED", "batch_size must be at least 1");
     }
     if (last_rows && o->last_rows > kl_live__sub_batch_size(s)) {
         snprintf(text, sizeof(text), "last_rows (%lld) must not be greater than batch_size (%lld)",
             (long long)o->last_rows, (long long)kl_live__sub_batch_size(s));
-        return refuse_request(s->client, kl_live__sub_id(s), "UNSUPPORTED", text);
+        return reject_request(s->client, kl_live__sub_id(s), "UNSUPPORTED", text);
     }
     if (last_rows && kl_live__query_is_rerun(q) && !q->plan->has_row_seq) {
-        return refuse_request(s->client, kl_live__sub_id(s), "UNSUPPORTED",
+        return reject_request(s->client, kl_live__sub_id(s), "UNSUPPORTED",
             "last_rows requires a query on one table without LIMIT; use ORDER BY ... DESC LIMIT n instead");
     }
     if (!kl_live__sub_count(s)) {
-        return refuse_request(
+        return reject_request(
             s->client, kl_live__sub_id(s), "SUBSCRIPTION_LIMIT_EXCEEDED", "too many subscriptions for this user");
     }
     return true;
@@ -136,9 +136,9 @@ static struct kl_live__sub *bind_sub(
                                                           .status = kl_rc_http_status(rc),
                                                           .ended_ns = kl_clock_mono_ns()});
     } else {
-        s = make_sub(c, req, &in_text, as);
+        s = create_sub(c, req, &in_text, as);
         if (as.len > 0) {
-            kl_engine_acted(c->hub->live->engine, &session, KL_PLAN_SUBSCRIBE, &arena);
+            kl_engine_audit_act_as(c->hub->live->engine, &session, KL_PLAN_SUBSCRIBE, &arena);
         }
     }
     kl_arena_deinit(&arena);

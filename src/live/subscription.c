@@ -31,7 +31,7 @@ static const uint8_t allowed[] = {
     [KL_LIVE__ENDED] = 0,
 };
 
-void kl_live__sub_move(struct kl_live__sub *s, enum kl_live__state to) {
+void kl_live__sub_set_state(struct kl_live__sub *s, enum kl_live__state to) {
     KL_ASSERT(allowed[s->state] & 1u << to);
     KL_ASSERT(to != KL_LIVE__LIVE || s->flags & KL_LIVE__SUB_MEMBER);
     s->state = (uint8_t)to;
@@ -158,7 +158,7 @@ static void unwatch_flushes(struct kl_live__sub *s) {
 
 void kl_live__sub_free(struct kl_live__sub *s) {
     free(s->options);
-    free(s->rest);
+    free(s->remainder);
     free(s);
 }
 
@@ -172,7 +172,7 @@ void kl_live__sub_release(struct kl_live__sub *s) {
 void kl_live__sub_end(struct kl_live__sub *s, const char *code, struct kl_slice text) {
     struct kl_live_client *c = s->client;
     struct kl_live__hub *h = c->hub;
-    kl_live__sub_move(s, KL_LIVE__ENDED);
+    kl_live__sub_set_state(s, KL_LIVE__ENDED);
     pthread_mutex_lock(&h->lock);
     kl_live__map_remove(&c->subs, &s->link);
     pthread_mutex_unlock(&h->lock);

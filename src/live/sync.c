@@ -17,7 +17,7 @@
 
 #define SYNCS_MAX 1000 /* maximum number of pending sync requests per client */
 
-struct question {
+struct writer_call {
     struct kl_shard_call call;
     struct kl_live__sync *sync;
 };
@@ -26,15 +26,15 @@ struct kl_live__sync {
     struct kl_live_client *client; /* event loop only; NULL if the client has closed */
     struct kl_loop *loop;          /* constant, as are the next two fields */
     struct kl_live *live;
-    unsigned n_questions;
+    unsigned n_calls;
     int64_t id, seq;
-    int64_t stream_seq;  /* in a cluster, STREAM rows have a separate cursor */
-    int64_t answered_ns; /* time at which `replied` was set; every earlier change is visible from then on */
-    bool answered;       /* all writer threads have replied */
+    int64_t stream_seq; /* in a cluster, STREAM rows have a separate cursor */
+    int64_t replied_ns; /* time at which `replied` was set; every earlier change is visible from then on */
+    bool replied;       /* all writer threads have replied */
     /* number of writer threads that have not replied, plus one until all calls have been posted */
-    _Atomic unsigned asked;
+    _Atomic unsigned n_pending;
     struct kl_task reply;
-    struct question questions[]; /* one call for each writer thread */
+    struct writer_call calls[]; /* one call for each writer thread */
 };
 
 /* Returns true if the subscription has sent everything that was committed before the request `y`. */
@@ -42,22 +42,22 @@ static bool has_sent(const struct kl_live__sub *s, const struct kl_live__sync *y
     const struct kl_live__group *g = s->group;
     if (kl_live__query_is_rerun(g->query)) {
         return s->state == KL_LIVE__LIVE &&
-               (kl_live__rerun_began_ns(g) > y->answered_ns || kl_live__rerun_is_current(g));
+               (kl_live__rerun_began_ns(g) > y->replied_ns || kl_live__rerun_is_current(g));
     }
     int64_t seq = kl_table_is_stored(g->query->plan->table) ? y->seq : y->stream_seq;
-    return s->state == KL_LIVE__LIVE || (s->rest == NULL && s->cursor >= seq);
+    return s->state == KL_LIVE__LIVE || (s->remainder == NULL && s->cursor >= seq);
 }
 
 /* Returns true if all writer threads have replied and every subscription of the client has sent its changes. */
 static bool is_done(const struct kl_live__sync *y) {
     const struct kl_live__map *subs = &y->client->subs;
     struct kl_live__map_link *s = NULL;
-    while (y->answered && (s = kl_live__map_next(subs, s)) != NULL && has_sent(kl_live__sub_of(s), y)) {
+    while (y->replied && (s = kl_live__map_next(subs, s)) != NULL && has_sent(kl_live__sub_of(s), y)) {
     }
-    return y->answered && s == NULL;
+    return y->replied && s == NULL;
 }
 
-void kl_live__syncs_answer(struct kl_live_client *c) {
+void kl_live__syncs_respond(struct kl_live_client *c) {
     while (c->syncs != NULL && is_done(c->syncs)) {
         struct kl_live__sync *y = c->syncs;
         struct kl_buf *text = &c->hub->text;
@@ -74,7 +74,7 @@ void kl_live__syncs_drop(struct kl_live_client *c) {
         struct kl_live__sync *y = c->syncs;
         c->syncs = y->next;
         y->client = NULL;
-        if (y->answered) {
+        if (y->replied) {
             free(y);
         }
     }
@@ -88,34 +88,34 @@ static void run_reply(struct kl_task *t) {
         free(y);
         return;
     }
-    y->answered = true;
-    y->answered_ns = kl_clock_mono_ns();
+    y->replied = true;
+    y->replied_ns = kl_clock_mono_ns();
     kl_live__hub_wake(y->client->hub, y->client);
 }
 
-static void count_answer(struct kl_live__sync *y) {
-    if (atomic_fetch_sub(&y->asked, 1) == 1) {
+static void count_reply(struct kl_live__sync *y) {
+    if (atomic_fetch_sub(&y->n_pending, 1) == 1) {
         kl_loop_post(y->loop, &y->reply);
     }
 }
 
-static void run_question(struct kl_shard_call *call) {
-    count_answer(KL_CONTAINER_OF(call, struct question, call)->sync);
+static void run_writer_call(struct kl_shard_call *call) {
+    count_reply(KL_CONTAINER_OF(call, struct writer_call, call)->sync);
 }
 
-static void ask_writers(struct kl_live__sync *y) {
+static void call_writers(struct kl_live__sync *y) {
     y->stream_seq = kl_engine_cursor(y->live->engine, KL_TABLE_STREAM);
     y->reply.run = run_reply;
-    for (unsigned i = 0; i < y->n_questions; i++) {
-        struct question *q = &y->questions[i];
+    for (unsigned i = 0; i < y->n_calls; i++) {
+        struct writer_call *q = &y->calls[i];
         q->sync = y;
         q->call.shard = (uint16_t)i;
-        q->call.run = run_question;
+        q->call.run = run_writer_call;
         if (!kl_live__post(y->live, &q->call)) {
-            count_answer(y);
+            count_reply(y);
         }
     }
-    count_answer(y);
+    count_reply(y);
 }
 
 static bool reads_stream(const struct kl_live_client *c) {
@@ -139,7 +139,7 @@ static void start(struct kl_task *t);
 static void wait_for_streams(struct kl_task *t) {
     struct kl_live__sync *y = KL_CONTAINER_OF(t, struct kl_live__sync, reply);
     if (kl_engine_wait_for_streams(y->live->engine)) {
-        ask_writers(y);
+        call_writers(y);
     } else {
         t->run = start;
         kl_loop_post(y->loop, t);
@@ -156,7 +156,7 @@ static void start(struct kl_task *t) {
     }
     t->run = wait_for_streams;
     if (kl_engine_has_streams(e) || !reads_stream(y->client) || kl_engine_pool_post(e, t) != KL_OK) {
-        ask_writers(y);
+        call_writers(y);
     }
 }
 
@@ -172,13 +172,13 @@ void kl_live_client_sync(struct kl_live_client *c, int64_t id) {
         kl_live_client_error(c, KL_S("protocol"), "RATE_LIMIT_EXCEEDED", KL_S("too many pending sync requests"));
         return;
     }
-    struct kl_live__sync *y = *at = kl_xcalloc(1, sizeof(*y) + n * sizeof(y->questions[0]));
+    struct kl_live__sync *y = *at = kl_xcalloc(1, sizeof(*y) + n * sizeof(y->calls[0]));
     y->client = c;
     y->loop = c->hub->loop;
     y->id = id;
     y->seq = kl_engine_cursor(l->engine, KL_TABLE_USER);
     y->live = l;
-    y->n_questions = n;
-    y->asked = n + 1;
+    y->n_calls = n;
+    y->n_pending = n + 1;
     start(&y->reply);
 }

@@ -13,7 +13,7 @@
 #include <stdlib.h>
 
 bool kl_live__post(struct kl_live *l, struct kl_shard_call *call) {
-    enum kl_rc rc = l->over ? KL_E_SHUTTING_DOWN : kl_engine_call(l->engine, call);
+    enum kl_rc rc = l->stopped ? KL_E_SHUTTING_DOWN : kl_engine_call(l->engine, call);
     if (rc == KL_E_OVERLOADED) {
         /* bypassing the limit is safe, because there is at most one call per subscription or group */
         kl_engine_call_always(l->engine, call);
@@ -28,7 +28,7 @@ struct leave_call {
     struct kl_task reply;
     struct kl_live__group *group;
     uint32_t left;
-    bool forgotten;
+    bool unregistered;
 };
 
 static void run_leave(struct kl_shard_call *call) {
@@ -39,16 +39,16 @@ static void run_leave(struct kl_shard_call *call) {
     if (g->part != NULL && g->joins == 0) {
         kl_live__registry_remove(kl_live__registry_of(g->hub->live, call->shard), g);
     }
-    c->forgotten = g->part == NULL;
+    c->unregistered = g->part == NULL;
     kl_loop_post(g->hub->loop, &c->reply);
 }
 
-static void run_left(struct kl_task *t) {
+static void on_leave_reply(struct kl_task *t) {
     struct leave_call *c = KL_CONTAINER_OF(t, struct leave_call, reply);
     struct kl_live__group *g = c->group;
     g->leaving = false;
-    if (c->forgotten) {
-        g->unused = NULL;
+    if (c->unregistered) {
+        g->on_unused = NULL;
     }
     kl_live__group_hold(g);
     kl_live__group_unhold(g);
@@ -63,7 +63,7 @@ static void leave_writer(struct kl_live__group *g) {
     struct leave_call *c = kl_xcalloc(1, sizeof(*c));
     c->call.shard = kl_live__query_shard(g->hub->live, g->query);
     c->call.run = run_leave;
-    c->reply.run = run_left;
+    c->reply.run = on_leave_reply;
     c->group = g;
     c->left = g->left;
     g->left = 0;
@@ -75,9 +75,9 @@ static void leave_writer(struct kl_live__group *g) {
 
 /* ---- on the writer thread ---- */
 
-static bool is_altered(const struct kl_cat *cat, const struct kl_table *had) {
-    const struct kl_table *t = kl_cat_table_by_id(cat, had->id);
-    return t == NULL || t->version != had->version;
+static bool is_altered(const struct kl_cat *cat, const struct kl_table *bound_table) {
+    const struct kl_table *t = kl_cat_table_by_id(cat, bound_table->id);
+    return t == NULL || t->version != bound_table->version;
 }
 
 static bool is_stale(struct kl_live *l, const struct kl_live__sync_point *p) {
@@ -109,11 +109,11 @@ static void run_sync_point(struct kl_shard_call *call) {
             g->joins++;
         }
         g->lost = false;
-        if (g->query->plan->guard != NULL) {
-            kl_live__guarded_sync(kl_live__registry_of(l, call->shard), g, p);
+        if (g->query->plan->policy_filter != NULL) {
+            kl_live__policies_sync(kl_live__registry_of(l, call->shard), g, p);
         }
         p->upto = kl_engine_cursor(l->engine, t->type);
-        bool reads_sets = g->guarded != NULL && p->sets == NULL;
+        bool reads_sets = g->policy_sets != NULL && p->sets == NULL;
         p->snap = reads_sets || (p->snapshot && t->type != KL_TABLE_STREAM) ? kl_snapshot_take(l->store) : NULL;
     }
     kl_loop_post(p->hub->loop, &p->reply);
@@ -129,7 +129,7 @@ static void run_reply(struct kl_task *t) {
     kl_live__hub_begin(h);
     if (p->joined != NULL) {
         kl_live__group_hold(p->joined);
-        p->joined->unused = leave_writer;
+        p->joined->on_unused = leave_writer;
         if (p->sub->state == KL_LIVE__ENDED) {
             p->joined->left++;
         } else {
@@ -158,7 +158,7 @@ void kl_live__sync_point_post(struct kl_live__sub *s, bool snapshot, void (*done
     p->group = s->group;
     p->join = !(s->flags & KL_LIVE__SUB_MEMBER);
     p->snapshot = snapshot;
-    p->sets = s->group->guarded != NULL ? kl_sets_ref(s->group->guarded->read) : NULL;
+    p->sets = s->group->policy_sets != NULL ? kl_sets_ref(s->group->policy_sets->read) : NULL;
     p->done = done;
     kl_live__group_hold(p->group);
     s->tasks++;

@@ -204,7 +204,7 @@ static void post_end(struct kl_live__hub *h, uint64_t client, struct kl_slice id
 
 /* Searches one hub for the subscription with this live_id, and posts a request to end it. Returns false if the hub has
  * no such subscription. */
-static bool kill_on(struct kl_live__hub *h, struct kl_slice live_id) {
+static bool kill_in_hub(struct kl_live__hub *h, struct kl_slice live_id) {
     struct kl_buf b;
     bool found = false;
     kl_buf_init(&b, 1024);
@@ -234,7 +234,7 @@ enum kl_rc kl_live__live_kill(void *ctx, struct kl_slice id, struct kl_err *err)
     struct kl_live *l = ctx;
     bool found = false;
     for (struct kl_live__hub *h = l->hubs; h != NULL && !found; h = h->next) {
-        found = kill_on(h, id);
+        found = kill_in_hub(h, id);
     }
     return found ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "live query \"%.*s\" not found", KL_FMT(id));
 }

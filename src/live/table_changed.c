@@ -14,7 +14,7 @@ static void invalidate_table(struct kl_live__registry *r, uint32_t table) {
          at = kl_live__map_next(&r->parts, at)) {
         struct kl_live__partition *p = KL_CONTAINER_OF(at, struct kl_live__partition, link);
         if (table == 0 || p->table_id == table) {
-            kl_live__watches_tell_all(r, p);
+            kl_live__watches_notify_all(r, p);
         }
     }
 }
@@ -38,15 +38,15 @@ void kl_live__table_changed(void *ctx, unsigned writer, uint32_t table_id, struc
     for (size_t i = 0; i < r->n_matches; i++) {
         struct kl_live__group *g = r->matches[i];
         const struct kl_plan *plan = g->query->plan;
-        const struct kl_table *had = g->subquery > 0 ? plan->subqueries[g->subquery - 1]->table : plan->table;
-        if (g->part == NULL || (table != NULL && had->version == table->version)) {
+        const struct kl_table *bound_table = g->subquery > 0 ? plan->subqueries[g->subquery - 1]->table : plan->table;
+        if (g->part == NULL || (table != NULL && bound_table->version == table->version)) {
             continue; /* the entry is up to date, or is a watcher that was removed with its group */
         }
-        if (table == NULL && had->id == plan->table->id) {
-            snprintf(text, sizeof(text), "table \"%.*s\" was dropped", KL_FMT(had->qualified));
-            kl_live__batch_error(r, g->subquery > 0 ? g->guarded->group : g, "NOT_FOUND", text);
+        if (table == NULL && bound_table->id == plan->table->id) {
+            snprintf(text, sizeof(text), "table \"%.*s\" was dropped", KL_FMT(bound_table->qualified));
+            kl_live__batch_error(r, g->subquery > 0 ? g->policy_sets->group : g, "NOT_FOUND", text);
         } else {
-            kl_live__batch_table_altered(r, g->subquery > 0 ? g->guarded->group : g, seq);
+            kl_live__batch_table_altered(r, g->subquery > 0 ? g->policy_sets->group : g, seq);
         }
     }
     kl_live__batches_post(r);

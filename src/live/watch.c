@@ -14,28 +14,29 @@
  * more. That run usually reads the same rows, which are watched by then. */
 #include "live/registry.h"
 
-struct kl_live__shape {
-    struct kl_read_shape shape;
+struct kl_live__column_set {
+    struct kl_read_columns columns;
     size_t n_buckets;
-    struct kl_live__shape *next; /* next column set of the same partition */
+    struct kl_live__column_set *next; /* next column set of the same partition */
 };
 struct bucket {
     struct kl_live__map_link link; /* entry in registry->buckets */
-    struct kl_live__shape *shape;
+    struct kl_live__column_set *column_set;
     uint64_t key;
     struct kl_intervals watches;
 };
 
 static struct bucket *bucket_of(struct kl_live__map_link *at) { return KL_CONTAINER_OF(at, struct bucket, link); }
 
-static uint32_t bucket_hash(const struct kl_live__shape *s, uint64_t key) {
+static uint32_t bucket_hash(const struct kl_live__column_set *s, uint64_t key) {
     return (uint32_t)((key ^ (uintptr_t)s >> 4) * 0xD6E8FEB86659FD93u >> 32);
 }
 
-static struct bucket *find_bucket(const struct kl_live__registry *r, const struct kl_live__shape *s, uint64_t key) {
+static struct bucket *find_bucket(
+    const struct kl_live__registry *r, const struct kl_live__column_set *s, uint64_t key) {
     for (struct kl_live__map_link *at = kl_live__map_first(&r->buckets, bucket_hash(s, key)); at != NULL;
          at = at->next) {
-        if (bucket_of(at)->shape == s && bucket_of(at)->key == key) {
+        if (bucket_of(at)->column_set == s && bucket_of(at)->key == key) {
             return bucket_of(at);
         }
     }
@@ -44,9 +45,10 @@ static struct bucket *find_bucket(const struct kl_live__registry *r, const struc
 
 /* Returns the link that points to a column set in the partition's list, or the final NULL link if the set is not
  * there. */
-static struct kl_live__shape **find_shape(struct kl_live__partition *p, const struct kl_read_shape *shape) {
-    struct kl_live__shape **at = &p->shapes;
-    while (*at != NULL && memcmp(&(*at)->shape, shape, sizeof(*shape)) != 0) {
+static struct kl_live__column_set **find_column_set(
+    struct kl_live__partition *p, const struct kl_read_columns *columns) {
+    struct kl_live__column_set **at = &p->column_sets;
+    while (*at != NULL && memcmp(&(*at)->columns, columns, sizeof(*columns)) != 0) {
         at = &(*at)->next;
     }
     return at;
@@ -55,15 +57,15 @@ static struct kl_live__shape **find_shape(struct kl_live__partition *p, const st
 /* ---- indexing reads ---- */
 
 static void add_read(struct kl_live__registry *r, struct kl_live__watch *w, const struct kl_read *x) {
-    struct kl_live__shape **s = find_shape(w->part, &x->shape);
+    struct kl_live__column_set **s = find_column_set(w->part, &x->columns);
     if (*s == NULL) {
         *s = kl_xcalloc(1, sizeof(**s));
-        (*s)->shape = x->shape;
+        (*s)->columns = x->columns;
     }
     struct bucket *b = find_bucket(r, *s, x->key);
     if (b == NULL) {
         b = kl_xcalloc(1, sizeof(*b));
-        *b = (struct bucket){.link.hash = bucket_hash(*s, x->key), .shape = *s, .key = x->key};
+        *b = (struct bucket){.link.hash = bucket_hash(*s, x->key), .column_set = *s, .key = x->key};
         kl_live__map_add(&r->buckets, &b->link);
         (*s)->n_buckets++;
     }
@@ -71,7 +73,7 @@ static void add_read(struct kl_live__registry *r, struct kl_live__watch *w, cons
 }
 
 static void remove_read(struct kl_live__registry *r, struct kl_live__watch *w, const struct kl_read *x) {
-    struct kl_live__shape **at = find_shape(w->part, &x->shape), *s = *at;
+    struct kl_live__column_set **at = find_column_set(w->part, &x->columns), *s = *at;
     struct bucket *b = find_bucket(r, s, x->key);
     KL_ASSERT(b != NULL);
     kl_intervals_remove(&b->watches, x->lo, w);
@@ -87,7 +89,7 @@ static void remove_read(struct kl_live__registry *r, struct kl_live__watch *w, c
 }
 
 /* Calls `change` for each read that is in `a` but not in `b`. Both lists must be sorted. */
-static void for_others(struct kl_live__registry *r, struct kl_live__watch *w, struct kl_live__reads a,
+static void for_each_difference(struct kl_live__registry *r, struct kl_live__watch *w, struct kl_live__reads a,
     struct kl_live__reads b,
     void (*change)(struct kl_live__registry *r, struct kl_live__watch *w, const struct kl_read *x)) {
     for (size_t i = 0, k = 0; i < a.n; i++) {
@@ -101,8 +103,8 @@ static void for_others(struct kl_live__registry *r, struct kl_live__watch *w, st
 }
 
 void kl_live__watch_move(struct kl_live__registry *r, struct kl_live__watch *w) {
-    for_others(r, w, w->reads, w->wanted, remove_read);
-    for_others(r, w, w->wanted, w->reads, add_read);
+    for_each_difference(r, w, w->reads, w->wanted, remove_read);
+    for_each_difference(r, w, w->wanted, w->reads, add_read);
     free(w->reads.at);
     w->reads = w->wanted;
     w->wanted = (struct kl_live__reads){0};
@@ -113,8 +115,8 @@ void kl_live__watches_deinit(struct kl_live__registry *r) {
     for (struct kl_live__map_link *at = kl_live__map_next(&r->buckets, NULL), *next; at != NULL; at = next) {
         struct bucket *b = bucket_of(at);
         next = kl_live__map_next(&r->buckets, at);
-        if (--b->shape->n_buckets == 0) {
-            free(b->shape);
+        if (--b->column_set->n_buckets == 0) {
+            free(b->column_set);
         }
         kl_intervals_deinit(&b->watches);
         free(b);
@@ -124,48 +126,50 @@ void kl_live__watches_deinit(struct kl_live__registry *r) {
 
 /* ---- after a commit ---- */
 
-static void tell_watch(void *ctx, void *watch) {
+static void notify_watch(void *ctx, void *watch) {
     struct kl_live__registry *r = ctx;
     struct kl_live__watch *w = watch;
     if (w->commit_no != r->commit_no) {
         w->commit_no = r->commit_no;
-        w->part->n_told++;
+        w->part->n_notified++;
         kl_live__batch_invalidate(r, w->group);
     }
 }
 
-void kl_live__watches_tell_all(struct kl_live__registry *r, struct kl_live__partition *p) {
+void kl_live__watches_notify_all(struct kl_live__registry *r, struct kl_live__partition *p) {
     for (struct kl_live__watch *w = p->watches; w != NULL; w = w->next) {
-        tell_watch(r, w);
+        notify_watch(r, w);
     }
 }
 
-static void tell_bucket(struct kl_live__registry *r, const struct kl_live__shape *s, const struct kl_live__row *row) {
+static void notify_bucket(
+    struct kl_live__registry *r, const struct kl_live__column_set *s, const struct kl_live__row *row) {
     uint64_t key, at;
-    kl_reads_locate(&s->shape, row->vals, row->seq, &key, &at);
+    kl_reads_locate(&s->columns, row->vals, row->seq, &key, &at);
     const struct bucket *b = find_bucket(r, s, key);
     if (b != NULL) {
-        kl_intervals_find(&b->watches, at, tell_watch, r);
+        kl_intervals_find(&b->watches, at, notify_watch, r);
     }
 }
 
 /* Notifies the watches of one column set whose reads cover either version of the row. Returns false if the change
  * cannot be compared with this column set. */
-static bool match_shape(struct kl_live__registry *r, const struct kl_live__shape *s, struct kl_live__versions *v) {
-    if (s->shape.n_cols == 0 && s->shape.range_col == KL_READ_NO_RANGE) {
-        tell_bucket(r, s, &(struct kl_live__row){0});
+static bool match_column_set(
+    struct kl_live__registry *r, const struct kl_live__column_set *s, struct kl_live__versions *v) {
+    if (s->columns.n_cols == 0 && s->columns.range_col == KL_READ_NO_RANGE) {
+        notify_bucket(r, s, &(struct kl_live__row){0});
         return true;
     }
-    if (s->shape.version != v->change->table->version) {
+    if (s->columns.version != v->change->table->version) {
         /* the table was altered, and the watching queries have not been bound again yet */
         return false;
     }
     kl_live__decode_versions(&r->arena, v, v->change->table);
     if (!v->broken && v->new_row.vals != NULL) {
-        tell_bucket(r, s, &v->new_row);
+        notify_bucket(r, s, &v->new_row);
     }
     if (!v->broken && v->old.vals != NULL) {
-        tell_bucket(r, s, &v->old);
+        notify_bucket(r, s, &v->old);
     }
     return !v->broken;
 }
@@ -174,16 +178,16 @@ void kl_live__watches_match(struct kl_live__registry *r, struct kl_live__partiti
     if (p->commit_no != r->commit_no) {
         p->commit_no = r->commit_no;
         p->changed_ns = r->committed_ns;
-        p->n_told = 0;
+        p->n_notified = 0;
     }
-    if (p->n_told == p->n_watches) { /* all watches have already been notified of this commit */
+    if (p->n_notified == p->n_watches) { /* all watches have already been notified of this commit */
         return;
     }
     bool compared = v->change->op != KL_CHANGE_MANY;
-    for (const struct kl_live__shape *s = p->shapes; compared && s != NULL; s = s->next) {
-        compared = match_shape(r, s, v);
+    for (const struct kl_live__column_set *s = p->column_sets; compared && s != NULL; s = s->next) {
+        compared = match_column_set(r, s, v);
     }
     if (!compared) {
-        kl_live__watches_tell_all(r, p);
+        kl_live__watches_notify_all(r, p);
     }
 }

@@ -92,7 +92,7 @@ enum kl_rc kl_commit_log_apply(struct kl_commit_log *l, const struct kl_position
     kl_batch_put(batches[0], KL_CF_META, kl_slice(applied_key, 1), kl_slice(value, sizeof(value)));
     enum kl_rc rc = kl_store_commit(l->store, batches, n, l->sync, err);
     if (rc == KL_OK) {
-        kl_batch_forget(batches[0]);
+        kl_batch_release_save_point(batches[0]);
     } else {
         kl_batch_rollback(batches[0]); /* restore the batch, because the caller may retry */
     }
@@ -108,7 +108,7 @@ enum kl_rc kl_commit_log_entry(const struct kl_commit *commits, size_t n, struct
         for (size_t k = 0; k < kl_batch_count(commits[i].batch); k++) {
             kl_batch_op(commits[i].batch, k, &op);
             KL_TRY(kl_entry_add(&w, &op, err));
-            if (w.place_len > 0 && ((uint8_t)w.place[0] << 8 | (uint8_t)w.place[1]) != commits[i].shard) {
+            if (w.prefix_len > 0 && ((uint8_t)w.prefix[0] << 8 | (uint8_t)w.prefix[1]) != commits[i].shard) {
                 /* Entries store key prefixes without the shard, so the other nodes would reconstruct a different
                  * key. */
                 return kl_fail(

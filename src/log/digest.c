@@ -8,7 +8,7 @@
 
 #include <xxhash.h>
 
-#define LOOK_BYTES ((size_t)1 << 20) /* bytes hashed between checks for timeout and cancellation */
+#define CHECK_INTERVAL_BYTES ((size_t)1 << 20) /* bytes hashed between checks for timeout and cancellation */
 
 bool kl_record_is_local(struct kl_slice key) {
     return key.len > 0 && (key.ptr[0] == KL_META_SHARD || key.ptr[0] == KL_META_APPLIED);
@@ -16,12 +16,12 @@ bool kl_record_is_local(struct kl_slice key) {
 
 /* Adds all keys and values of one column family to the hash, except for records that are local to this server. */
 static enum kl_rc hash_family(
-    XXH3_state_t *h, struct kl_iter *it, enum kl_cf cf, const struct kl_until *until, struct kl_err *err) {
+    XXH3_state_t *h, struct kl_iter *it, enum kl_cf cf, const struct kl_deadline *until, struct kl_err *err) {
     size_t bytes = 0;
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
         struct kl_slice key = kl_iter_key(it), value = kl_iter_value(it);
-        char room[16];
-        struct kl_buf head = kl_buf_on(room, sizeof room);
+        char head_bytes[16];
+        struct kl_buf head = kl_buf_on(head_bytes, sizeof head_bytes);
         if (cf == KL_CF_META && kl_record_is_local(key)) {
             continue;
         }
@@ -32,16 +32,16 @@ static enum kl_rc hash_family(
         XXH3_128bits_update(h, key.ptr, key.len);
         XXH3_128bits_update(h, value.ptr, value.len);
         bytes += key.len + value.len;
-        if (bytes >= LOOK_BYTES) {
+        if (bytes >= CHECK_INTERVAL_BYTES) {
             bytes = 0;
-            KL_TRY(kl_until_check(until, err));
+            KL_TRY(kl_deadline_check(until, err));
         }
     }
     return KL_OK;
 }
 
-enum kl_rc kl_log_digest(struct kl_store *s, struct kl_snapshot *snap, const struct kl_until *until, struct kl_buf *out,
-    struct kl_err *err) {
+enum kl_rc kl_log_digest(struct kl_store *s, struct kl_snapshot *snap, const struct kl_deadline *until,
+    struct kl_buf *out, struct kl_err *err) {
     XXH3_state_t *h = XXH3_createState();
     XXH128_canonical_t digest;
     enum kl_rc rc = KL_OK;

@@ -15,9 +15,9 @@
 
 #define VERSION 1
 #define HEAD_BYTES 30
-#define PLACE 0
+#define PREFIX 0
 
-static bool has_place(enum kl_cf cf) { return cf != KL_CF_META && cf != KL_CF_LOG; }
+static bool has_prefix(enum kl_cf cf) { return cf != KL_CF_META && cf != KL_CF_LOG; }
 
 /* ---- writing ---- */
 
@@ -30,7 +30,7 @@ static void begin_section(struct kl_entry_writer *w) {
     static const char head[HEAD_BYTES] = {0};
     if (w->section == 0) {
         w->section = w->out->len;
-        w->place_len = 0;
+        w->prefix_len = 0;
         kl_buf_append(w->out, head, sizeof(head));
     }
 }
@@ -55,7 +55,8 @@ enum kl_rc kl__entry_end_section(struct kl_entry_writer *w, const struct kl__sta
 
 /* Parses the prefix of an operation's key and gets its length. The prefix is the scope and id, or only the scope for a
  * range deletion that starts at a scope. Returns KL_E_CORRUPT if the key is malformed. */
-static enum kl_rc split_key(const struct kl_op *op, size_t *ret_place, struct kl_scope *ret_scope, uint32_t *ret_id) {
+static enum kl_rc split_key(
+    const struct kl_op *op, size_t *ret_prefix_len, struct kl_scope *ret_scope, uint32_t *ret_id) {
     struct kl_slice rest;
     size_t scope = op->key.len >= 4 ? 4 + (size_t)(uint8_t)op->key.ptr[3] : SIZE_MAX;
     if (op->kind == KL_OP_RANGE && op->key.len == scope) {
@@ -67,21 +68,21 @@ static enum kl_rc split_key(const struct kl_op *op, size_t *ret_place, struct kl
         memset(whole.data + scope, 0, 4);
         KL_TRY(kl_key_parse(kl_key_view(&whole), ret_scope, ret_id, &rest));
         ret_scope->user = kl_slice(op->key.ptr + 4, scope - 4);
-        *ret_place = scope;
+        *ret_prefix_len = scope;
         return KL_OK;
     }
     KL_TRY(kl_key_parse(op->key, ret_scope, ret_id, &rest));
-    *ret_place = op->key.len - rest.len;
+    *ret_prefix_len = op->key.len - rest.len;
     return KL_OK;
 }
 
-static void put_place(struct kl_entry_writer *w, struct kl_slice place, const struct kl_scope *scope, uint32_t id) {
-    if (kl_slice_eq(place, kl_slice(w->place, w->place_len))) {
+static void put_prefix(struct kl_entry_writer *w, struct kl_slice prefix, const struct kl_scope *scope, uint32_t id) {
+    if (kl_slice_eq(prefix, kl_slice(w->prefix, w->prefix_len))) {
         return;
     }
-    memcpy(w->place, place.ptr, place.len);
-    w->place_len = place.len;
-    kl_buf_u8(w->out, PLACE);
+    memcpy(w->prefix, prefix.ptr, prefix.len);
+    w->prefix_len = prefix.len;
+    kl_buf_u8(w->out, PREFIX);
     kl_buf_u8(w->out, scope->kind);
     kl_buf_lstr(w->out, scope->user);
     kl_buf_le32(w->out, id);
@@ -89,12 +90,12 @@ static void put_place(struct kl_entry_writer *w, struct kl_slice place, const st
 
 /* Sets *ret to the suffix of a range's end key, which is empty if the range extends to the end of the prefix. Returns
  * false if the range does not end within the prefix. */
-static bool end_of_range(struct kl_slice place, struct kl_slice to, struct kl_slice *ret) {
-    struct kl_key next = {.len = (uint16_t)place.len};
-    memcpy(next.data, place.ptr, place.len);
-    if (kl_slice_starts_with(to, place)) {
-        *ret = kl_slice_from(to, place.len);
-        return to.len > place.len;
+static bool end_of_range(struct kl_slice prefix, struct kl_slice to, struct kl_slice *ret) {
+    struct kl_key next = {.len = (uint16_t)prefix.len};
+    memcpy(next.data, prefix.ptr, prefix.len);
+    if (kl_slice_starts_with(to, prefix)) {
+        *ret = kl_slice_from(to, prefix.len);
+        return to.len > prefix.len;
     }
     *ret = KL_SLICE_NONE;
     return kl_key_next_prefix(&next) && kl_slice_eq(to, kl_key_view(&next));
@@ -108,7 +109,7 @@ enum kl_rc kl_entry_add(struct kl_entry_writer *w, const struct kl_op *op, struc
         return kl__entry_end_section(w, &s, err);
     }
     begin_section(w);
-    if (has_place(op->cf)) {
+    if (has_prefix(op->cf)) {
         struct kl_scope scope;
         uint32_t id;
         size_t len;
@@ -116,7 +117,7 @@ enum kl_rc kl_entry_add(struct kl_entry_writer *w, const struct kl_op *op, struc
             (op->kind == KL_OP_RANGE && !end_of_range(kl_slice(key.ptr, len), op->value, &value))) {
             return kl_fail(err, KL_E_CORRUPT, "a commit contains a malformed key");
         }
-        put_place(w, kl_slice(key.ptr, len), &scope, id);
+        put_prefix(w, kl_slice(key.ptr, len), &scope, id);
         key = kl_slice_from(key, len);
     }
     kl_buf_u8(w->out, (uint8_t)((unsigned)op->kind << 4 | op->cf));
@@ -136,13 +137,13 @@ enum kl_rc kl_entry_end(struct kl_entry_writer *w, struct kl_err *err) {
 
 /* ---- reading ---- */
 
-static enum kl_rc fail_damaged(struct kl_err *err) { return kl_fail(err, KL_E_CORRUPT, "a log entry is corrupt"); }
+static enum kl_rc fail_corrupt(struct kl_err *err) { return kl_fail(err, KL_E_CORRUPT, "a log entry is corrupt"); }
 
 enum kl_rc kl_entry_open(struct kl_slice entry, struct kl_entry *ret, struct kl_err *err) {
     kl_reader_init(&ret->sections, entry);
     uint8_t version = kl_read_u8(&ret->sections);
     if (ret->sections.failed || version == 0) {
-        return fail_damaged(err);
+        return fail_corrupt(err);
     }
     if (version != VERSION) {
         return kl_fail(
@@ -163,10 +164,10 @@ enum kl_rc kl_entry_section(struct kl_entry *e, struct kl_err *err) {
     kl_reader_init(&e->ops, kl_read_bytes(r, kl_read_le32(r)));
     e->scope = (struct kl_scope){.shard = e->shard};
     e->id = 0;
-    return r->failed || e->last_seq < 0 || e->last_seq > KL_SEQ_MAX ? fail_damaged(err) : KL_OK;
+    return r->failed || e->last_seq < 0 || e->last_seq > KL_SEQ_MAX ? fail_corrupt(err) : KL_OK;
 }
 
-static bool read_place(struct kl_entry *e) {
+static bool read_prefix(struct kl_entry *e) {
     struct kl_reader *r = &e->ops;
     e->scope.kind = kl_read_u8(r);
     e->scope.user = kl_read_lstr(r);
@@ -179,9 +180,9 @@ enum kl_rc kl_entry_op(struct kl_entry *e, struct kl_op *ret, struct kl_err *err
     struct kl_reader *r = &e->ops;
     while (r->ptr < r->end) {
         uint8_t tag = kl_read_u8(r);
-        if (tag == PLACE) {
-            if (!read_place(e)) {
-                return fail_damaged(err);
+        if (tag == PREFIX) {
+            if (!read_prefix(e)) {
+                return fail_corrupt(err);
             }
             continue;
         }
@@ -189,8 +190,8 @@ enum kl_rc kl_entry_op(struct kl_entry *e, struct kl_op *ret, struct kl_err *err
         ret->key = kl_read_lstr(r);
         ret->value = ret->kind == KL_OP_DELETE ? KL_SLICE_NONE : kl_read_lstr(r);
         bool known = ret->kind >= KL_OP_PUT && ret->kind <= KL_OP_RANGE && ret->cf < KL_CF_COUNT;
-        bool placed = !has_place(ret->cf) || (e->scope.kind != 0 && (e->id != 0 || ret->kind == KL_OP_RANGE));
-        return r->failed || !known || !placed ? fail_damaged(err) : KL_OK;
+        bool prefix_ok = !has_prefix(ret->cf) || (e->scope.kind != 0 && (e->id != 0 || ret->kind == KL_OP_RANGE));
+        return r->failed || !known || !prefix_ok ? fail_corrupt(err) : KL_OK;
     }
     return KL_E_END;
 }
@@ -225,19 +226,19 @@ static void apply_op(struct kl_batch *b, const struct kl_op *op, struct kl_slice
 
 enum kl_rc kl_entry_apply(const struct kl_entry *e, const struct kl_op *op, struct kl_batch *b, struct kl_err *err) {
     struct kl_key key, to;
-    if (!has_place(op->cf)) {
+    if (!has_prefix(op->cf)) {
         if (op->kind == KL_OP_RANGE && op->value.len > 0 && kl_slice_cmp(op->key, op->value) > 0) {
-            return fail_damaged(err);
+            return fail_corrupt(err);
         }
         apply_op(b, op, op->key, op->value);
         return KL_OK;
     }
     if (!put_key(e, op->key, &key) || !put_key(e, op->kind == KL_OP_RANGE ? op->value : KL_SLICE_NONE, &to)) {
-        return fail_damaged(err);
+        return fail_corrupt(err);
     }
     if (op->kind == KL_OP_RANGE &&
         ((op->value.len == 0 && !kl_key_next_prefix(&to)) || kl_slice_cmp(kl_key_view(&key), kl_key_view(&to)) > 0)) {
-        return fail_damaged(err);
+        return fail_corrupt(err);
     }
     apply_op(b, op, kl_key_view(&key), op->kind == KL_OP_RANGE ? kl_key_view(&to) : op->value);
     return KL_OK;

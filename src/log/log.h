@@ -70,16 +70,16 @@ enum kl_rc kl_commit_log_checkpoint(struct kl_store *s, const char *path, struct
 
 /* Hashes the entire store and appends 32 hex digits to `out`. Stores that have applied the same commits have the same
  * digest. `snap` may be NULL if there are no concurrent writes, and `until` may be NULL. */
-enum kl_rc kl_log_digest(
-    struct kl_store *s, struct kl_snapshot *snap, const struct kl_until *until, struct kl_buf *out, struct kl_err *err);
+enum kl_rc kl_log_digest(struct kl_store *s, struct kl_snapshot *snap, const struct kl_deadline *until,
+    struct kl_buf *out, struct kl_err *err);
 
 /* ---- entries: serialized commits for readers of the log (entry.c describes the format) ---- */
 /* Builds an entry from the operations of a commit, which are added in order. */
 struct kl_entry_writer {
     struct kl_buf *out;
     size_t section; /* offset of the current section in `out`, or 0 if no section is open */
-    char place[KL_KEY_PREFIX_MAX];
-    size_t place_len;
+    char prefix[KL_KEY_PREFIX_MAX];
+    size_t prefix_len;
 };
 void kl_entry_begin(struct kl_entry_writer *w, struct kl_buf *out); /* Starts an entry at the end of `out`. */
 /* Adds an operation to the entry. A write of a shard's state record ends the current section instead. Returns
@@ -126,6 +126,6 @@ struct kl_slice kl_table_key(enum kl_meta_kind kind, uint32_t table, char key[KL
 /* The greatest valid _seq; a larger value in any input indicates corruption. _seq values are derived from the clock.
  * The last sixteenth of their range, which begins in 2089, is reserved for the provisional values of transactions, and
  * ensures that the generator can always continue from the highest value that it has seen. */
-#define KL_SEQ_MAX (KL_OWN_SEQ - 1)
+#define KL_SEQ_MAX (KL_PROVISIONAL_SEQ - 1)
 
 #endif

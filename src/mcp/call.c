@@ -16,13 +16,13 @@
 
 /* Returns whether the endpoint reports this error at the HTTP level, because the client must authenticate, retry, or
  * use another node. */
-static bool is_for_door(enum kl_rc rc) {
+static bool is_http_error(enum kl_rc rc) {
     return kl_rc_http_status(rc) == 401 || rc == KL_E_NOT_LEADER || rc == KL_E_SHUTTING_DOWN;
 }
 
 /* Returns advice for the model on how to handle the call's error, for errors without a hint. The string may be
  * empty. */
-static const char *next_step(const struct kl_mcp__call *c) {
+static const char *default_hint(const struct kl_mcp__call *c) {
     const char *state = kl_err_sqlstate(&c->err, c->rc);
     if (strcmp(state, "42P01") == 0 || strcmp(state, "42703") == 0) {
         return "Use the schema tool to list tables and columns.";
@@ -41,7 +41,7 @@ static const char *next_step(const struct kl_mcp__call *c) {
 
 /* Rewrites a KL_E_SCOPE error to suggest the right tool if the token has the missing scope. The engine cannot do this,
  * because it saw only the scopes of the tool that was called. */
-static void name_right_tool(struct kl_mcp__call *c) {
+static void suggest_tool(struct kl_mcp__call *c) {
     unsigned scope = c->err.detail & c->r->session.agent->scopes;
     for (size_t i = 0; i < c->n_tools; i++) {
         if (c->tools[i].scopes & scope) {
@@ -56,24 +56,24 @@ static void name_right_tool(struct kl_mcp__call *c) {
  * quote a stored value, which must not be able to imitate a line written by the server. */
 static void describe_failure(struct kl_mcp__call *c) {
     struct kl_slice message = kl_slice_str(c->err.msg);
-    const char *hint = c->err.hint[0] != '\0' ? c->err.hint : next_step(c);
-    kl_mcp__answer_clear(&c->answer);
-    bool has_stop = message.len == 0 || message.ptr[message.len - 1] == '.';
-    kl_mcp__note(&c->answer, "%.*s%s%s%s", KL_FMT(message), has_stop ? "" : ".", hint[0] != '\0' ? " " : "", hint);
-    for (size_t i = 0; i < c->answer.note.len; i++) {
-        c->answer.note.data[i] = (unsigned char)c->answer.note.data[i] < ' ' ? ' ' : c->answer.note.data[i];
+    const char *hint = c->err.hint[0] != '\0' ? c->err.hint : default_hint(c);
+    kl_mcp__result_clear(&c->result);
+    bool has_period = message.len == 0 || message.ptr[message.len - 1] == '.';
+    kl_mcp__note(&c->result, "%.*s%s%s%s", KL_FMT(message), has_period ? "" : ".", hint[0] != '\0' ? " " : "", hint);
+    for (size_t i = 0; i < c->result.note.len; i++) {
+        c->result.note.data[i] = (unsigned char)c->result.note.data[i] < ' ' ? ' ' : c->result.note.data[i];
     }
-    kl_buf_printf(&c->answer.members, ",\"error\":\"%s\"", kl_rc_wire(c->rc));
+    kl_buf_printf(&c->result.members, ",\"error\":\"%s\"", kl_rc_wire(c->rc));
 }
 
 static void put_tool_result(struct kl_mcp__call *c) {
     struct kl_buf *out = c->r->out, text = {0};
-    kl_mcp__put_text(&c->answer, &text);
+    kl_mcp__put_text(&c->result, &text);
     kl_mcp__begin_result(c);
     kl_buf_puts(out, "\"content\":[{\"type\":\"text\",\"text\":");
     kl_json_str(out, kl_buf_view(&text));
     kl_buf_puts(out, "}],\"structuredContent\":");
-    kl_mcp__put_structured(&c->answer, out);
+    kl_mcp__put_structured(&c->result, out);
     kl_buf_puts(out, c->rc != KL_OK ? ",\"isError\":true" : "");
     kl_mcp__end_result(c, -1);
     out->failed |= text.failed;
@@ -82,7 +82,7 @@ static void put_tool_result(struct kl_mcp__call *c) {
 
 static void put_resource(struct kl_mcp__call *c) {
     struct kl_buf *out = c->r->out, text = {0};
-    kl_mcp__put_structured(&c->answer, &text);
+    kl_mcp__put_structured(&c->result, &text);
     kl_mcp__begin_result(c);
     kl_buf_puts(out, "\"contents\":[{\"uri\":");
     kl_json_str(out, c->name);
@@ -98,7 +98,7 @@ static void put_resource(struct kl_mcp__call *c) {
  * other failures are JSON-RPC errors, which reach only the client program. */
 static void put_failure(struct kl_mcp__call *c) {
     describe_failure(c);
-    const char *text = kl_arena_dup(c->r->arena, kl_buf_view(&c->answer.note)).ptr;
+    const char *text = kl_arena_dup(c->r->arena, kl_buf_view(&c->result.note)).ptr;
     if (c->r->missing_scopes != 0) {
         kl_mcp__put_error(c, 403, KL_MCP__INVALID_REQUEST, text, KL_SLICE_NONE);
     } else if (c->tool == NULL) {
@@ -118,12 +118,12 @@ static void put_failure(struct kl_mcp__call *c) {
 
 /* Writes the call's result or error, and completes the request. On failure, releases any topic message that the call
  * received. */
-static void send_answer(struct kl_mcp__call *c) {
+static void send_response(struct kl_mcp__call *c) {
     struct kl_mcp_request *r = c->r;
     if (c->rc != KL_OK) {
-        kl_mcp_unread(r);
+        kl_mcp_undelivered(r);
     }
-    if (is_for_door(c->rc) || (c->rc == KL_E_CANCELLED && c->exec.cancelled)) {
+    if (is_http_error(c->rc) || (c->rc == KL_E_CANCELLED && c->exec.cancelled)) {
         r->rc = c->rc;
         r->err = c->err;
     } else if (c->rc != KL_OK) {
@@ -133,11 +133,11 @@ static void send_answer(struct kl_mcp__call *c) {
     } else {
         put_tool_result(c);
     }
-    kl_mcp__answer_deinit(&c->answer);
+    kl_mcp__result_deinit(&c->result);
     r->ops->done(r);
 }
 
-void kl_mcp_unread(struct kl_mcp_request *r) { kl_engine_exec_unread(r->engine, &r->call->exec); }
+void kl_mcp_undelivered(struct kl_mcp_request *r) { kl_engine_exec_undelivered(r->engine, &r->call->exec); }
 
 /* ---- the call log ---- */
 
@@ -153,7 +153,7 @@ static void on_call_ended(struct kl_agent_call *logged) {
     if (c->rc == KL_OK && c->run_method != NULL) {
         c->run_method(c);
     } else {
-        send_answer(c);
+        send_response(c);
     }
 }
 
@@ -164,7 +164,7 @@ void kl_mcp__finish(struct kl_mcp__call *c, enum kl_rc rc) {
         kl_log_error("mcp", "request %.*s: %s: %s", KL_FMT(id), kl_rc_name(rc), c->err.msg);
         kl_fail(&c->err, rc, "the server could not run this call (request id %.*s)", KL_FMT(id));
     }
-    c->logged.rows_read = rc == KL_OK && !c->is_described ? c->answer.n_rows : 0;
+    c->logged.rows_read = rc == KL_OK && !c->is_metadata ? c->result.n_rows : 0;
     c->logged.change = c->exec.change;
     c->logged.error = KL_SLICE_NONE;
     if (rc != KL_OK) {
@@ -181,7 +181,7 @@ static void on_call_begun(struct kl_agent_call *logged) {
     if (logged->rc != KL_OK) {
         c->rc = logged->rc;
         c->err = logged->err;
-        send_answer(c);
+        send_response(c);
     } else if (c->rc != KL_OK) {
         kl_mcp__finish(c, c->rc);
     } else if (c->run_method != NULL) {
@@ -224,13 +224,13 @@ void kl_mcp__begin_call(struct kl_mcp__call *c) {
 /* ---- statements ---- */
 
 static enum kl_rc begin_rows(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
-    return kl_mcp__begin_table(&KL_CONTAINER_OF(s, struct kl_mcp__call, sink)->answer, ",", cols, n, err);
+    return kl_mcp__begin_table(&KL_CONTAINER_OF(s, struct kl_mcp__call, sink)->result, ",", cols, n, err);
 }
 
 /* Adds a row to the result. If the result is full, returns an error to stop the query; on_executed treats that error as
  * success. */
-static enum kl_rc take_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
-    if (!kl_mcp__add_row(&KL_CONTAINER_OF(s, struct kl_mcp__call, sink)->answer, vals)) {
+static enum kl_rc on_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
+    if (!kl_mcp__add_row(&KL_CONTAINER_OF(s, struct kl_mcp__call, sink)->result, vals)) {
         return kl_fail(err, KL_E_TOO_LARGE, "the tool result exceeds its size limit");
     }
     return KL_OK;
@@ -238,8 +238,8 @@ static enum kl_rc take_row(struct kl_sink *s, const struct kl_val *vals, struct 
 
 static void end_rows(struct kl_sink *s, uint64_t n) {}
 
-static void take_message(struct kl_sink *s, uint64_t n, struct kl_slice message) {
-    struct kl_mcp__answer *a = &KL_CONTAINER_OF(s, struct kl_mcp__call, sink)->answer;
+static void on_message(struct kl_sink *s, uint64_t n, struct kl_slice message) {
+    struct kl_mcp__result *a = &KL_CONTAINER_OF(s, struct kl_mcp__call, sink)->result;
     if (a->note.len < 300) {
         kl_mcp__note(a, "%.*s.", KL_FMT(kl_utf8_cut(message, 200)));
     }
@@ -252,12 +252,12 @@ static enum kl_rc check_caller(struct kl_exec *x) {
 
 static void on_executed(struct kl_exec *x) {
     struct kl_mcp__call *c = x->ctx;
-    bool was_stopped = x->rc == KL_E_TOO_LARGE && c->answer.more && c->sink.row == take_row;
+    bool was_stopped = x->rc == KL_E_TOO_LARGE && c->result.has_more && c->sink.row == on_row;
     c->rc = was_stopped ? KL_OK : x->rc;
     c->err = x->err;
-    kl_mcp__end_table(&c->answer);
+    kl_mcp__end_table(&c->result);
     if (c->rc == KL_E_SCOPE) {
-        name_right_tool(c);
+        suggest_tool(c);
     }
     if (c->rc == KL_OK) {
         c->executed(c);
@@ -269,14 +269,14 @@ static void on_executed(struct kl_exec *x) {
 void kl_mcp__execute(
     struct kl_mcp__call *c, const struct kl_exec_part *parts, size_t n, void (*executed)(struct kl_mcp__call *c)) {
     struct kl_exec *x = &c->exec;
-    c->sink = c->sink.row != NULL ? c->sink : (struct kl_sink){begin_rows, take_row, end_rows, take_message};
+    c->sink = c->sink.row != NULL ? c->sink : (struct kl_sink){begin_rows, on_row, end_rows, on_message};
     c->executed = executed;
     c->started_ms = kl_clock_mono_ms();
     x->session = c->session;
     x->parts = parts;
     x->n_parts = n;
     x->block.read_only = c->tool->need != KL_MCP_WRITES;
-    x->passed_on = c->r->passed_on;
+    x->forwarded = c->r->forwarded;
     x->sink = &c->sink;
     x->arena = c->r->arena;
     x->charge = c->r->charge;

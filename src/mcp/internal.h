@@ -48,7 +48,7 @@ struct kl_mcp__arguments {
 };
 
 /* A tool result under construction. It is built in two forms: as members of structuredContent, and as lines of text. */
-struct kl_mcp__answer {
+struct kl_mcp__result {
     struct kl_buf note;    /* the server's own summary of the result, as opposed to stored data */
     struct kl_buf members; /* JSON members of structuredContent, each preceded by a comma */
     struct kl_buf lines;   /* the data lines of the text form */
@@ -56,7 +56,7 @@ struct kl_mcp__answer {
     size_t n_cols, n_rows; /* columns of the current table; rows of all tables together */
     size_t cell_max;       /* maximum size of one value in bytes; if 0, only the response size limits it */
     bool in_table, is_first;
-    bool more, cut; /* whether a row was omitted, and whether a value was truncated */
+    bool has_more, is_truncated; /* whether a row was omitted, and whether a value was truncated */
     bool bytes_as_text;
 };
 
@@ -82,12 +82,12 @@ struct kl_mcp__call {
     const struct kl_mcp__tool *tools;           /* all tools, so that an error can suggest the right one */
     size_t n_tools;
     bool is_resource;
-    bool is_described; /* the result rows describe tables, and are not counted as rows read */
+    bool is_metadata; /* the result rows describe tables, and are not counted as rows read */
     struct kl_mcp__arguments args;
     struct kl_agent agent;     /* a copy of the token, restricted to the tool's scopes */
     struct kl_session session; /* a copy of the request's session that uses the restricted token */
     struct kl_agent_call logged;
-    struct kl_mcp__answer answer;
+    struct kl_mcp__result result;
     enum kl_rc rc;
     struct kl_err err;
     /* State for running statements */
@@ -132,25 +132,25 @@ void kl_mcp__put_error(
 
 /* ==== result.c: building results within the size limits ==== */
 /* Frees the buffers of a result. */
-void kl_mcp__answer_deinit(struct kl_mcp__answer *a);
+void kl_mcp__result_deinit(struct kl_mcp__result *a);
 /* Frees the buffers of a result, and resets it to empty. */
-void kl_mcp__answer_clear(struct kl_mcp__answer *a);
+void kl_mcp__result_clear(struct kl_mcp__result *a);
 /* Appends a sentence to the result's note. */
-void kl_mcp__note(struct kl_mcp__answer *a, const char *fmt, ...) KL_PRINTF(2, 3);
+void kl_mcp__note(struct kl_mcp__result *a, const char *fmt, ...) KL_PRINTF(2, 3);
 /* Starts a table by writing `before`, the "columns" member and the start of the "rows" member. Returns KL_E_TOO_LARGE,
  * and writes nothing, if the column names do not fit. */
 enum kl_rc kl_mcp__begin_table(
-    struct kl_mcp__answer *a, const char *before, const struct kl_sink_col *cols, size_t n, struct kl_err *err);
+    struct kl_mcp__result *a, const char *before, const struct kl_sink_col *cols, size_t n, struct kl_err *err);
 /* Appends a row to the open table. Returns false if the result is full. */
-bool kl_mcp__add_row(struct kl_mcp__answer *a, const struct kl_val *vals);
-void kl_mcp__end_table(struct kl_mcp__answer *a); /* Closes the open table, if there is one. */
+bool kl_mcp__add_row(struct kl_mcp__result *a, const struct kl_val *vals);
+void kl_mcp__end_table(struct kl_mcp__result *a); /* Closes the open table, if there is one. */
 /* Adds the member `name` as an array of strings that takes at most `max_bytes`. `lines` is a sequence of NUL-terminated
  * strings. Returns false if some of them did not fit. */
-bool kl_mcp__add_lines(struct kl_mcp__answer *a, const char *name, struct kl_slice lines, size_t room);
+bool kl_mcp__add_lines(struct kl_mcp__result *a, const char *name, struct kl_slice lines, size_t max_bytes);
 /* Appends the result to `out` as the JSON object for structuredContent. */
-void kl_mcp__put_structured(const struct kl_mcp__answer *a, struct kl_buf *out);
+void kl_mcp__put_structured(const struct kl_mcp__result *a, struct kl_buf *out);
 /* Appends the text form of the result to `out`: the note, followed by the data in a <data> block. */
-void kl_mcp__put_text(const struct kl_mcp__answer *a, struct kl_buf *out);
+void kl_mcp__put_text(const struct kl_mcp__result *a, struct kl_buf *out);
 
 /* ==== call.c: the life cycle of a call, from its row in system.calls to its response ==== */
 /* Logs the call in system.calls, and then runs it unless c->rc already holds an error. */

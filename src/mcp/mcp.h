@@ -4,7 +4,7 @@
  * This library has no sockets and no sessions. The HTTP endpoint (net/mcp_route.c) authenticates the caller, fills in a
  * struct kl_mcp_request, and proceeds as follows:
  *
- *     kl_mcp_read --KL_MCP_ANSWERED--> send `out` with `status`
+ *     kl_mcp_read --KL_MCP_COMPLETE--> send `out` with `status`
  *          \--else--> kl_mcp_start --> done --> send `out` with `status`, or the failure in `rc`
  *
  * Revision 2026-07-28 and the three previous revisions are served at the same URL. Each request identifies its
@@ -15,8 +15,8 @@
 #include "live/live.h"
 
 #define KL_MCP_BODY_MAX ((size_t)1 << 20)
-#define KL_MCP_ANSWER_MAX 20000 /* maximum size of a response in bytes */
-#define KL_MCP_EVENTS_MAX 32768 /* maximum size in bytes of one batch of server-sent events */
+#define KL_MCP_RESPONSE_MAX 20000 /* maximum size of a response in bytes */
+#define KL_MCP_EVENTS_MAX 32768   /* maximum size in bytes of one batch of server-sent events */
 
 /* The state that all event loops of a server share. It is thread-safe. */
 struct kl_mcp;
@@ -50,7 +50,7 @@ struct kl_mcp_request {
     struct kl_loop *loop;
     struct kl_engine_loop *engine;
     struct kl_charge *charge;
-    bool passed_on; /* the request was forwarded by another node; see struct kl_exec */
+    bool forwarded; /* the request was forwarded by another node; see struct kl_exec */
     const struct kl_mcp_ops *ops;
     /* Outputs */
     int status;              /* the HTTP status; a response with status 202 has no body */
@@ -62,7 +62,7 @@ struct kl_mcp_request {
 
 /* The requirement that a node must meet before it can start a request. */
 enum kl_mcp_need {
-    KL_MCP_ANSWERED, /* none: the response is already complete */
+    KL_MCP_COMPLETE, /* none: the response is already complete */
     KL_MCP_READS,    /* the node must have applied everything that the cluster has committed */
     KL_MCP_WAITS,    /* like KL_MCP_READS, but the request may wait for a long time */
     KL_MCP_WRITES,   /* the node must be the leader */
@@ -77,6 +77,6 @@ void kl_mcp_start(struct kl_mcp_request *r);
 void kl_mcp_cancel(struct kl_mcp_request *r);
 /* Reports that the client did not receive the response, so that any topic message in it is released for redelivery.
  * Must be called on the event loop, during or after `done`. */
-void kl_mcp_unread(struct kl_mcp_request *r);
+void kl_mcp_undelivered(struct kl_mcp_request *r);
 
 #endif

@@ -35,9 +35,9 @@ void kl_mcp_free(struct kl_mcp *m) {
     }
 }
 
-static enum kl_mcp_need refuse(struct kl_mcp__call *c, int status, enum kl_mcp__error code, const char *message) {
+static enum kl_mcp_need reject(struct kl_mcp__call *c, int status, enum kl_mcp__error code, const char *message) {
     kl_mcp__put_error(c, status, code, message, KL_SLICE_NONE);
-    return KL_MCP_ANSWERED;
+    return KL_MCP_COMPLETE;
 }
 
 /* ---- methods ---- */
@@ -58,7 +58,7 @@ static enum kl_mcp_need initialize(struct kl_mcp__call *c) {
         is_earlier_version(version) ? version.ptr : "2025-11-25");
     put_capabilities(c);
     kl_mcp__end_result(c, -1);
-    return KL_MCP_ANSWERED;
+    return KL_MCP_COMPLETE;
 }
 
 static enum kl_mcp_need discover(struct kl_mcp__call *c) {
@@ -66,13 +66,13 @@ static enum kl_mcp_need discover(struct kl_mcp__call *c) {
     kl_buf_puts(c->r->out, "\"supportedVersions\":" VERSIONS ",");
     put_capabilities(c);
     kl_mcp__end_result(c, LISTS_TTL_MS);
-    return KL_MCP_ANSWERED;
+    return KL_MCP_COMPLETE;
 }
 
 static enum kl_mcp_need ping(struct kl_mcp__call *c) {
     kl_mcp__begin_result(c);
     kl_mcp__end_result(c, -1);
-    return KL_MCP_ANSWERED;
+    return KL_MCP_COMPLETE;
 }
 
 static enum kl_mcp_need list_tools(struct kl_mcp__call *c) {
@@ -81,7 +81,7 @@ static enum kl_mcp_need list_tools(struct kl_mcp__call *c) {
     kl_mcp__put_tools(c->r->session.agent->scopes, c->r->out);
     kl_buf_putc(c->r->out, ']');
     kl_mcp__end_result(c, LISTS_TTL_MS);
-    return KL_MCP_ANSWERED;
+    return KL_MCP_COMPLETE;
 }
 
 /* Checks that the token has one of the tool's scopes. Otherwise records the missing scope and returns KL_E_SCOPE. */
@@ -127,7 +127,7 @@ static enum kl_mcp_need list_templates(struct kl_mcp__call *c) {
                            "\"name\":\"live\",\"mimeType\":\"application/json\",\"description\":"
                            "\"The rows of a table or view, or its changes since a cursor\"}]");
     kl_mcp__end_result(c, LISTS_TTL_MS);
-    return KL_MCP_ANSWERED;
+    return KL_MCP_COMPLETE;
 }
 
 static enum kl_mcp_need read_resource(struct kl_mcp__call *c) {
@@ -145,11 +145,11 @@ static enum kl_mcp_need listen_to_resources(struct kl_mcp__call *c) {
     return KL_MCP_WAITS;
 }
 
-enum era { EARLIER = 1, CURRENT = 2 };
+enum revision { EARLIER = 1, CURRENT = 2 };
 static const struct method {
     const char *name;
-    unsigned eras;
-    const char *subject; /* the parameter that the Mcp-Name header repeats, or NULL */
+    unsigned revisions;
+    const char *name_param; /* the parameter that the Mcp-Name header repeats, or NULL */
     enum kl_mcp_need (*read)(struct kl_mcp__call *c);
 } methods[] = {
     {"initialize", EARLIER, NULL, initialize},
@@ -167,20 +167,20 @@ static const struct method {
 
 /* Returns whether a header is present and equals `value`. A value that is not plain ASCII is sent as =?base64?...?= and
  * is decoded first. */
-static bool header_says(struct kl_slice header, struct kl_slice value) {
+static bool header_matches(struct kl_slice header, struct kl_slice value) {
     const struct kl_slice prefix = KL_S("=?base64?");
     if (header.len < prefix.len + 2 || !kl_slice_starts_with(header, prefix) ||
         memcmp(header.ptr + header.len - 2, "?=", 2) != 0) {
         return header.ptr != NULL && kl_slice_eq(header, value);
     }
     struct kl_buf plain = {0};
-    bool says = kl_base64_decode(&plain, kl_slice(header.ptr + prefix.len, header.len - prefix.len - 2), false) &&
-                kl_slice_eq(kl_buf_view(&plain), value);
+    bool matches = kl_base64_decode(&plain, kl_slice(header.ptr + prefix.len, header.len - prefix.len - 2), false) &&
+                   kl_slice_eq(kl_buf_view(&plain), value);
     kl_buf_deinit(&plain);
-    return says;
+    return matches;
 }
 
-static void refuse_version(struct kl_mcp__call *c, struct kl_slice version) {
+static void reject_version(struct kl_mcp__call *c, struct kl_slice version) {
     struct kl_buf data = {0};
     kl_buf_puts(&data, "{\"supported\":" VERSIONS ",\"requested\":");
     kl_json_str(&data, kl_utf8_cut(version, 64));
@@ -201,19 +201,19 @@ static bool check_version(struct kl_mcp__call *c, struct kl_slice method) {
         return true;
     }
     if (version.ptr != NULL && !kl_slice_eq(version, r->version_header)) {
-        refuse(c, 400, KL_MCP__HEADER_MISMATCH, "the MCP-Protocol-Version header must match params._meta");
+        reject(c, 400, KL_MCP__HEADER_MISMATCH, "the MCP-Protocol-Version header must match params._meta");
         return false;
     }
     if (is_earlier_version(r->version_header)) {
         return true;
     }
     if (!kl_slice_eq_str(r->version_header, MODERN)) {
-        refuse_version(c, r->version_header);
+        reject_version(c, r->version_header);
         return false;
     }
     struct kl_slice capabilities = kl_mcp__member(meta, "io.modelcontextprotocol/clientCapabilities");
     if (version.ptr == NULL || capabilities.len == 0 || kl_json_kind(capabilities) != KL_JSON_OBJECT) {
-        refuse(c, 400, KL_MCP__INVALID_PARAMS,
+        reject(c, 400, KL_MCP__INVALID_PARAMS,
             "params._meta must contain io.modelcontextprotocol/protocolVersion and "
             "io.modelcontextprotocol/clientCapabilities");
         return false;
@@ -228,22 +228,22 @@ static enum kl_mcp_need dispatch(struct kl_mcp__call *c, struct kl_slice name) {
     const struct kl_mcp_request *r = c->r;
     const struct method *m = methods, *end = methods + KL_LEN(methods);
     if ((c->is_modern || r->method_header.ptr != NULL) && !kl_slice_eq(r->method_header, name)) {
-        return refuse(c, 400, KL_MCP__HEADER_MISMATCH, "the Mcp-Method header must match the method in the body");
+        return reject(c, 400, KL_MCP__HEADER_MISMATCH, "the Mcp-Method header must match the method in the body");
     }
-    while (m < end && !(kl_slice_eq_str(name, m->name) && m->eras & (c->is_modern ? CURRENT : EARLIER))) {
+    while (m < end && !(kl_slice_eq_str(name, m->name) && m->revisions & (c->is_modern ? CURRENT : EARLIER))) {
         m++;
     }
     if (m == end) {
-        return refuse(c, c->is_modern ? 404 : 200, KL_MCP__NO_METHOD, "Method not found");
+        return reject(c, c->is_modern ? 404 : 200, KL_MCP__NO_METHOD, "Method not found");
     }
-    if (m->subject != NULL) {
-        c->name = kl_json_text(c->params, m->subject, r->arena);
+    if (m->name_param != NULL) {
+        c->name = kl_json_text(c->params, m->name_param, r->arena);
         if (c->name.ptr == NULL || memchr(c->name.ptr, '\0', c->name.len) != NULL || !kl_utf8_valid(c->name)) {
-            return refuse(c, c->is_modern ? 400 : 200, KL_MCP__INVALID_PARAMS,
+            return reject(c, c->is_modern ? 400 : 200, KL_MCP__INVALID_PARAMS,
                 m->read == call_tool ? "params.name must be a string" : "params.uri must be a string");
         }
-        if ((c->is_modern || r->name_header.ptr != NULL) && !header_says(r->name_header, c->name)) {
-            return refuse(
+        if ((c->is_modern || r->name_header.ptr != NULL) && !header_matches(r->name_header, c->name)) {
+            return reject(
                 c, 400, KL_MCP__HEADER_MISMATCH, "the Mcp-Name header must match the name or URI in the body");
         }
     }
@@ -256,37 +256,37 @@ enum kl_mcp_need kl_mcp_read(struct kl_mcp_request *r) {
     struct kl_mcp__call *c = r->call = KL_ARENA_NEW(r->arena, struct kl_mcp__call);
     if (c == NULL) {
         r->rc = kl_mcp__no_memory(&r->err);
-        return KL_MCP_ANSWERED;
+        return KL_MCP_COMPLETE;
     }
     c->r = r;
     if (!kl_json_valid(r->body)) {
-        return refuse(c, 400, KL_MCP__PARSE_ERROR, "the request body is not valid JSON");
+        return reject(c, 400, KL_MCP__PARSE_ERROR, "the request body is not valid JSON");
     }
     if (kl_json_kind(r->body) != KL_JSON_OBJECT) {
-        return refuse(c, 400, KL_MCP__INVALID_REQUEST,
+        return reject(c, 400, KL_MCP__INVALID_REQUEST,
             "the request body must be a single JSON-RPC message; batches are not supported");
     }
     struct kl_slice id = kl_mcp__member(r->body, "id"), method = kl_json_text(r->body, "method", r->arena);
     enum kl_json_kind id_kind = id.len > 0 ? kl_json_kind(id) : KL_JSON_NONE;
     if (id.len > ID_MAX || (id.len > 0 && id_kind != KL_JSON_STRING && id_kind != KL_JSON_NUMBER)) {
-        return refuse(c, 400, KL_MCP__INVALID_REQUEST, "id must be a number or a string of at most 128 bytes");
+        return reject(c, 400, KL_MCP__INVALID_REQUEST, "id must be a number or a string of at most 128 bytes");
     }
     c->id = id;
     c->params = kl_mcp__member(r->body, "params");
     c->params = c->params.len > 0 ? c->params : KL_S("{}");
     if (!kl_mcp__is(kl_mcp__member(r->body, "jsonrpc"), "2.0") || method.ptr == NULL ||
         kl_json_kind(c->params) != KL_JSON_OBJECT) {
-        return refuse(c, 400, KL_MCP__INVALID_REQUEST,
+        return reject(c, 400, KL_MCP__INVALID_REQUEST,
             "a message must have jsonrpc \"2.0\" and a method, and params must be an object");
     }
     if (id.len > 0) {
-        return check_version(c, method) ? dispatch(c, method) : KL_MCP_ANSWERED;
+        return check_version(c, method) ? dispatch(c, method) : KL_MCP_COMPLETE;
     }
     if (!kl_slice_starts_with(method, KL_S("notifications/"))) {
-        return refuse(c, 400, KL_MCP__INVALID_REQUEST, "a request must have an id");
+        return reject(c, 400, KL_MCP__INVALID_REQUEST, "a request must have an id");
     }
     r->status = 202; /* notifications are ignored, because none of them affects a stateless server */
-    return KL_MCP_ANSWERED;
+    return KL_MCP_COMPLETE;
 }
 
 void kl_mcp_start(struct kl_mcp_request *r) { r->call->start(r->call); }

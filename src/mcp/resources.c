@@ -12,8 +12,8 @@
 #include <stdio.h>
 
 #define URI_MAX 256
-#define LIST_BYTES (KL_MCP_ANSWER_MAX - 2000)
-#define LISTENED_MAX 16     /* maximum number of resources in one subscriptions/listen request */
+#define LIST_BYTES (KL_MCP_RESPONSE_MAX - 2000)
+#define RESOURCES_MAX 16    /* maximum number of resources in one subscriptions/listen request */
 #define KEEP_ALIVE_MS 15000 /* keep-alive interval, because proxies close idle streams */
 #define SUBSCRIPTION_ID "\"_meta\":{\"io.modelcontextprotocol/subscriptionId\":%.*s}"
 
@@ -77,7 +77,7 @@ struct listener {
     struct resource {
         struct kl_slice uri;
         bool is_live, has_changed;
-    } resources[LISTENED_MAX];
+    } resources[RESOURCES_MAX];
     size_t n, n_live;
     bool has_begun; /* the acknowledgment has been sent */
     int64_t sent_ms;
@@ -153,7 +153,7 @@ static void send_events(struct listener *l) {
 
 /* Processes a live query message, whose subscription id is the index of its resource. The first message marks the
  * resource as live, and later ones mark it as changed. */
-static enum kl_rc take_message(struct listener *l, struct kl_slice message) {
+static enum kl_rc handle_message(struct listener *l, struct kl_slice message) {
     if (kl_mcp__is(kl_mcp__leading_member(message, "type"), "error")) {
         struct kl_slice text = kl_json_text(message, "message", l->c->r->arena);
         return kl_fail(&l->c->err, KL_E_EXEC, "%.*s", KL_FMT(text));
@@ -177,7 +177,7 @@ static void on_ready(void *ctx) {
     size_t bytes = 0;
     for (struct kl_frame *f; rc == KL_OK && (f = kl_live_client_take(l->c->client)) != NULL; kl_frame_unref(f)) {
         bytes += kl_frame_json(f).len;
-        rc = take_message(l, kl_frame_json(f));
+        rc = handle_message(l, kl_frame_json(f));
     }
     if (rc != KL_OK) {
         end_listener(l, rc);
@@ -207,9 +207,9 @@ static enum kl_rc add_resource(struct listener *l, struct kl_slice quoted) {
     struct kl_slice uri, since;
     struct kl_plan *plan;
     char id[24];
-    if (l->n == LISTENED_MAX || kl_json_kind(quoted) != KL_JSON_STRING) {
+    if (l->n == RESOURCES_MAX || kl_json_kind(quoted) != KL_JSON_STRING) {
         return kl_fail(
-            &c->err, KL_E_INVALID_INPUT, "resourceSubscriptions must contain at most %d URI strings", LISTENED_MAX);
+            &c->err, KL_E_INVALID_INPUT, "resourceSubscriptions must contain at most %d URI strings", RESOURCES_MAX);
     }
     KL_TRY(kl_json_unquote(quoted, c->r->arena, &uri, &c->err));
     KL_TRY(kl_mcp__read_uri(c, uri, &query.sql, &since));

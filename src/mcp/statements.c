@@ -14,8 +14,8 @@ static const char *plural(uint64_t n) { return n == 1 ? "" : "s"; }
 
 /* Completes the `query` tool. Adds notes on the row count, omitted rows, truncated values and slow execution. */
 static void on_queried(struct kl_mcp__call *c) {
-    struct kl_mcp__answer *a = &c->answer;
-    if (a->more) {
+    struct kl_mcp__result *a = &c->result;
+    if (a->has_more) {
         kl_mcp__note(a,
             "The first %zu row%s; there are more. To go on, use ORDER BY and raise OFFSET by %zu, or ask for fewer "
             "columns or rows.",
@@ -23,7 +23,7 @@ static void on_queried(struct kl_mcp__call *c) {
     } else {
         kl_mcp__note(a, "%zu row%s.", a->n_rows, plural(a->n_rows));
     }
-    if (a->cut) {
+    if (a->is_truncated) {
         kl_mcp__note(a, "Long values were cut: read on with substr(column, from).");
     }
     int64_t took_ms = kl_clock_mono_ms() - c->started_ms;
@@ -45,49 +45,50 @@ static void skip_message(struct kl_sink *s, uint64_t n, struct kl_slice message)
 /* Adds a row to the result unless the token's read budget is used up. A call that has committed cannot be rejected for
  * reading too many rows, so it must enforce the budget itself. */
 static void add_row_in_budget(struct kl_mcp__call *c, const struct kl_val *vals) {
-    c->answer.more |= c->answer.n_rows >= c->logged.reads_left;
-    kl_mcp__add_row(&c->answer, vals);
+    c->result.has_more |= c->result.n_rows >= c->logged.reads_left;
+    kl_mcp__add_row(&c->result, vals);
 }
 
 static enum kl_rc begin_returned(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct kl_mcp__call *c = call_of(s);
-    struct kl_mcp__answer *a = &c->answer;
-    a->more = a->more || kl_mcp__begin_table(a, c->n_tables > 0 ? ",{" : ",\"returning\":[{", cols, n, NULL) != KL_OK;
+    struct kl_mcp__result *a = &c->result;
+    a->has_more =
+        a->has_more || kl_mcp__begin_table(a, c->n_tables > 0 ? ",{" : ",\"returning\":[{", cols, n, NULL) != KL_OK;
     c->n_tables += a->in_table;
     return KL_OK;
 }
 
-static enum kl_rc take_returned(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
+static enum kl_rc on_returned_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
     add_row_in_budget(call_of(s), vals);
     return KL_OK;
 }
 
 static void end_returned(struct kl_sink *s, uint64_t n) {
     struct kl_mcp__call *c = call_of(s);
-    if (c->answer.in_table) {
-        kl_mcp__end_table(&c->answer);
-        kl_buf_putc(&c->answer.members, '}');
+    if (c->result.in_table) {
+        kl_mcp__end_table(&c->result);
+        kl_buf_putc(&c->result.members, '}');
     }
 }
 
 static void put_change_id(struct kl_mcp__call *c) {
     long long change = c->exec.change;
     if (change == 0) {
-        kl_buf_puts(&c->answer.members, ",\"change_id\":null");
+        kl_buf_puts(&c->result.members, ",\"change_id\":null");
         return;
     }
-    kl_buf_printf(&c->answer.members, ",\"change_id\":\"%lld\"", change);
-    kl_mcp__note(&c->answer, "To take this back, call undo with change_id \"%lld\".", change);
+    kl_buf_printf(&c->result.members, ",\"change_id\":\"%lld\"", change);
+    kl_mcp__note(&c->result, "To take this back, call undo with change_id \"%lld\".", change);
 }
 
 static void on_written(struct kl_mcp__call *c) {
-    struct kl_mcp__answer *a = &c->answer;
+    struct kl_mcp__result *a = &c->result;
     /* the count that system.calls records, which includes cascaded rows */
     unsigned long long n = c->logged.allowance.committed;
     kl_buf_printf(&a->members, "%s,\"rows\":%llu", c->n_tables > 0 ? "]" : "", n);
     kl_mcp__note(a, "Committed: %llu row%s changed.", n, plural(n));
     put_change_id(c);
-    if (a->more || a->cut) {
+    if (a->has_more || a->is_truncated) {
         kl_mcp__note(a, "Not all that it returned is shown: read the rest with query.");
     }
     kl_mcp__finish(c, KL_OK);
@@ -96,19 +97,19 @@ static void on_written(struct kl_mcp__call *c) {
 /* A single statement runs without an explicit transaction, so that it can write to a STREAM table, which explicit
  * transactions cannot. */
 void kl_mcp__write(struct kl_mcp__call *c) {
-    c->sink = (struct kl_sink){begin_returned, take_returned, end_returned, skip_message};
+    c->sink = (struct kl_sink){begin_returned, on_returned_row, end_returned, skip_message};
     c->exec.transaction = c->args.n_statements > 1;
     kl_mcp__execute(c, c->args.statements, c->args.n_statements, on_written);
 }
 
 static enum kl_rc begin_outcomes(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     KL_ASSERT(n > 2 && kl_slice_eq_str(cols[2].name, "outcome"));
-    return kl_mcp__begin_table(&call_of(s)->answer, ",", cols, n, err);
+    return kl_mcp__begin_table(&call_of(s)->result, ",", cols, n, err);
 }
 
 /* Counts the rows of an UNDO by outcome. Only skipped rows are added to the result, because the agent must decide what
  * to do about them and the other rows would crowd them out. */
-static enum kl_rc take_outcome(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
+static enum kl_rc on_outcome_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
     struct kl_mcp__call *c = call_of(s);
     if (kl_slice_eq_str(kl_val_slice(&vals[2]), "skipped")) {
         c->rows_skipped++;
@@ -120,12 +121,12 @@ static enum kl_rc take_outcome(struct kl_sink *s, const struct kl_val *vals, str
 }
 
 static void on_undone(struct kl_mcp__call *c) {
-    struct kl_mcp__answer *a = &c->answer;
+    struct kl_mcp__result *a = &c->result;
     unsigned long long n = c->rows_undone, skipped = c->rows_skipped;
     kl_buf_printf(&a->members, ",\"undone\":%llu,\"skipped\":%llu", n, skipped);
     kl_mcp__note(a, "%llu row%s taken back.", n, plural(n));
     if (skipped > 0) {
-        kl_mcp__note(a, "%llu left alone; %s below.", skipped, a->more ? "the first are" : "see");
+        kl_mcp__note(a, "%llu left alone; %s below.", skipped, a->has_more ? "the first are" : "see");
     }
     put_change_id(c);
     kl_mcp__finish(c, KL_OK);
@@ -140,15 +141,15 @@ void kl_mcp__undo(struct kl_mcp__call *c) {
         return;
     }
     kl_buf_printf(&sql, "UNDO %lld", (long long)change);
-    c->sink = (struct kl_sink){begin_outcomes, take_outcome, skip_end, skip_message};
+    c->sink = (struct kl_sink){begin_outcomes, on_outcome_row, skip_end, skip_message};
     kl_mcp__execute_text(c, &sql, NULL, 0, on_undone);
 }
 
 /* ---- define ---- */
 
 static void on_defined(struct kl_mcp__call *c) {
-    if (c->answer.note.len == 0) {
-        kl_mcp__note(&c->answer, "Done.");
+    if (c->result.note.len == 0) {
+        kl_mcp__note(&c->result, "Done.");
     }
     kl_mcp__finish(c, KL_OK);
 }
@@ -173,14 +174,14 @@ static const struct {
 /* Looks up the topic action, and checks that the call has all of its required arguments and no unsupported ones. */
 static enum kl_rc read_action(struct kl_mcp__call *c, enum action *ret) {
     const struct kl_mcp__arguments *args = &c->args;
-    unsigned given = (args->value.len > 0 ? VALUE : 0) | (args->key.len > 0 ? KEY : 0) |
-                     (args->group.len > 0 ? GROUP : 0) | (args->offset >= 0 ? OFFSET : 0) |
-                     (args->partition >= 0 ? PARTITION : 0) | (args->name.len > 0 ? NAME : 0) |
-                     (args->statement.sql.len > 0 ? SQL : 0);
+    unsigned present = (args->value.len > 0 ? VALUE : 0) | (args->key.len > 0 ? KEY : 0) |
+                       (args->group.len > 0 ? GROUP : 0) | (args->offset >= 0 ? OFFSET : 0) |
+                       (args->partition >= 0 ? PARTITION : 0) | (args->name.len > 0 ? NAME : 0) |
+                       (args->statement.sql.len > 0 ? SQL : 0);
     for (size_t i = 0; i < KL_LEN(actions); i++) {
         if (kl_slice_eq_str(args->action, actions[i].name)) {
             *ret = (enum action)i;
-            if ((given & ~actions[i].optional) != actions[i].required) {
+            if ((present & ~actions[i].optional) != actions[i].required) {
                 return kl_fail(
                     &c->err, KL_E_INVALID_INPUT, "action \"%s\" expects %s", actions[i].name, actions[i].usage);
             }
@@ -233,17 +234,17 @@ static void put_topic_statement(const struct kl_mcp__call *c, enum action action
 }
 
 static void on_topic_changed(struct kl_mcp__call *c) {
-    kl_mcp__answer_clear(&c->answer);
-    kl_mcp__note(&c->answer, "Done.");
+    kl_mcp__result_clear(&c->result);
+    kl_mcp__note(&c->result, "Done.");
     kl_mcp__finish(c, KL_OK);
 }
 
 static void on_received(struct kl_mcp__call *c) {
-    kl_mcp__note(&c->answer, c->answer.n_rows == 0
+    kl_mcp__note(&c->result, c->result.n_rows == 0
                                  ? "No message waits."
                                  : "When this message is dealt with, ack its partition and offset, or it comes again.");
-    if (c->answer.cut) {
-        kl_mcp__note(&c->answer, "Its payload was too long, and was cut.");
+    if (c->result.is_truncated) {
+        kl_mcp__note(&c->result, "Its payload was too long, and was cut.");
     }
     kl_mcp__finish(c, KL_OK);
 }
@@ -258,6 +259,6 @@ void kl_mcp__topic(struct kl_mcp__call *c) {
         return;
     }
     put_topic_statement(c, action, &sql);
-    c->answer.bytes_as_text = true;
+    c->result.bytes_as_text = true;
     kl_mcp__execute_text(c, &sql, NULL, 0, action == RECEIVE ? on_received : on_topic_changed);
 }

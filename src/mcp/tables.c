@@ -5,10 +5,10 @@
 #include "base/text.h"
 
 #define SAMPLE_ROWS 3
-#define SAMPLE_BYTES 200     /* maximum size of a value in a sample row */
-#define FOUND_BYTES 1000     /* maximum size of a value in a search result */
-#define COLUMNS_BYTES 1500   /* maximum size of one table's column list in the list of all tables */
-#define DEFINITION_ROOM 8000 /* maximum number of response bytes for a table's definition */
+#define SAMPLE_BYTES 200      /* maximum size of a value in a sample row */
+#define FOUND_BYTES 1000      /* maximum size of a value in a search result */
+#define COLUMNS_BYTES 1500    /* maximum size of one table's column list in the list of all tables */
+#define DEFINITION_BYTES 8000 /* maximum number of response bytes for a table's definition */
 #define SEARCH_LIMIT 10
 
 bool kl_mcp__is_listed(const struct kl_session *s, const struct kl_table *t) {
@@ -112,7 +112,7 @@ static const char *kind_of(const struct kl_table *t) {
 }
 
 /* Adds one table to the listing, with its name, kind, columns, supported search modes and comment. */
-static void add_table_row(struct kl_mcp__answer *a, const struct kl_table *t) {
+static void add_table_row(struct kl_mcp__result *a, const struct kl_table *t) {
     struct kl_buf columns = {0};
     uint16_t searched[KL_INDEX_COLS_MAX];
     bool has_text = searched_columns(t, searched) > 0, has_vector = false;
@@ -143,12 +143,12 @@ static void add_table_row(struct kl_mcp__answer *a, const struct kl_table *t) {
 static enum kl_rc list_tables(struct kl_mcp__call *c) {
     static const struct kl_sink_col cols[] = {{.name = KL_S("table")}, {.name = KL_S("kind")},
         {.name = KL_S("columns")}, {.name = KL_S("search")}, {.name = KL_S("comment")}};
-    struct kl_mcp__answer *a = &c->answer;
+    struct kl_mcp__result *a = &c->result;
     KL_TRY(kl_mcp__begin_table(a, ",", cols, KL_LEN(cols), &c->err));
     struct kl_cat *cat = kl_catalog_acquire(kl_engine_catalog(c->r->mcp->engine));
     a->cell_max = COLUMNS_BYTES;
     for (int is_own = 1; is_own >= 0; is_own--) {
-        for (size_t i = 0; i < kl_cat_n_tables(cat) && !a->more; i++) {
+        for (size_t i = 0; i < kl_cat_n_tables(cat) && !a->has_more; i++) {
             const struct kl_table *t = kl_cat_table_at(cat, i);
             if (kl_slice_ieq_str(c->session.ns, t->ns) == is_own && kl_mcp__is_listed(&c->session, t)) {
                 add_table_row(a, t);
@@ -161,10 +161,10 @@ static enum kl_rc list_tables(struct kl_mcp__call *c) {
         "%zu table%s. Names without a namespace are in %.*s. A private table has only this user's rows; others read "
         "shared ones too.",
         a->n_rows, a->n_rows == 1 ? "" : "s", KL_FMT(c->session.ns));
-    if (a->more) {
+    if (a->has_more) {
         kl_mcp__note(a, "There are more: query information_schema.tables for their names.");
     }
-    c->is_described = true;
+    c->is_metadata = true;
     return KL_OK;
 }
 
@@ -246,13 +246,13 @@ static void describe_table(struct kl_mcp__call *c, struct kl_table *t, struct kl
     struct kl_cat *cat = kl_catalog_acquire(kl_engine_catalog(c->r->mcp->engine));
     put_definition(&lines, cat, t);
     kl_cat_release(cat);
-    kl_mcp__note(&c->answer, "%.*s (%s): its definition, and up to %d rows as examples.", KL_FMT(t->qualified),
+    kl_mcp__note(&c->result, "%.*s (%s): its definition, and up to %d rows as examples.", KL_FMT(t->qualified),
         kind_of(t), SAMPLE_ROWS);
-    if (!kl_mcp__add_lines(&c->answer, "definition", kl_buf_view(&lines), DEFINITION_ROOM)) {
-        kl_mcp__note(&c->answer, "The definition is longer: query information_schema.columns for the rest.");
+    if (!kl_mcp__add_lines(&c->result, "definition", kl_buf_view(&lines), DEFINITION_BYTES)) {
+        kl_mcp__note(&c->result, "The definition is longer: query information_schema.columns for the rest.");
     }
     kl_buf_deinit(&lines);
-    c->answer.cell_max = SAMPLE_BYTES;
+    c->result.cell_max = SAMPLE_BYTES;
     put_select(sql, t, true);
     kl_buf_printf(sql, " LIMIT %d", SAMPLE_ROWS);
 }
@@ -356,14 +356,14 @@ static enum kl_rc put_search(struct kl_mcp__call *c, const struct kl_table *t, s
 }
 
 static void on_searched(struct kl_mcp__call *c) {
-    struct kl_mcp__answer *a = &c->answer;
+    struct kl_mcp__result *a = &c->result;
     if (a->n_rows == 0) {
         kl_mcp__note(a, "Nothing was found. Try other words, or query with ILIKE for parts of words.");
     } else {
         kl_mcp__note(a, "%zu row%s, the best first.", a->n_rows, a->n_rows == 1 ? "" : "s");
     }
-    if (a->more || a->cut) {
-        kl_mcp__note(a, "%s: read on with query.", a->more ? "More did not fit" : "Long values were cut");
+    if (a->has_more || a->is_truncated) {
+        kl_mcp__note(a, "%s: read on with query.", a->has_more ? "More did not fit" : "Long values were cut");
     }
     kl_mcp__finish(c, KL_OK);
 }
@@ -386,6 +386,6 @@ void kl_mcp__search(struct kl_mcp__call *c) {
     struct kl_val params[] = {kl_val_text(args->text), kl_val_text(args->vector)};
     params[0].flags = params[1].flags = KL_VAL_UNKNOWN;
     size_t first = args->text.len > 0 ? 0 : 1, end = args->vector.len > 0 ? 2 : 1;
-    c->answer.cell_max = FOUND_BYTES;
+    c->result.cell_max = FOUND_BYTES;
     kl_mcp__execute_text(c, &sql, params + first, end - first, on_searched);
 }

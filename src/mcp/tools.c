@@ -23,15 +23,16 @@ enum kind {
 struct kl_mcp__parameter {
     const char *name; /* the argument name; NULL terminates a parameter list */
     enum kind kind;
-    size_t at; /* offset of the target field in struct kl_mcp__arguments, or in struct kl_exec_part for STATEMENTS */
+    size_t
+        offset; /* offset of the target field in struct kl_mcp__arguments, or in struct kl_exec_part for STATEMENTS */
     bool is_required;
-    size_t most; /* maximum length in bytes (TEXT, STATEMENT) or maximum value (WHOLE); 0 for no limit */
+    size_t max; /* maximum length in bytes (TEXT, STATEMENT) or maximum value (WHOLE); 0 for no limit */
     const char *description;
 };
 #define AT(field) offsetof(struct kl_mcp__arguments, field)
 #define PARAMETERS(...) ((const struct kl_mcp__parameter[]){__VA_ARGS__, {0}})
-#define ONLY_READS "{\"readOnlyHint\":true}"
-#define CHANGES "{\"openWorldHint\":false}"
+#define READ_ONLY_ANNOTATIONS "{\"readOnlyHint\":true}"
+#define WRITE_ANNOTATIONS "{\"openWorldHint\":false}"
 
 static const struct kl_mcp__parameter statement_parameters[] = {
     {"sql", STATEMENT, offsetof(struct kl_exec_part, sql), true, 0, NULL}, {"params", PARAMS, 0, false, 0, NULL}, {0}};
@@ -41,29 +42,29 @@ static const struct kl_mcp__tool tools[] = {
     {"schema", KL_AGENT_READ, KL_MCP_READS, kl_mcp__schema,
         "List this user's tables with their columns. With table: its defaults, constraints, indexes and 3 example "
         "rows. Call this first.",
-        ONLY_READS, PARAMETERS({"table", TEXT, AT(table), false, NAME_MAX_BYTES, NULL})},
+        READ_ONLY_ANNOTATIONS, PARAMETERS({"table", TEXT, AT(table), false, NAME_MAX_BYTES, NULL})},
     {"query", KL_AGENT_READ, KL_MCP_READS, kl_mcp__query,
         "Run one SELECT (PostgreSQL dialect). Private tables hold only this user's rows: no filter by user is needed. "
         "At most 100 rows.",
-        ONLY_READS,
+        READ_ONLY_ANNOTATIONS,
         PARAMETERS({"sql", STATEMENT, AT(statement.sql), true, 0, NULL},
             {"params", PARAMS, AT(statement), false, 0, "Values of $1, $2, ..."})},
     {"search", KL_AGENT_READ, KL_MCP_READS, kl_mcp__search,
-        "Find a table's rows by words, by an embedding, or both. Best first.", ONLY_READS,
+        "Find a table's rows by words, by an embedding, or both. Best first.", READ_ONLY_ANNOTATIONS,
         PARAMETERS({"table", TEXT, AT(table), true, NAME_MAX_BYTES, NULL},
             {"text", CONTENT, AT(text), false, 0, "Words or a question"},
             {"vector", VECTOR, AT(vector), false, 0, NULL},
             {"limit", WHOLE, AT(limit), false, KL_MCP__ROWS_MAX, "Default 10"})},
     {"write", KL_AGENT_WRITE | KL_AGENT_WRITE_SHARED, KL_MCP_WRITES, kl_mcp__write,
         "Run INSERT, UPDATE and DELETE statements as one transaction. RETURNING works. Returns a change_id for undo.",
-        CHANGES,
+        WRITE_ANNOTATIONS,
         PARAMETERS({"statements", STATEMENTS, 0, true, 0, NULL},
             {"reason", TEXT, AT(reason), true, KL_REASON_MAX, "Why, in one sentence that the user will read"})},
     {"undo", KL_AGENT_WRITE | KL_AGENT_WRITE_SHARED, KL_MCP_WRITES, kl_mcp__undo,
-        "Revert one of your writes. Rows that have changed since are listed and skipped.", CHANGES,
+        "Revert one of your writes. Rows that have changed since are listed and skipped.", WRITE_ANNOTATIONS,
         PARAMETERS({"change_id", TEXT, AT(change_id), true, NAME_MAX_BYTES, NULL})},
     {"watch", KL_AGENT_READ, KL_MCP_WAITS, kl_mcp__watch,
-        "Wait until the result of a SELECT changes. Returns the changed rows and a cursor.", ONLY_READS,
+        "Wait until the result of a SELECT changes. Returns the changed rows and a cursor.", READ_ONLY_ANNOTATIONS,
         PARAMETERS({"sql", STATEMENT, AT(statement.sql), true, 0, NULL},
             {"params", PARAMS, AT(statement), false, 0, NULL},
             {"since", TEXT, AT(since), false, NAME_MAX_BYTES,
@@ -72,11 +73,11 @@ static const struct kl_mcp__tool tools[] = {
     {"define", KL_AGENT_DEFINE, KL_MCP_WRITES, kl_mcp__define,
         "Run one CREATE TABLE, CREATE INDEX, CREATE VIEW or ALTER TABLE ADD COLUMN. A table created WITH (TYPE = "
         "'USER') gives each user private rows. Cannot be undone.",
-        CHANGES, PARAMETERS({"sql", STATEMENT, AT(statement.sql), true, 0, NULL})},
+        WRITE_ANNOTATIONS, PARAMETERS({"sql", STATEMENT, AT(statement.sql), true, 0, NULL})},
     {"topic", KL_AGENT_TOPIC, KL_MCP_WRITES, kl_mcp__topic,
         "Send a message to a topic, receive the next one, or ack a received one by its partition and offset. "
         "add_query makes a SELECT send one whenever its result changes, also while you are away.",
-        CHANGES,
+        WRITE_ANNOTATIONS,
         PARAMETERS({"action", TEXT, AT(action), true, NAME_MAX_BYTES, "send, receive, ack, add_query or drop_query"},
             {"topic", TEXT, AT(topic), true, NAME_MAX_BYTES, NULL}, {"value", CONTENT, AT(value), false, 0, NULL},
             {"key", CONTENT, AT(key), false, 0, NULL},
@@ -114,8 +115,8 @@ static void put_schema(const struct kl_mcp__parameter *parameters, struct kl_buf
         if (p->kind == STATEMENTS) {
             put_schema(statement_parameters, out);
         }
-        if (p->kind == WHOLE && p->most > 0) {
-            kl_buf_printf(out, ",\"maximum\":%zu", p->most);
+        if (p->kind == WHOLE && p->max > 0) {
+            kl_buf_printf(out, ",\"maximum\":%zu", p->max);
         }
         if (p->description != NULL) {
             kl_buf_printf(out, ",\"description\":\"%s\"", p->description);
@@ -195,8 +196,8 @@ static enum kl_rc read_text(
     if (text.len > 0 && (memchr(text.ptr, '\0', text.len) != NULL || !kl_utf8_valid(text))) {
         return kl_fail(&c->err, KL_E_INVALID_INPUT, "%s must be UTF-8 without \\u0000", p->name);
     }
-    if (p->most > 0 && text.len > p->most) {
-        return kl_fail(&c->err, KL_E_INVALID_INPUT, "%s exceeds the limit of %zu bytes", p->name, p->most);
+    if (p->max > 0 && text.len > p->max) {
+        return kl_fail(&c->err, KL_E_INVALID_INPUT, "%s exceeds the limit of %zu bytes", p->name, p->max);
     }
     if (p->is_required && kl_slice_trim(text).len == 0) {
         return kl_fail(&c->err, KL_E_INVALID_INPUT, "%s must not be empty", p->name);
@@ -276,8 +277,8 @@ static enum kl_rc read_whole(
     if (!parse_whole(json, ret) || *ret < 0) {
         return kl_fail(&c->err, KL_E_INVALID_INPUT, "%s must be a non-negative integer", p->name);
     }
-    if (p->most != 0 && (size_t)*ret > p->most) {
-        return kl_fail(&c->err, KL_E_INVALID_INPUT, "%s must be at most %zu", p->name, p->most);
+    if (p->max != 0 && (size_t)*ret > p->max) {
+        return kl_fail(&c->err, KL_E_INVALID_INPUT, "%s must be at most %zu", p->name, p->max);
     }
     return KL_OK;
 }
@@ -310,8 +311,8 @@ static enum kl_rc read_value(
 }
 
 static enum kl_rc hint_parameters(struct kl_mcp__call *c, const struct kl_mcp__parameter *parameters) {
-    char room[sizeof c->err.hint];
-    struct kl_buf names = kl_buf_on(room, sizeof room);
+    char storage[sizeof c->err.hint];
+    struct kl_buf names = kl_buf_on(storage, sizeof storage);
     for (const struct kl_mcp__parameter *p = parameters; p->name != NULL; p++) {
         kl_buf_printf(&names, "%s%s%s", p > parameters ? ", " : "", p->name, p->is_required ? "" : "?");
     }
@@ -325,7 +326,7 @@ static enum kl_rc read_object(
     struct kl_mcp__call *c, const struct kl_mcp__parameter *parameters, struct kl_slice json, void *ret) {
     struct kl_json_walk walk;
     struct kl_slice key, value;
-    unsigned given = 0;
+    unsigned present = 0;
     if (!kl_json_walk(&walk, json, true)) {
         kl_fail(&c->err, KL_E_INVALID_INPUT, "expected a JSON object");
         return hint_parameters(c, parameters);
@@ -343,12 +344,12 @@ static enum kl_rc read_object(
             KL_TRY(unwrap_string(c, &value));
         }
         if (kl_json_kind(value) != KL_JSON_NULL) {
-            KL_TRY(read_value(c, p, value, (char *)ret + p->at));
-            given |= 1u << (p - parameters);
+            KL_TRY(read_value(c, p, value, (char *)ret + p->offset));
+            present |= 1u << (p - parameters);
         }
     }
     for (const struct kl_mcp__parameter *p = parameters; p->name != NULL; p++) {
-        if (p->is_required && !(given & 1u << (p - parameters))) {
+        if (p->is_required && !(present & 1u << (p - parameters))) {
             kl_fail(&c->err, KL_E_INVALID_INPUT, "%s is missing", p->name);
             return hint_parameters(c, parameters);
         }

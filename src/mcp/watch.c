@@ -34,8 +34,8 @@ struct watch {
     size_t n_cols;
     bool has_key;
     int64_t since, seq; /* the _seq of the agent's cursor (-1 to start now), and the _seq that the response reaches */
-    uint64_t known, digest;
-    bool has_known, has_digest;
+    uint64_t known_digest, digest;
+    bool has_known_digest, has_digest;
     bool is_loading; /* the batches of a complete result are still arriving */
     bool is_reset;
     bool seeks_end; /* a complete result was too large, so only its final cursor is still needed */
@@ -45,9 +45,9 @@ struct watch {
 
 /* ---- the live query client ---- */
 
-static bool count_waiting(struct kl_mcp *m, struct kl_slice user, int more) {
+static bool count_waiting(struct kl_mcp *m, struct kl_slice user, int delta) {
     pthread_mutex_lock(&m->lock);
-    intptr_t n = (intptr_t)kl_map_get(&m->waiting, user) + more;
+    intptr_t n = (intptr_t)kl_map_get(&m->waiting, user) + delta;
     if (n == 0) {
         kl_map_del(&m->waiting, user);
     } else if (n <= WAITING_MAX) {
@@ -71,7 +71,7 @@ enum kl_rc kl_mcp__open_client(struct kl_mcp__call *c, void *ctx, void (*ready)(
 
 void kl_mcp__close_client(struct kl_mcp__call *c) {
     if (c->client != NULL) {
-        kl_loop_take_back(c->r->loop, &c->tick);
+        kl_loop_cancel(c->r->loop, &c->tick);
         kl_live_client_close(c->client);
         c->client = NULL;
         count_waiting(c->r->mcp, c->session.user, -1);
@@ -185,7 +185,7 @@ static bool add_row(struct watch *w, const char *change, struct kl_slice row) {
     struct kl_val vals[KL_MCP__COLUMNS_MAX];
     struct kl_json_walk walk;
     struct kl_slice key, value;
-    if (w->c->answer.more) {
+    if (w->c->result.has_more) {
         return false;
     }
     struct kl_arena_mark mark = kl_arena_mark(arena);
@@ -200,34 +200,34 @@ static bool add_row(struct watch *w, const char *change, struct kl_slice row) {
             }
         }
     }
-    bool fits = kl_mcp__add_row(&w->c->answer, vals);
+    bool fits = kl_mcp__add_row(&w->c->result, vals);
     kl_arena_rewind(arena, mark);
     return fits;
 }
 
 /* Processes a JSON array of rows. `sign` is 1 for rows that enter the query's result and -1 for rows that leave it. The
  * rows are reported with the label `change`; if it is NULL, they only update the digest. */
-static void take_rows(struct watch *w, struct kl_slice rows, int sign, const char *change) {
+static void process_rows(struct watch *w, struct kl_slice rows, int sign, const char *change) {
     struct kl_json_walk walk;
     struct kl_slice key, row;
     for (bool any = rows.len > 0 && kl_json_walk(&walk, rows, false); any && kl_json_next(&walk, &key, &row);) {
         int64_t seq = w->by_row ? seq_of(kl_json_member(row, KL_S("_seq"))) : 0;
         w->digest += (uint64_t)sign * XXH3_64bits(row.ptr, row.len);
-        bool is_told = w->is_stream && sign > 0 && seq <= w->since;
-        if (change != NULL && !is_told && add_row(w, change, row)) {
+        bool is_already_reported = w->is_stream && sign > 0 && seq <= w->since;
+        if (change != NULL && !is_already_reported && add_row(w, change, row)) {
             w->seq = KL_MAX(w->seq, seq);
         }
     }
 }
 
-static enum kl_rc begin_answer(struct watch *w) {
-    kl_mcp__answer_clear(&w->c->answer);
-    return kl_mcp__begin_table(&w->c->answer, ",", w->cols, w->n_cols, &w->c->err);
+static enum kl_rc begin_result(struct watch *w) {
+    kl_mcp__result_clear(&w->c->result);
+    return kl_mcp__begin_table(&w->c->result, ",", w->cols, w->n_cols, &w->c->err);
 }
 
 /* Reads the result columns from the schema in a subscription acknowledgment, and starts a new result. Skips hidden
  * columns, and the _seq and _deleted columns that a row-by-row query adds. */
-static enum kl_rc take_schema(struct watch *w, struct kl_slice schema) {
+static enum kl_rc process_schema(struct watch *w, struct kl_slice schema) {
     struct kl_json_walk walk;
     struct kl_slice key, column;
     w->cols[0].name = KL_S("_change");
@@ -250,47 +250,47 @@ static enum kl_rc take_schema(struct watch *w, struct kl_slice schema) {
         w->has_key |= flags.len > 0 && kl_json_has(flags, KL_S("pk"));
         w->cols[w->n_cols++] = col;
     }
-    return begin_answer(w);
+    return begin_result(w);
 }
 
 /* ---- messages ---- */
 
 static bool is_pageable(const struct watch *w) { return w->by_row && !w->is_reset; }
 
-static void take_position(struct watch *w, struct kl_slice message) {
-    if (!w->c->answer.more || !is_pageable(w)) {
+static void update_position(struct watch *w, struct kl_slice message) {
+    if (!w->c->result.has_more || !is_pageable(w)) {
         w->seq = KL_MAX(w->seq, seq_of(kl_mcp__member(kl_mcp__member(message, "batch_control"), "last_seq_id")));
     }
 }
 
 /* Processes a subscription acknowledgment. A repeated acknowledgment means that the columns have changed, or that the
  * whole result will be sent again. */
-static enum kl_rc take_acknowledgement(struct watch *w, struct kl_slice message) {
+static enum kl_rc process_acknowledgment(struct watch *w, struct kl_slice message) {
     bool is_first = w->n_cols == 0, resyncs = kl_slice_eq_str(kl_mcp__member(message, "resync"), "true");
     if (w->by_row && !is_first && !resyncs) {
         return kl_fail(
             &w->c->err, KL_E_CONFLICT, "the table was altered; read it again with the query tool, then call watch");
     }
-    KL_TRY(take_schema(w, kl_mcp__member(message, "schema")));
+    KL_TRY(process_schema(w, kl_mcp__member(message, "schema")));
     bool is_whole = !w->by_row || resyncs || w->since == 0;
     w->is_reset = is_whole && !(w->is_stream && w->since > 0);
     w->is_loading = w->has_digest = w->is_reset;
     w->digest = 0;
     w->seq = w->is_reset ? 0 : KL_MAX(w->since, (int64_t)0);
-    take_position(w, message);
+    update_position(w, message);
     return KL_OK;
 }
 
 /* Processes a batch of initial rows. After the last batch of a complete result, compares its digest with the agent's,
  * and discards the rows if they are unchanged. */
-static enum kl_rc take_batch(struct watch *w, struct kl_slice message) {
-    take_rows(w, kl_mcp__member(message, "rows"), 1, "put");
-    take_position(w, message);
+static enum kl_rc process_batch(struct watch *w, struct kl_slice message) {
+    process_rows(w, kl_mcp__member(message, "rows"), 1, "put");
+    update_position(w, message);
     if (!w->is_loading) {
         return KL_OK;
     }
     if (kl_slice_eq_str(kl_mcp__member(kl_mcp__member(message, "batch_control"), "has_more"), "true")) {
-        if (w->by_row && w->c->answer.more) { /* stop loading rows, because the table may be huge */
+        if (w->by_row && w->c->result.has_more) { /* stop loading rows, because the table may be huge */
             w->seeks_end = true;
             w->has_digest = false;
             kl_live_unsubscribe(w->c->client, KL_S("watch"));
@@ -299,27 +299,30 @@ static enum kl_rc take_batch(struct watch *w, struct kl_slice message) {
         return KL_OK;
     }
     w->is_loading = false;
-    if (w->since < 0 && !w->by_row && !w->has_known) { /* without a cursor, the initial result is the baseline */
-        w->known = w->digest;
-        w->has_known = true;
+    if (w->since < 0 && !w->by_row && !w->has_known_digest) { /* without a cursor, the initial result is the baseline */
+        w->known_digest = w->digest;
+        w->has_known_digest = true;
     }
-    w->is_reset = !w->has_known || w->known != w->digest;
-    return w->is_reset ? KL_OK : begin_answer(w);
+    w->is_reset = !w->has_known_digest || w->known_digest != w->digest;
+    return w->is_reset ? KL_OK : begin_result(w);
 }
 
 /* Processes a change message. An update of a row without a key is reported as a deletion of the old row followed by the
  * new row. */
-static void take_change(struct watch *w, struct kl_slice message) {
+static void process_change(struct watch *w, struct kl_slice message) {
     bool deletes = kl_mcp__is(kl_mcp__leading_member(message, "change_type"), "delete");
-    take_rows(w, kl_mcp__member(message, "old_values"), -1, deletes || (!w->by_row && !w->has_key) ? "delete" : NULL);
-    take_rows(w, kl_mcp__member(message, "rows"), 1, "put");
+    process_rows(
+        w, kl_mcp__member(message, "old_values"), -1, deletes || (!w->by_row && !w->has_key) ? "delete" : NULL);
+    process_rows(w, kl_mcp__member(message, "rows"), 1, "put");
     w->has_digest = !w->by_row; /* for a row-by-row query, old_values does not contain complete rows */
 }
 
-static bool has_news(const struct watch *w) { return w->is_reset || w->c->answer.n_rows > 0 || w->c->answer.more; }
+static bool has_changes(const struct watch *w) {
+    return w->is_reset || w->c->result.n_rows > 0 || w->c->result.has_more;
+}
 
 /* Processes one live query message. Returns KL_E_END when the response is complete. */
-static enum kl_rc take_message(struct watch *w, struct kl_slice message) {
+static enum kl_rc process_message(struct watch *w, struct kl_slice message) {
     struct kl_slice type = kl_mcp__leading_member(message, "type");
     if (w->by_row && message.len > MESSAGE_MAX) {
         return kl_fail(
@@ -331,31 +334,31 @@ static enum kl_rc take_message(struct watch *w, struct kl_slice message) {
     }
     if (kl_mcp__is(type, "synced")) {
         w->syncs--;
-        return w->syncs == 0 && (has_news(w) || kl_clock_mono_ms() >= w->until_ms) ? KL_E_END : KL_OK;
+        return w->syncs == 0 && (has_changes(w) || kl_clock_mono_ms() >= w->until_ms) ? KL_E_END : KL_OK;
     }
-    bool is_acknowledgement = kl_mcp__is(type, "subscription_ack");
+    bool is_acknowledgment = kl_mcp__is(type, "subscription_ack");
     if (w->seeks_end) {
-        if (is_acknowledgement && kl_mcp__is(kl_mcp__member(message, "subscription_id"), "end")) {
-            take_position(w, message);
+        if (is_acknowledgment && kl_mcp__is(kl_mcp__member(message, "subscription_id"), "end")) {
+            update_position(w, message);
             return KL_E_END;
         }
         return KL_OK;
     }
-    if (is_acknowledgement) {
-        KL_TRY(take_acknowledgement(w, message));
+    if (is_acknowledgment) {
+        KL_TRY(process_acknowledgment(w, message));
     } else if (kl_mcp__is(type, "change")) {
-        take_change(w, message);
+        process_change(w, message);
     } else {
-        KL_TRY(take_batch(w, message));
+        KL_TRY(process_batch(w, message));
     }
-    return w->c->answer.more && is_pageable(w) ? KL_E_END : KL_OK;
+    return w->c->result.has_more && is_pageable(w) ? KL_E_END : KL_OK;
 }
 
 /* ---- the response ---- */
 
 /* Completes the result by adding the new cursor and the notes that explain the rows. */
 static void put_outcome(struct watch *w) {
-    struct kl_mcp__answer *a = &w->c->answer;
+    struct kl_mcp__result *a = &w->c->result;
     char cursor[48];
     int len = snprintf(cursor, sizeof cursor, "%lld", (long long)KL_MAX(w->seq, (int64_t)1));
     if (w->has_digest) {
@@ -365,16 +368,16 @@ static void put_outcome(struct watch *w) {
     kl_buf_printf(&a->members, ",\"cursor\":\"%s\"%s", cursor, w->is_reset ? ",\"reset\":true" : "");
     if (w->is_reset) {
         kl_mcp__note(a, "This is the whole result now, in place of the one you had.");
-    } else if (!has_news(w)) {
+    } else if (!has_changes(w)) {
         kl_mcp__note(a, "No change.");
     } else {
         kl_mcp__note(a, "%zu change%s, in order: put is a new or changed row, delete one that left the result.",
             a->n_rows, a->n_rows == 1 ? "" : "s");
     }
-    if (a->more) {
+    if (a->has_more) {
         kl_mcp__note(a, is_pageable(w) ? "More are waiting." : "Not all of it fits: read the result with query.");
     }
-    if (a->cut) {
+    if (a->is_truncated) {
         kl_mcp__note(a, "Long values were cut: read them with query.");
     }
     kl_mcp__note(a, "Go on with since \"%s\".", cursor);
@@ -393,7 +396,7 @@ static void end_watch(struct watch *w, enum kl_rc rc) {
     kl_mcp__finish(c, rc);
 }
 
-static void ask_sync(struct watch *w) {
+static void request_sync(struct watch *w) {
     if (w->syncs == 0) {
         kl_live_client_sync(w->c->client, ++w->syncs);
     }
@@ -408,15 +411,15 @@ static void on_ready(void *ctx) {
     size_t bytes = 0;
     for (struct kl_frame *f; rc == KL_OK && (f = kl_live_client_take(client)) != NULL; kl_frame_unref(f)) {
         bytes += kl_frame_json(f).len;
-        rc = take_message(w, kl_frame_json(f));
+        rc = process_message(w, kl_frame_json(f));
     }
     if (rc != KL_OK) {
         end_watch(w, rc);
         return;
     }
     kl_live_client_sent(client, bytes);
-    if (has_news(w)) {
-        ask_sync(w);
+    if (has_changes(w)) {
+        request_sync(w);
     }
 }
 
@@ -437,7 +440,7 @@ static void on_tick(struct kl_task *t) {
     }
     int64_t left_ms = w->until_ms - now_ms;
     if (left_ms <= 0) {
-        ask_sync(w);
+        request_sync(w);
     }
     kl_loop_post_later(c->r->loop, &c->tick, left_ms > 0 && left_ms < KL_MCP__TICK_MS ? left_ms : KL_MCP__TICK_MS);
 }
@@ -451,9 +454,9 @@ static enum kl_rc read_cursor(struct watch *w, struct kl_slice text) {
     bool is_valid = kl_parse_i64(seq, &w->since) && w->since >= 0 && (dot == NULL || text.len - seq.len == 17);
     for (size_t i = seq.len + 1; is_valid && i < text.len; i++) {
         is_valid = kl_hex_value(text.ptr[i]) >= 0;
-        w->known = w->known << 4 | (uint64_t)(kl_hex_value(text.ptr[i]) & 15);
+        w->known_digest = w->known_digest << 4 | (uint64_t)(kl_hex_value(text.ptr[i]) & 15);
     }
-    w->has_known = dot != NULL;
+    w->has_known_digest = dot != NULL;
     w->since = text.len > 0 ? w->since : -1;
     if (!is_valid && text.len > 0) {
         return kl_fail(&w->c->err, KL_E_INVALID_INPUT, "since must be the cursor from an earlier response, or \"0\"");

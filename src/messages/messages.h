@@ -21,7 +21,7 @@
 /* An optional non-negative integer in a message. */
 struct kl_msg_whole {
     int64_t value; /* the value, which is never negative */
-    bool given;
+    bool present;
     bool from_text; /* the value was sent as a string; a JSON number may have been rounded to a double */
 };
 /* The SQL parameter values of a request. When they are parsed, strings become text with KL_VAL_UNKNOWN, and also with

@@ -25,8 +25,8 @@ enum kind { NONE, CLOSED, ALIAS, TEXT, BOOL, WHOLE, PARAMS, OBJECT, LIST, JSON }
 struct field {
     struct kl_slice name;
     uint8_t kind, presence;
-    uint16_t at;                               /* offset of the field in the message struct */
-    uint16_t count_at;                         /* for LIST, offset of the element count in the message struct */
+    uint16_t offset;                           /* offset of the field in the message struct */
+    uint16_t count_offset;                     /* for LIST, offset of the element count in the message struct */
     uint32_t max;                              /* for TEXT, maximum length in bytes; 0 for no limit */
     const struct kl_msg_shape *(*shape)(void); /* for OBJECT and LIST, returns the shape of the nested type */
     const char *alias_of;
@@ -48,7 +48,7 @@ struct kl_msg_shape {
     static const struct kl_msg_shape shape = {sizeof(self), fields};                                                   \
     return &shape;                                                                                                     \
     }
-#define FIELD(k, field, p) .name = KL_S(#field), .kind = k, .presence = p, .at = offsetof(self, field)
+#define FIELD(k, field, p) .name = KL_S(#field), .kind = k, .presence = p, .offset = offsetof(self, field)
 #define KL_CLOSED() {.kind = CLOSED},
 #define KL_ALIAS(alias, field) {.name = KL_S(#alias), .kind = ALIAS, .alias_of = #field},
 #define KL_TEXT(name, presence, doc) {FIELD(TEXT, name, presence)},
@@ -59,7 +59,7 @@ struct kl_msg_shape {
 #define KL_JSON(name, presence, typescript, doc) {FIELD(JSON, name, presence)},
 #define KL_OBJECT(name, presence, type, doc) {FIELD(OBJECT, name, presence), .shape = kl_msg_shape_##type},
 #define KL_LIST(name, presence, type, doc)                                                                             \
-    {FIELD(LIST, name, presence), .count_at = offsetof(self, n_##name), .shape = kl_msg_shape_##type},
+    {FIELD(LIST, name, presence), .count_offset = offsetof(self, n_##name), .shape = kl_msg_shape_##type},
 #include "../../api/messages.def"
 
 /* ---- JSON ---- */
@@ -68,11 +68,12 @@ struct reader {
     char *start, *p, *end;
     struct kl_arena *arena;
     struct kl_err *err;
-    bool misfit; /* a field did not match its declaration; `err` describes the first such field */
+    bool has_mismatch; /* a field did not match its declaration; `err` describes the first such field */
 };
 
-static enum kl_rc bad(struct reader *r, const char *what) {
-    return kl_fail(r->err, KL_E_INVALID_INPUT, "Invalid JSON payload: %s at byte %zu", what, (size_t)(r->p - r->start));
+static enum kl_rc syntax_error(struct reader *r, const char *problem) {
+    return kl_fail(
+        r->err, KL_E_INVALID_INPUT, "Invalid JSON payload: %s at byte %zu", problem, (size_t)(r->p - r->start));
 }
 
 static char peek(struct reader *r) {
@@ -120,20 +121,20 @@ static char *put_utf8(char *out, uint32_t code) {
 static enum kl_rc read_unicode(struct reader *r, uint32_t *ret) {
     int32_t code = hex4(r->p + 1);
     if (code < 0) {
-        return bad(r, "invalid \\u escape");
+        return syntax_error(r, "invalid \\u escape");
     }
     r->p += 5;
     if (code >= 0xD800 && code <= 0xDBFF) {
         int32_t low = r->p[0] == '\\' && r->p[1] == 'u' ? hex4(r->p + 2) : -1;
         if (low < 0xDC00 || low > 0xDFFF) {
-            return bad(r, "lone surrogate");
+            return syntax_error(r, "lone surrogate");
         }
         r->p += 6;
         code = 0x10000 + ((code - 0xD800) << 10) + (low - 0xDC00);
     } else if (code >= 0xDC00 && code <= 0xDFFF) {
-        return bad(r, "lone surrogate");
+        return syntax_error(r, "lone surrogate");
     } else if (code == 0) {
-        return bad(r, "\\u0000 is not allowed in text");
+        return syntax_error(r, "\\u0000 is not allowed in text");
     }
     *ret = (uint32_t)code;
     return KL_OK;
@@ -151,7 +152,7 @@ static enum kl_rc read_escape(struct reader *r, char **out) {
         return KL_OK;
     }
     if (c != 'u') {
-        return bad(r, "invalid escape");
+        return syntax_error(r, "invalid escape");
     }
     uint32_t code = 0;
     KL_TRY(read_unicode(r, &code));
@@ -183,7 +184,7 @@ static char *skip_plain(char *p, const char *end) {
 /* Parses a string, and unescapes and NUL-terminates it in place. The result points into the input. */
 static enum kl_rc read_string(struct reader *r, struct kl_slice *ret) {
     if (peek(r) != '"') {
-        return bad(r, "expected a string");
+        return syntax_error(r, "expected a string");
     }
     char *begin = ++r->p;
     char *out = NULL; /* write position; NULL until the first escape makes it necessary to move bytes */
@@ -197,7 +198,7 @@ static enum kl_rc read_string(struct reader *r, struct kl_slice *ret) {
             return KL_OK;
         }
         if (c < 0x20) {
-            return bad(r, r->p == r->end ? "unexpected end" : "control character in a string");
+            return syntax_error(r, r->p == r->end ? "unexpected end" : "control character in a string");
         }
         if (c == '\\') {
             out = out ? out : r->p;
@@ -215,7 +216,7 @@ static bool is_digit(char c) { return c >= '0' && c <= '9'; }
 
 static enum kl_rc skip_digits(struct reader *r) {
     if (!is_digit(*r->p)) {
-        return bad(r, "invalid number");
+        return syntax_error(r, "invalid number");
     }
     while (is_digit(*r->p)) {
         r->p++;
@@ -250,7 +251,7 @@ static enum kl_rc skip_number(struct reader *r, bool *ret_integer) {
 static enum kl_rc skip_word(struct reader *r, const char *word) {
     size_t n = strlen(word);
     if (strncmp(r->p, word, n) != 0) {
-        return bad(r, "unexpected token");
+        return syntax_error(r, "unexpected token");
     }
     r->p += n;
     return KL_OK;
@@ -259,11 +260,11 @@ static enum kl_rc skip_word(struct reader *r, const char *word) {
 /* Validates and skips a string without modifying the input. */
 static enum kl_rc skip_string(struct reader *r) {
     if (peek(r) != '"') {
-        return bad(r, "expected a string");
+        return syntax_error(r, "expected a string");
     }
     for (r->p++; *r->p != '"';) {
         if ((unsigned char)*r->p < 0x20) {
-            return bad(r, r->p == r->end ? "unexpected end" : "control character in a string");
+            return syntax_error(r, r->p == r->end ? "unexpected end" : "control character in a string");
         }
         if (*r->p++ == '\\') {
             char scratch[4], *out = scratch;
@@ -280,7 +281,7 @@ static enum kl_rc skip_value(struct reader *r, int depth);
  * positioned after the opening bracket. */
 static enum kl_rc skip_members(struct reader *r, char close, int depth) {
     if (depth >= KL_MSG_MAX_DEPTH) {
-        return bad(r, "nested too deeply");
+        return syntax_error(r, "nested too deeply");
     }
     if (peek(r) == close) {
         r->p++;
@@ -290,14 +291,14 @@ static enum kl_rc skip_members(struct reader *r, char close, int depth) {
         if (close == '}') {
             KL_TRY(skip_string(r));
             if (peek(r) != ':') {
-                return bad(r, "expected ':'");
+                return syntax_error(r, "expected ':'");
             }
             r->p++;
         }
         KL_TRY(skip_value(r, depth + 1));
         char c = peek(r);
         if (c != ',' && c != close) {
-            return bad(r, "expected ',' or the end of a list");
+            return syntax_error(r, "expected ',' or the end of a list");
         }
         r->p++;
         if (c == close) {
@@ -328,9 +329,9 @@ static enum kl_rc skip_value(struct reader *r, int depth) {
     case '0' ... '9':
         return skip_number(r, &integer);
     case '\0':
-        return bad(r, r->p == r->end ? "unexpected end" : "unexpected token");
+        return syntax_error(r, r->p == r->end ? "unexpected end" : "unexpected token");
     default:
-        return bad(r, "unexpected token");
+        return syntax_error(r, "unexpected token");
     }
 }
 
@@ -359,7 +360,7 @@ static enum kl_rc read_number(struct reader *r, struct kl_val *ret) {
     }
     double d;
     if (!kl_parse_double(s, &d) || !isfinite(d)) {
-        return bad(r, "number out of range");
+        return syntax_error(r, "number out of range");
     }
     *ret = kl_val_double(d);
     return KL_OK;
@@ -379,7 +380,7 @@ static enum kl_rc detect_bytes(struct reader *r, struct kl_val *v) {
     }
     enum kl_rc rc = kl_val_cast(&json, KL_TYPE(BYTES), KL_CAST_ASSIGN, r->arena, &bytes, NULL);
     if (rc == KL_E_TOO_LARGE) {
-        return bad(r, "binary parameter exceeds the memory limit");
+        return syntax_error(r, "binary parameter exceeds the memory limit");
     }
     if (rc == KL_OK) {
         *v = bytes;
@@ -421,14 +422,14 @@ static enum kl_rc grow(struct reader *r, struct kl_val **vals, size_t n, size_t 
         return KL_OK;
     }
     size_t more = *cap ? *cap * 2 : 8;
-    struct kl_val *wider = KL_ARENA_ARRAY(r->arena, struct kl_val, more);
-    if (!wider) {
+    struct kl_val *grown = KL_ARENA_ARRAY(r->arena, struct kl_val, more);
+    if (!grown) {
         return kl_fail(r->err, KL_E_INVALID_INPUT, "Invalid JSON payload: too many parameters");
     }
     if (n) {
-        memcpy(wider, *vals, n * sizeof **vals);
+        memcpy(grown, *vals, n * sizeof **vals);
     }
-    *vals = wider;
+    *vals = grown;
     *cap = more;
     return KL_OK;
 }
@@ -448,7 +449,7 @@ static enum kl_rc read_params(struct reader *r, struct kl_msg_params *ret) {
         n++;
         char c = peek(r);
         if (c != ',' && c != ']') {
-            return bad(r, "expected ',' or ']'");
+            return syntax_error(r, "expected ',' or ']'");
         }
         r->p++;
         if (c == ']') {
@@ -462,11 +463,11 @@ static enum kl_rc read_params(struct reader *r, struct kl_msg_params *ret) {
 /* ---- fields ---- */
 
 /* Records that a field is invalid, unless an earlier field already was. Returns KL_OK, so that parsing continues. */
-static enum kl_rc misfit(struct reader *r, struct kl_slice name, const char *what) {
-    if (!r->misfit) {
-        r->misfit = true;
+static enum kl_rc record_mismatch(struct reader *r, struct kl_slice name, const char *problem) {
+    if (!r->has_mismatch) {
+        r->has_mismatch = true;
         kl_fail(r->err, KL_E_INVALID_INPUT, "Invalid JSON payload: \"%.*s\" %s", (int)KL_MIN(name.len, (size_t)64),
-            name.ptr, what);
+            name.ptr, problem);
     }
     return KL_OK;
 }
@@ -478,16 +479,16 @@ static enum kl_rc wrong_type(struct reader *r, const struct field *f) {
         [PARAMS] = "must be an array",
         [OBJECT] = "must be an object",
         [LIST] = "must be an array of objects"};
-    misfit(r, f->name, wanted[f->kind]);
+    record_mismatch(r, f->name, wanted[f->kind]);
     return KL_OK;
 }
 
 static enum kl_rc read_text(struct reader *r, const struct field *f, struct kl_slice *ret) {
     KL_TRY(read_string(r, ret));
     if (f->max && ret->len > f->max) {
-        char what[48];
-        snprintf(what, sizeof(what), "is longer than %u bytes", f->max);
-        return misfit(r, f->name, what);
+        char problem[48];
+        snprintf(problem, sizeof(problem), "is longer than %u bytes", f->max);
+        return record_mismatch(r, f->name, problem);
     }
     return KL_OK;
 }
@@ -512,7 +513,7 @@ static enum kl_rc read_whole(struct reader *r, const struct field *f, struct kl_
     if (n < 0) {
         return wrong_type(r, f);
     }
-    *ret = (struct kl_msg_whole){.value = n, .given = true, .from_text = text};
+    *ret = (struct kl_msg_whole){.value = n, .present = true, .from_text = text};
     return KL_OK;
 }
 
@@ -531,19 +532,19 @@ static enum kl_rc read_list(struct reader *r, const struct field *f, char **ret,
     r->p++;
     if (peek(r) == ']') {
         r->p++;
-        return misfit(r, f->name, "is empty");
+        return record_mismatch(r, f->name, "is empty");
     }
     for (;;) {
         if (*ret_n == cap) {
             cap = cap ? cap * 4 : 4;
-            char *wider = kl_arena_calloc(r->arena, cap, shape->size);
-            if (!wider) {
+            char *grown = kl_arena_calloc(r->arena, cap, shape->size);
+            if (!grown) {
                 return kl_fail(r->err, KL_E_INVALID_INPUT, "Invalid JSON payload: too many elements");
             }
             if (*ret_n) {
-                memcpy(wider, *ret, *ret_n * shape->size);
+                memcpy(grown, *ret, *ret_n * shape->size);
             }
-            *ret = wider;
+            *ret = grown;
         }
         if (peek(r) != '{') {
             wrong_type(r, f);
@@ -554,7 +555,7 @@ static enum kl_rc read_list(struct reader *r, const struct field *f, char **ret,
         }
         char c = peek(r);
         if (c != ',' && c != ']') {
-            return bad(r, "expected ',' or ']'");
+            return syntax_error(r, "expected ',' or ']'");
         }
         r->p++;
         if (c == ']') {
@@ -595,7 +596,7 @@ static enum kl_rc read_raw(struct reader *r, struct kl_slice *ret) {
 /* Parses the value of field `f` into the struct `in`. A value of the wrong type is recorded as a mismatch and
  * skipped. */
 static enum kl_rc read_field(struct reader *r, const struct field *f, char *in) {
-    void *at = in + f->at;
+    void *at = in + f->offset;
     char c = peek(r);
     if (!can_begin((enum kind)f->kind, c)) {
         if (c != 'n' || f->presence == ALWAYS) {
@@ -616,7 +617,7 @@ static enum kl_rc read_field(struct reader *r, const struct field *f, char *in) 
     case OBJECT:
         return read_nested(r, f, at);
     case LIST:
-        return read_list(r, f, at, (size_t *)(void *)(in + f->count_at));
+        return read_list(r, f, at, (size_t *)(void *)(in + f->count_offset));
     case JSON:
         return read_raw(r, at);
     default:
@@ -642,19 +643,19 @@ static enum kl_rc read_member(struct reader *r, const struct kl_msg_shape *shape
     bool closed = false;
     KL_TRY(read_string(r, &name));
     if (peek(r) != ':') {
-        return bad(r, "expected ':'");
+        return syntax_error(r, "expected ':'");
     }
     r->p++;
     const struct field *f = find_field(shape, name, &closed);
     if (!f) {
         if (closed) {
-            misfit(r, name, "is not a field of this request");
+            record_mismatch(r, name, "is not a field of this request");
         }
         return skip_value(r, 0);
     }
     uint32_t bit = 1u << (f - shape->fields);
     if (*seen & bit) {
-        misfit(r, f->name, "is specified twice");
+        record_mismatch(r, f->name, "is specified twice");
         return skip_value(r, 0);
     }
     *seen |= bit;
@@ -664,7 +665,7 @@ static enum kl_rc read_member(struct reader *r, const struct kl_msg_shape *shape
 static void check_required(struct reader *r, const struct kl_msg_shape *shape, uint32_t seen) {
     for (const struct field *f = shape->fields; f->kind != NONE; f++) {
         if (f->kind >= TEXT && f->presence == ALWAYS && !(seen & 1u << (f - shape->fields))) {
-            misfit(r, f->name, "is missing");
+            record_mismatch(r, f->name, "is missing");
         }
     }
 }
@@ -673,7 +674,7 @@ static void check_required(struct reader *r, const struct kl_msg_shape *shape, u
 static enum kl_rc read_object(struct reader *r, const struct kl_msg_shape *shape, char *ret) {
     uint32_t seen = 0;
     if (peek(r) != '{') {
-        return bad(r, "expected an object");
+        return syntax_error(r, "expected an object");
     }
     r->p++;
     bool more = peek(r) != '}';
@@ -682,7 +683,7 @@ static enum kl_rc read_object(struct reader *r, const struct kl_msg_shape *shape
         KL_TRY(read_member(r, shape, ret, &seen));
         char c = peek(r);
         if (c != ',' && c != '}') {
-            return bad(r, "expected ',' or '}'");
+            return syntax_error(r, "expected ',' or '}'");
         }
         r->p++;
         more = c == ',';
@@ -704,7 +705,7 @@ static enum kl_rc start(struct reader *r, char *text, size_t len, struct kl_aren
 
 static enum kl_rc read_end(struct reader *r) {
     peek(r);
-    return r->p == r->end ? KL_OK : bad(r, "trailing characters");
+    return r->p == r->end ? KL_OK : syntax_error(r, "trailing characters");
 }
 
 enum kl_rc kl_msg_read(
@@ -714,7 +715,7 @@ enum kl_rc kl_msg_read(
     KL_TRY(start(&r, text, len, arena, err));
     KL_TRY(read_object(&r, shape, ret));
     KL_TRY(read_end(&r));
-    return r.misfit ? KL_E_INVALID_INPUT : KL_OK;
+    return r.has_mismatch ? KL_E_INVALID_INPUT : KL_OK;
 }
 
 enum kl_rc kl_msg_read_params(
@@ -723,7 +724,7 @@ enum kl_rc kl_msg_read_params(
     *ret = (struct kl_msg_params){0};
     KL_TRY(start(&r, text, len, arena, err));
     if (peek(&r) != '[') {
-        return bad(&r, "expected an array");
+        return syntax_error(&r, "expected an array");
     }
     KL_TRY(read_params(&r, ret));
     return read_end(&r);

@@ -95,7 +95,7 @@ static void put_rest(struct kl_buf *out, struct kl_slice object) {
 #define KL_FRACTION(name, presence, doc) PUT(name, presence, !m->name, put_fraction(out, m->name))
 #define KL_SEQ(name, presence, doc) PUT(name, presence, m->name <= 0, put_seq(out, m->name))
 #define KL_TIME(name, presence, doc) PUT(name, presence, !m->name, put_time(out, m->name))
-#define KL_WHOLE(name, typescript, doc) PUT(name, MAYBE, !m->name.given, put_whole(out, &m->name))
+#define KL_WHOLE(name, typescript, doc) PUT(name, MAYBE, !m->name.present, put_whole(out, &m->name))
 #define KL_PARAMS(name, doc) PUT(name, MAYBE, !m->name.json.len, kl_buf_slice(out, m->name.json))
 #define KL_JSON(name, presence, typescript, doc) PUT(name, presence, !m->name.len, kl_buf_slice(out, m->name))
 #define KL_OBJECT(name, presence, type, doc) PUT(name, presence, !m->name, kl_msg_put_##type(out, m->name))
@@ -132,9 +132,10 @@ static void put_flags(struct kl_buf *out, uint8_t flags) {
 }
 
 void kl_msg_put_columns(struct kl_buf *out, const struct kl_sink_col *cols, size_t n) {
-    char type_room[64], flags_room[32];
+    char type_storage[64], flags_storage[32];
     for (size_t i = 0; i < n; i++) {
-        struct kl_buf type = kl_buf_on(type_room, sizeof(type_room)), flags = kl_buf_on(flags_room, sizeof(flags_room));
+        struct kl_buf type = kl_buf_on(type_storage, sizeof(type_storage)),
+                      flags = kl_buf_on(flags_storage, sizeof(flags_storage));
         kl_type_json_name(cols[i].type, &type);
         put_flags(&flags, cols[i].flags);
         KL_ASSERT(!type.failed && !flags.failed);

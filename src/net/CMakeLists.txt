@@ -1,7 +1,8 @@
-# From the ground up: a folder may use only those above its line, and the files of this folder use them all. scripts/layers.ts checks it.
+# Subdirectories, lowest layer first. Each may use only those on earlier lines, and the files of this directory may use
+# all of them. scripts/layers.ts enforces this.
 set(folders parts)
 
-# What needs no h2o: unit tests and fuzz targets link no more than this.
+# The code that does not need h2o. Unit tests and fuzz targets link only this library.
 file(GLOB parts CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/parts/*.c)
 add_library(kl_net_parts STATIC ${parts})
 target_include_directories(kl_net_parts PUBLIC ${CMAKE_SOURCE_DIR}/src)
@@ -9,15 +10,15 @@ target_link_libraries(kl_net_parts PUBLIC kl_messages kl_auth kl_types kl_base x
 
 file(GLOB sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/*.c)
 
-# The Admin UI, built anew when something that it is made of has changed, or when scripts/setup.sh has put something into
-# build/deps: before that there is nothing to build it with.
+# The Admin UI is rebuilt when its sources change. It also depends on build/deps, because it cannot be built until
+# scripts/setup.sh has installed its tools there.
 file(GLOB_RECURSE ui CONFIGURE_DEPENDS ${CMAKE_SOURCE_DIR}/ui/src/* ${CMAKE_SOURCE_DIR}/sdk/client/src/*.ts)
 set(ui_dir ${CMAKE_BINARY_DIR}/ui)
 add_custom_command(OUTPUT ${ui_dir}/ui_built.c
     COMMAND ${CMAKE_SOURCE_DIR}/scripts/ui.sh ${ui_dir}
     DEPENDS ${ui} ${CMAKE_SOURCE_DIR}/ui/index.html ${CMAKE_SOURCE_DIR}/ui/build.mjs ${CMAKE_SOURCE_DIR}/ui/vite.config.ts
         ${CMAKE_SOURCE_DIR}/ui/package-lock.json ${CMAKE_SOURCE_DIR}/scripts/ui.sh ${CMAKE_SOURCE_DIR}/build/deps
-    COMMENT "The Admin UI" VERBATIM)
+    COMMENT "Building the Admin UI" VERBATIM)
 
 add_library(kl_net STATIC ${sources} ${ui_dir}/ui_built.c)
 set_source_files_properties(page.c PROPERTIES COMPILE_DEFINITIONS KL_PAGE_HEAD="${CMAKE_CURRENT_SOURCE_DIR}/page.html"

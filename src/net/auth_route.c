@@ -24,7 +24,7 @@ static int status_of(enum kl_rc rc, const char *code) {
 }
 
 void kl_net__respond_auth_error(struct kl_net__request *r, enum kl_rc rc, const char *code, struct kl_err *err) {
-    rc = kl_net__told(r, rc, err);
+    rc = kl_net__client_error(r, rc, err);
     int status = status_of(rc, code);
     if (!code || status >= 500) {
         kl_net__respond_failure(r, rc, err);
@@ -126,7 +126,7 @@ void kl_net__submit_auth(struct kl_net__request *r) {
     r->auth.loopback = r->local;
     r->auth.client_ip = kl_slice_str(r->ip_text);
     r->auth.agent = kl_arena_dup(&r->arena, kl_net__header(r, "user-agent"));
-    r->auth.address = kl_ip_site(&r->ip);
+    r->auth.address = kl_ip_limit_key(&r->ip);
     r->auth.cancelled = &r->exec.cancelled;
     r->auth.arena = &r->arena;
     r->auth.done = r->auth.done != NULL ? r->auth.done : on_done;
@@ -136,8 +136,8 @@ void kl_net__submit_auth(struct kl_net__request *r) {
 }
 
 bool kl_net__admit_login(struct kl_net__request *r) {
-    kl_net__anonymous(r);
-    if (!kl_net__serving(r)) {
+    kl_net__set_anonymous(r);
+    if (!kl_net__check_serving(r)) {
         return false;
     }
     if (kl_net__admit_auth(r->loop, &r->ip, false)) {
@@ -163,6 +163,7 @@ bool kl_net__read_login(struct kl_net__request *r, size_t limit, const struct kl
 
 /* ---- endpoints ---- */
 
+/* Logs in as root with a one-time code. Accepts only requests from the local machine. */
 static void log_in_by_code(struct kl_net__request *r, const struct kl_msg_login_request *m) {
     if (m->user.ptr || m->email.ptr || m->password.ptr) {
         kl_net__respond_error(
@@ -222,7 +223,7 @@ void kl_net__auth_code(struct kl_net__request *r) {
             "this endpoint requires the local root token and a connection from the server's machine");
         return;
     }
-    kl_login_code_make(r->loop->net->codes, kl_clock_mono_ns(), code);
+    kl_login_code_create(r->loop->net->codes, kl_clock_mono_ns(), code);
     kl_net__add_header(r, "cache-control", KL_S("no-store"));
     kl_msg_put_login_code(
         &r->out, &(struct kl_msg_login_code){.code = kl_slice_str(code), .expires_in_seconds = KL_LOGIN_CODE_S});
@@ -255,8 +256,8 @@ void kl_net__auth_refresh(struct kl_net__request *r) {
 }
 
 void kl_net__auth_logout(struct kl_net__request *r) {
-    kl_net__anonymous(r);
-    if (!kl_net__serving(r)) {
+    kl_net__set_anonymous(r);
+    if (!kl_net__check_serving(r)) {
         return;
     }
     struct kl_slice token = bearer(r);
@@ -265,38 +266,38 @@ void kl_net__auth_logout(struct kl_net__request *r) {
     }
     struct kl_slice refresh = cookie(r, "kalamdb_refresh");
     struct kl_oidc *oidc = r->loop->net->o.oidc;
-    struct kl_oidc_identity *who =
-        kl_oidc_is_foreign(oidc, token) ? KL_ARENA_NEW(&r->arena, struct kl_oidc_identity) : NULL;
-    enum kl_rc rc = who ? kl_oidc_verify(oidc, token, &r->arena, who, NULL) : KL_E_TOKEN_EXPIRED;
-    if (rc != KL_OK && rc != KL_E_TOKEN_EXPIRED && kl_net__introduce_request(r, token, kl_net__auth_logout)) {
+    struct kl_oidc_identity *identity =
+        kl_oidc_is_provider_token(oidc, token) ? KL_ARENA_NEW(&r->arena, struct kl_oidc_identity) : NULL;
+    enum kl_rc rc = identity ? kl_oidc_verify(oidc, token, &r->arena, identity, NULL) : KL_E_TOKEN_EXPIRED;
+    if (rc != KL_OK && rc != KL_E_TOKEN_EXPIRED && kl_net__oidc_resolve_request(r, token, kl_net__auth_logout)) {
         return;
     }
     r->auth = (struct kl_auth_op){.kind = KL_AUTH_LOGOUT,
-        .verified = rc == KL_OK ? &who->token : NULL,
+        .verified = rc == KL_OK ? &identity->token : NULL,
         .token = token.len ? kl_arena_dup(&r->arena, token) : KL_SLICE_NONE,
         .token2 = refresh.len ? kl_arena_dup(&r->arena, refresh) : KL_SLICE_NONE};
     kl_net__submit_auth(r);
 }
 
 void kl_net__auth_me(struct kl_net__request *r) {
-    struct kl_net__identity who;
+    struct kl_net__identity identity;
     struct kl_user user;
     struct kl_err err = {0};
-    kl_net__anonymous(r);
+    kl_net__set_anonymous(r);
     struct kl_slice token = bearer(r);
     if (!token.len) {
         token = cookie(r, "kalamdb_auth");
     }
-    enum kl_rc rc = token.len ? kl_net__check_token(r->loop, token, r->local, &r->arena, &who, &err)
+    enum kl_rc rc = token.len ? kl_net__check_token(r->loop, token, r->local, &r->arena, &identity, &err)
                               : kl_fail(&err, KL_E_MISSING_AUTHORIZATION, "Authentication required");
     if (rc == KL_OK) {
-        rc = kl_user_get(r->loop->net->o.store, who.user, &r->arena, &user, &err);
+        rc = kl_user_get(r->loop->net->o.store, identity.user, &r->arena, &user, &err);
     }
-    if ((rc != KL_OK || who.has_new_email) && kl_net__introduce_request(r, token, kl_net__auth_me)) {
+    if ((rc != KL_OK || identity.has_new_email) && kl_net__oidc_resolve_request(r, token, kl_net__auth_me)) {
         return;
     }
-    if (rc != KL_OK && token.len && !kl_net__is_fresh(r)) {
-        kl_net__when_fresh(r, kl_net__auth_me);
+    if (rc != KL_OK && token.len && !kl_net__is_caught_up(r)) {
+        kl_net__when_caught_up(r, kl_net__auth_me);
         return;
     }
     if (rc != KL_OK) {
@@ -312,7 +313,7 @@ void kl_net__auth_me(struct kl_net__request *r) {
 /* Returns true unless the request comes from a web page of another origin. Any page can post to its visitor's machine,
  * and DNS rebinding can point any host name there. A local request must therefore use an IP address or "localhost" as
  * its host. */
-static bool asks_own_page(const struct kl_net__request *r) {
+static bool is_same_origin(const struct kl_net__request *r) {
     struct kl_slice origin = r->headers.origin, host = kl_net__slice(r->req->authority);
     const char *const known = r->loop->net->o.public_origin;
     const char *sep = origin.len ? memmem(origin.ptr, origin.len, "://", 3) : NULL;
@@ -338,7 +339,7 @@ void kl_net__auth_setup(struct kl_net__request *r) {
         kl_net__respond_error(r, 403, "forbidden", "setup is only allowed from the server's machine");
         return;
     }
-    if (!asks_own_page(r)) {
+    if (!is_same_origin(r)) {
         kl_net__respond_error(r, 403, "forbidden", "setup is not allowed from a page of another origin");
         return;
     }
@@ -373,7 +374,7 @@ static void log_in_again(struct kl_exec *x) {
 }
 
 /* Builds the ALTER USER statement that changes the caller's password, and stores it in r->exec. */
-static enum kl_rc write_change(
+static enum kl_rc build_password_statement(
     struct kl_net__request *r, struct kl_slice old, struct kl_slice password, struct kl_err *err) {
     const struct kl_slice parts[] = {
         KL_S("ALTER USER CURRENT_USER SET PASSWORD "), password, KL_S(" OLD PASSWORD "), old};
@@ -408,7 +409,7 @@ static void change_password(struct kl_net__request *r) {
     enum kl_rc rc = kl_net__read_json(r, BODY_MAX, kl_msg_shape_password_request(), &m, &err);
     kl_net__clear_exec(r);
     if (rc == KL_OK) {
-        rc = write_change(r, m.old_password, m.new_password, &err);
+        rc = build_password_statement(r, m.old_password, m.new_password, &err);
     }
     if (rc != KL_OK) {
         kl_net__respond_failure(r, rc, &err);

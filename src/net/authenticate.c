@@ -31,7 +31,7 @@ static enum kl_rc from_cached(
     return KL_OK;
 }
 
-static enum kl_rc verify_own(struct kl_net__loop *l, struct kl_slice token, struct kl_arena *arena,
+static enum kl_rc verify_local_token(struct kl_net__loop *l, struct kl_slice token, struct kl_arena *arena,
     struct kl_net__identity *ret, struct kl_err *err) {
     struct kl_token_claims claims;
     struct kl_user user;
@@ -44,18 +44,18 @@ static enum kl_rc verify_own(struct kl_net__loop *l, struct kl_slice token, stru
 
 /* Verifies a token from an identity provider. The claims are taken from the token, but the role always comes from the
  * local account. */
-static enum kl_rc verify_foreign(const struct kl_net_options *o, struct kl_slice token, struct kl_arena *arena,
+static enum kl_rc verify_provider_token(const struct kl_net_options *o, struct kl_slice token, struct kl_arena *arena,
     struct kl_net__identity *ret, struct kl_err *err) {
-    struct kl_oidc_identity who;
-    KL_TRY(kl_oidc_verify(o->oidc, token, arena, &who, err));
-    KL_TRY(kl_oidc_account(o->tokens, o->store, &who, arena, err));
-    KL_ASSERT(who.claims.len <= KL_CLAIMS_MAX);
-    *ret = (struct kl_net__identity){.user = who.token.subject,
-        .claims = who.claims,
-        .grant = kl_grant_of(&who.token),
-        .expires_s = who.token.expires_s,
-        .has_new_email = who.has_new_email};
-    if (who.token.role == KL_ROLE_SERVICE) {
+    struct kl_oidc_identity identity;
+    KL_TRY(kl_oidc_verify(o->oidc, token, arena, &identity, err));
+    KL_TRY(kl_oidc_account(o->tokens, o->store, &identity, arena, err));
+    KL_ASSERT(identity.claims.len <= KL_CLAIMS_MAX);
+    *ret = (struct kl_net__identity){.user = identity.token.subject,
+        .claims = identity.claims,
+        .grant = kl_grant_of(&identity.token),
+        .expires_s = identity.token.expires_s,
+        .has_new_email = identity.has_new_email};
+    if (identity.token.role == KL_ROLE_SERVICE) {
         struct kl_user user;
         KL_TRY(kl_user_get(o->store, ret->user, arena, &user, err));
         ret->grant.acts_for_all = kl_user_acts_for_all(&user);
@@ -68,12 +68,12 @@ static enum kl_rc verify_foreign(const struct kl_net_options *o, struct kl_slice
 static enum kl_rc verify_token(struct kl_net__loop *l, struct kl_slice token, uint64_t generation,
     struct kl_arena *arena, struct kl_net__identity *ret, struct kl_err *err) {
     if (kl_agent_is_secret(token)) {
-        KL_TRY(kl_agent_wrong_door(err));
+        KL_TRY(kl_agent_fail_endpoint(err));
     }
-    if (kl_oidc_is_foreign(l->net->o.oidc, token)) {
-        KL_TRY(verify_foreign(&l->net->o, token, arena, ret, err));
+    if (kl_oidc_is_provider_token(l->net->o.oidc, token)) {
+        KL_TRY(verify_provider_token(&l->net->o, token, arena, ret, err));
     } else {
-        KL_TRY(verify_own(l, token, arena, ret, err));
+        KL_TRY(verify_local_token(l, token, arena, ret, err));
     }
     if (ret->has_new_email) {
         return KL_OK;
@@ -101,7 +101,7 @@ enum kl_rc kl_net__check_token(struct kl_net__loop *l, struct kl_slice token, bo
     /* read before verifying, so that a concurrent revocation invalidates the cache entry */
     uint64_t generation = kl_tokens_generation(l->net->o.tokens);
     if (kl_session_cache_get(l->sessions, token, generation, now_s(), &cached)) {
-        if (cached.minute) {
+        if (cached.first_in_minute) {
             kl_login_used(l->net->o.tokens, &cached.grant);
         }
         return from_cached(&cached, arena, ret, err);
@@ -115,17 +115,17 @@ static void fail(struct kl_net__request *r, enum kl_rc rc, const char *message) 
     kl_net__respond_failure(r, rc, &err);
 }
 
-static void accept_session(struct kl_net__request *r, const struct kl_net__identity *who) {
-    r->session = (struct kl_session){.user = who->user,
-        .role = (enum kl_role)who->grant.role,
-        .actor = who->user,
-        .actor_role = (enum kl_role)who->grant.role,
+static void accept_session(struct kl_net__request *r, const struct kl_net__identity *identity) {
+    r->session = (struct kl_session){.user = identity->user,
+        .role = (enum kl_role)identity->grant.role,
+        .actor = identity->user,
+        .actor_role = (enum kl_role)identity->grant.role,
         .ns = KL_S("default"),
         .request_id = kl_slice_str(r->id),
         .client_ip = kl_slice_str(r->ip_text),
-        .claims = who->claims,
-        .acts_for_all = who->grant.acts_for_all};
-    r->session_expires_s = who->expires_s;
+        .claims = identity->claims,
+        .acts_for_all = identity->grant.acts_for_all};
+    r->session_expires_s = identity->expires_s;
     kl_net__body_begin(r);
 }
 
@@ -149,18 +149,18 @@ static void on_login(struct kl_auth_op *op) {
     struct basic *b = op->ctx;
     struct kl_net__request *r = b->r;
     struct kl_net__loop *l = r->loop;
-    struct kl_net__identity who = {.user = op->record.id,
+    struct kl_net__identity identity = {.user = op->record.id,
         .grant = {.role = (uint8_t)op->record.role, .acts_for_all = kl_user_acts_for_all(&op->record)},
         .expires_s = now_s() + BASIC_CACHE_S};
     if (op->rc == KL_OK) {
-        op->rc = kl_user_claims(&op->record, &r->arena, &who.claims, &op->err);
+        op->rc = kl_user_claims(&op->record, &r->arena, &identity.claims, &op->err);
     }
     if (op->rc == KL_OK && b->generation == kl_tokens_generation(l->net->o.tokens)) {
         kl_session_cache_put(l->sessions, kl_slice(b->digest, sizeof b->digest),
-            &(struct kl_cached_session){.user = who.user,
-                .claims = who.claims,
-                .grant = who.grant,
-                .expires_s = who.expires_s,
+            &(struct kl_cached_session){.user = identity.user,
+                .claims = identity.claims,
+                .grant = identity.grant,
+                .expires_s = identity.expires_s,
                 .generation = b->generation});
     }
     if (!kl_net__request_release(r)) {
@@ -171,7 +171,7 @@ static void on_login(struct kl_auth_op *op) {
         kl_net__respond_failure(r, op->rc, &op->err);
         return;
     }
-    accept_session(r, &who);
+    accept_session(r, &identity);
 }
 
 /* Decodes base64 "user:password" credentials into the request's arena. Returns false if they are malformed. */
@@ -205,13 +205,13 @@ static void basic(struct kl_net__request *r, struct kl_slice text) {
     b->generation = kl_tokens_generation(l->net->o.tokens);
     basic_digest(l->net, text, b->digest);
     if (kl_session_cache_get(l->sessions, kl_slice(b->digest, sizeof b->digest), b->generation, now_s(), &cached)) {
-        struct kl_net__identity who = {0};
+        struct kl_net__identity identity = {0};
         struct kl_err err = {0};
-        enum kl_rc rc = from_cached(&cached, &r->arena, &who, &err);
+        enum kl_rc rc = from_cached(&cached, &r->arena, &identity, &err);
         if (rc != KL_OK) {
             kl_net__respond_failure(r, rc, &err);
         } else {
-            accept_session(r, &who);
+            accept_session(r, &identity);
         }
         return;
     }
@@ -222,9 +222,9 @@ static void basic(struct kl_net__request *r, struct kl_slice text) {
     r->auth = (struct kl_auth_op){.kind = KL_AUTH_LOGIN,
         .user = user,
         .password = password,
-        .bare = true,
+        .verify_only = true,
         .loopback = true,
-        .address = kl_ip_site(&r->ip),
+        .address = kl_ip_limit_key(&r->ip),
         .cancelled = &r->exec.cancelled,
         .arena = &r->arena,
         .done = on_login,
@@ -235,20 +235,20 @@ static void basic(struct kl_net__request *r, struct kl_slice text) {
 
 /* Authenticates the request with r->token. A rejected token may belong to a user that this node does not know yet, so
  * the request is retried after OIDC resolution, at the leader, or after a read barrier. */
-static void take_token(struct kl_net__request *r) {
-    struct kl_net__identity who = {0};
+static void authenticate_token(struct kl_net__request *r) {
+    struct kl_net__identity identity = {0};
     struct kl_err *err = &r->exec.err;
-    enum kl_rc rc = r->token.ptr ? kl_net__check_token(r->loop, r->token, r->local, &r->arena, &who, err)
+    enum kl_rc rc = r->token.ptr ? kl_net__check_token(r->loop, r->token, r->local, &r->arena, &identity, err)
                                  : kl_fail(err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
-    if ((rc != KL_OK || who.has_new_email) && kl_net__introduce_request(r, r->token, take_token)) {
+    if ((rc != KL_OK || identity.has_new_email) && kl_net__oidc_resolve_request(r, r->token, authenticate_token)) {
         return;
     }
     if (rc == KL_OK) {
-        accept_session(r, &who);
+        accept_session(r, &identity);
     } else if (kl_net__may_forward(r)) {
         kl_net__forward(r);
-    } else if (!kl_net__is_fresh(r)) {
-        kl_net__when_fresh(r, take_token);
+    } else if (!kl_net__is_caught_up(r)) {
+        kl_net__when_caught_up(r, authenticate_token);
     } else {
         kl_net__respond_failure(r, rc, err);
     }
@@ -256,21 +256,21 @@ static void take_token(struct kl_net__request *r) {
 
 enum kl_rc kl_net__check_caller(struct kl_exec *x) {
     struct kl_net__request *r = x->ctx;
-    struct kl_net__identity who;
+    struct kl_net__identity identity;
     if (r->session.agent) {
         return kl_agent_check(r->loop->net->o.tokens, r->session.agent, &x->err);
     }
     if (!r->req) { /* the token was stored in h2o's request, which has been released */
         return kl_fail(&x->err, KL_E_CANCELLED, "the request was canceled");
     }
-    return r->token.ptr ? kl_net__check_token(r->loop, r->token, r->local, &r->arena, &who, &x->err) : KL_OK;
+    return r->token.ptr ? kl_net__check_token(r->loop, r->token, r->local, &r->arena, &identity, &x->err) : KL_OK;
 }
 
 void kl_net__authenticate(struct kl_net__request *r, void (*next)(struct kl_net__request *r)) {
     struct kl_slice header = r->headers.authorization;
     r->authenticated = next;
-    kl_net__anonymous(r);
-    if (!kl_net__serving(r)) {
+    kl_net__set_anonymous(r);
+    if (!kl_net__check_serving(r)) {
         return;
     }
     if (!header.len) {
@@ -283,13 +283,13 @@ void kl_net__authenticate(struct kl_net__request *r, void (*next)(struct kl_net_
         return;
     }
     r->token = kl_auth_scheme(header, "Bearer");
-    take_token(r);
+    authenticate_token(r);
 }
 
 /* ---- agents ---- */
 
 void kl_net__add_challenge(struct kl_net__request *r, unsigned scopes) {
-    struct kl_slice address = kl_net__own_address(r);
+    struct kl_slice address = kl_net__base_url(r);
     struct kl_buf text = {0};
     const char *error = "";
     if (scopes != 0) {
@@ -298,13 +298,13 @@ void kl_net__add_challenge(struct kl_net__request *r, unsigned scopes) {
         error = "error=\"invalid_token\", ";
     }
     kl_buf_printf(&text, "Bearer %sscope=\"", error);
-    kl_agent_scopes_text(scopes != 0 ? scopes : KL_AGENT_READ | KL_AGENT_WRITE, " ", &text);
+    kl_agent_scopes_format(scopes != 0 ? scopes : KL_AGENT_READ | KL_AGENT_WRITE, " ", &text);
     kl_buf_printf(&text, "\", resource_metadata=\"%.*s/.well-known/oauth-protected-resource/mcp\"", KL_FMT(address));
     kl_net__add_header(r, "www-authenticate", kl_buf_view(&text));
     kl_buf_deinit(&text);
 }
 
-static void refuse_agent(struct kl_net__request *r, enum kl_rc rc) {
+static void reject_agent(struct kl_net__request *r, enum kl_rc rc) {
     if (kl_rc_http_status(rc) == 401) {
         kl_net__add_challenge(r, 0);
     }
@@ -322,31 +322,31 @@ static void watch_body(struct kl_net__request *r, int64_t now_ns) {
     }
 }
 
-bool kl_net__agent_holds(struct kl_net__request *r) {
+bool kl_net__recheck_agent(struct kl_net__request *r) {
     r->on_watch = NULL;
     bool has_waited = r->session.agent && r->whole.data;
     enum kl_rc rc = has_waited ? kl_agent_check(r->loop->net->o.tokens, r->session.agent, &r->exec.err) : KL_OK;
     if (rc != KL_OK) {
-        refuse_agent(r, rc);
+        reject_agent(r, rc);
     }
     return rc == KL_OK;
 }
 
 /* Verifies an agent token once this node has caught up, and continues the request with the agent's session. */
-static void take_agent(struct kl_net__request *r) {
+static void authenticate_agent_token(struct kl_net__request *r) {
     struct kl_session s = {.request_id = kl_slice_str(r->id), .client_ip = kl_slice_str(r->ip_text)};
     struct kl_err *err = &r->exec.err;
-    if (!kl_net__is_fresh(r)) {
-        if (kl_net__is_filling(r->loop->net) && kl_net__may_forward(r)) {
+    if (!kl_net__is_caught_up(r)) {
+        if (kl_net__awaits_snapshot(r->loop->net) && kl_net__may_forward(r)) {
             kl_net__forward(r);
         } else {
-            kl_net__when_fresh(r, take_agent);
+            kl_net__when_caught_up(r, authenticate_agent_token);
         }
         return;
     }
     enum kl_rc rc = kl_agent_verify(r->loop->net->o.tokens, r->token, &r->arena, &s, err);
     if (rc != KL_OK) {
-        refuse_agent(r, rc);
+        reject_agent(r, rc);
         return;
     }
     r->session = s;
@@ -357,13 +357,13 @@ static void take_agent(struct kl_net__request *r) {
 
 void kl_net__authenticate_agent(struct kl_net__request *r, void (*next)(struct kl_net__request *r)) {
     r->authenticated = next;
-    kl_net__anonymous(r);
-    if (!kl_net__serving(r)) {
+    kl_net__set_anonymous(r);
+    if (!kl_net__check_serving(r)) {
         return;
     }
     r->token = kl_auth_scheme(r->headers.authorization, "Bearer");
     if (kl_agent_is_secret(r->token)) {
-        take_agent(r);
+        authenticate_agent_token(r);
     } else {
         kl_net__add_challenge(r, 0);
         fail(r, r->headers.authorization.len ? KL_E_INVALID_CREDENTIALS : KL_E_MISSING_AUTHORIZATION,
@@ -390,9 +390,9 @@ void kl_net__authenticate_link(struct kl_net__request *r, void (*next)(struct kl
         return;
     }
     r->authenticated = next;
-    kl_net__anonymous(r);
-    if (kl_net__serving(r)) {
+    kl_net__set_anonymous(r);
+    if (kl_net__check_serving(r)) {
         r->token = cookie;
-        take_token(r);
+        authenticate_token(r);
     }
 }

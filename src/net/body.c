@@ -38,7 +38,7 @@ struct head {
     size_t n_framing;
     struct kl_slice length;
     bool chunked, multipart, encoded, expects;
-    bool odd; /* a line contains a bare LF, so h2o would split the lines differently */
+    bool has_bare_lf; /* a line contains a bare LF, so h2o would split the lines differently */
 };
 
 static bool is_name(struct kl_slice line, const char *name) {
@@ -49,7 +49,7 @@ static bool is_name(struct kl_slice line, const char *name) {
 /* Records in `h` what one header line declares about the body. */
 static void read_line(struct head *h, struct kl_slice line) {
     const char *colon = memchr(line.ptr, ':', line.len);
-    h->odd = h->odd || memchr(line.ptr, '\n', line.len);
+    h->has_bare_lf = h->has_bare_lf || memchr(line.ptr, '\n', line.len);
     struct kl_slice value = colon ? kl_slice_trim(kl_slice_from(line, (size_t)(colon + 1 - line.ptr))) : KL_SLICE_NONE;
     if (is_name(line, "content-length") || is_name(line, "transfer-encoding")) {
         h->framing = (char *)line.ptr;
@@ -85,29 +85,32 @@ static bool is_stream(struct kl_slice in) {
 
 static bool is_sql(struct kl_slice in) {
     static const char *const paths[] = {"POST /v1/api/sql", "POST /api/sql", "POST /api/v1/query"};
-    bool is = false;
+    bool found = false;
     for (size_t i = 0; i < KL_LEN(paths); i++) {
         size_t n = strlen(paths[i]); /* the input is longer than this, so in.ptr[n] is valid */
-        is = is || (kl_slice_starts_with(in, kl_slice_str(paths[i])) && (in.ptr[n] == ' ' || in.ptr[n] == '?'));
+        found = found || (kl_slice_starts_with(in, kl_slice_str(paths[i])) && (in.ptr[n] == ' ' || in.ptr[n] == '?'));
     }
-    return is;
+    return found;
 }
 
 /* Returns true if reading the body is deferred until after authentication; *ret then describes the body. h2o rejects
  * all other long bodies. */
-static bool is_taken(struct kl_slice in, const struct head *h, struct kl_net__body *ret) {
+static bool is_deferred(struct kl_slice in, const struct head *h, struct kl_net__body *ret) {
     bool sql = is_sql(in), in_pieces = !h->encoded && (is_copy(in) || (sql && h->multipart));
-    *ret = (struct kl_net__body){
-        .waits = true, .whole = !in_pieces, .chunked = h->chunked, .expects = h->expects, .head_len = h->len};
+    *ret = (struct kl_net__body){.has_more = true,
+        .whole = !in_pieces,
+        .chunked = h->chunked,
+        .expects_continue = h->expects,
+        .head_len = h->len};
     bool mcp = kl_slice_starts_with(in, KL_S("POST /mcp ")) || kl_slice_starts_with(in, KL_S("POST /mcp/ "));
     return (sql || mcp || is_stream(in) || is_copy(in) || kl_slice_starts_with(in, KL_S("POST /v1/api/topics/"))) &&
-           !h->odd && h->n_framing == 1 &&
+           !h->has_bare_lf && h->n_framing == 1 &&
            (h->chunked || (kl_parse_u64(h->length, &ret->left) && ret->left > KL_NET__SHORT_BODY));
 }
 
 /* Returns true if the headers declare a short body in a common spelling. This fast path spares most requests the full
  * parse. If the result is wrong, h2o rejects the long body. */
-static bool says_short(struct kl_slice head) {
+static bool declares_short_body(struct kl_slice head) {
     static const char usual[] = "\r\nContent-Length: ", lower[] = "\r\ncontent-length: ";
     size_t n = sizeof usual - 1;
     const char *at = memmem(head.ptr, head.len, usual, n), *end = head.ptr + head.len;
@@ -121,9 +124,9 @@ static bool says_short(struct kl_slice head) {
 
 /* Inspects the start of a request, and hides its body from h2o if the body is to be deferred. Returns false if more
  * input is needed to decide. */
-static bool look_at(struct kl_net__conn *c, h2o_buffer_t *input) {
+static bool inspect_request(struct kl_net__conn *c, h2o_buffer_t *input) {
     struct kl_slice in = kl_slice(input->bytes, input->size);
-    size_t skipped = kl_net__empty_line(in);
+    size_t skipped = kl_net__empty_line_len(in);
     struct kl_net__body body;
     in = kl_slice_from(in, skipped);
     if (in.len < 5 || (memcmp(in.ptr, "POST ", 5) != 0 && memcmp(in.ptr, "PUT ", 4) != 0)) {
@@ -133,11 +136,11 @@ static bool look_at(struct kl_net__conn *c, h2o_buffer_t *input) {
     if (!end) {
         return in.len >= HEAD_MAX;
     }
-    if (says_short(kl_slice(in.ptr, (size_t)(end + 2 - in.ptr)))) {
+    if (declares_short_body(kl_slice(in.ptr, (size_t)(end + 2 - in.ptr)))) {
         return true;
     }
     struct head h = read_head(in, end);
-    if (is_taken(in, &h, &body)) {
+    if (is_deferred(in, &h, &body)) {
         memcpy(h.framing, h.chunked ? "x-kalam-transfers" : "x-kalam-length", h.chunked ? 17 : 14);
         c->body = body;
         c->body.head_len += skipped;
@@ -157,7 +160,7 @@ struct kl_net__conn *kl_net__conn_of(const struct kl_net__request *r) {
 static void on_read(h2o_socket_t *sock, const char *err) {
     struct kl_net__conn *c = conn_of(sock);
     h2o_socket_cb read = c->read;
-    if (err || look_at(c, sock->input)) {
+    if (err || inspect_request(c, sock->input)) {
         sock->_cb.read = read;
     }
     read(sock, err); /* may free c */
@@ -172,9 +175,9 @@ void kl_net__body_watch(struct kl_net__conn *c) {
  * request, it handles that request without interception. */
 static void on_prepare(uv_prepare_t *prepare) {
     struct kl_net__loop *l = prepare->data;
-    while (l->answered.next != &l->answered) {
-        struct kl_net__conn *c = H2O_STRUCT_FROM_MEMBER(struct kl_net__conn, answered, l->answered.next);
-        kl_net__list_del(&c->answered);
+    while (l->responded.next != &l->responded) {
+        struct kl_net__conn *c = H2O_STRUCT_FROM_MEMBER(struct kl_net__conn, responded, l->responded.next);
+        kl_net__list_del(&c->responded);
         if (c->sock->_cb.read == c->read && c->sock->input->size == 0) {
             c->sock->_cb.read = on_read;
         }
@@ -182,16 +185,16 @@ static void on_prepare(uv_prepare_t *prepare) {
 }
 
 void kl_net__body_init(struct kl_net__loop *l) {
-    kl_net__list_init(&l->answered);
+    kl_net__list_init(&l->responded);
     kl_net__list_init(&l->lingering);
     uv_prepare_init(l->uv, &l->prepare);
     l->prepare.data = l;
     uv_prepare_start(&l->prepare, on_prepare);
 }
 
-void kl_net__body_answered(struct kl_net__conn *c) {
-    kl_net__list_del(&c->answered);
-    kl_net__list_add(&c->loop->answered, &c->answered);
+void kl_net__body_rearm(struct kl_net__conn *c) {
+    kl_net__list_del(&c->responded);
+    kl_net__list_add(&c->loop->responded, &c->responded);
 }
 
 /* ---- the body ---- */
@@ -213,14 +216,14 @@ static void close_body(struct kl_net__conn *c) {
         return;
     }
     /* leftover bytes belong to a pipelined request that h2o has not seen */
-    c->body.waits = c->body.waits || c->sock->input->size > 0;
+    c->body.has_more = c->body.has_more || c->sock->input->size > 0;
     h2o_buffer_dispose(&c->sock->input);
     c->sock->input = c->body.head;
     c->body.head = NULL;
 }
 
 /* Moves the buffered bytes of the body to `out`, decoding the chunked encoding if necessary. */
-static enum kl_rc take_piece(struct kl_net__conn *c, struct kl_buf *out) {
+static enum kl_rc copy_piece(struct kl_net__conn *c, struct kl_buf *out) {
     struct kl_net__body *b = &c->body;
     h2o_buffer_t *in = c->sock->input;
     size_t taken = (size_t)KL_MIN(b->left, (uint64_t)in->size), len = taken;
@@ -230,14 +233,14 @@ static enum kl_rc take_piece(struct kl_net__conn *c, struct kl_buf *out) {
     kl_buf_append(out, in->bytes, len);
     h2o_buffer_consume(&c->sock->input, taken);
     b->left -= b->chunked ? 0 : taken;
-    b->waits = b->chunked ? b->chunks.state != KL_CHUNKED_ENDED : b->left > 0;
+    b->has_more = b->chunked ? b->chunks.state != KL_CHUNKED_ENDED : b->left > 0;
     return out->failed ? KL_E_NOMEM : KL_OK;
 }
 
 static void end_piece(struct kl_net__request *r, enum kl_rc rc) {
     struct kl_net__conn *c = kl_net__conn_of(r);
     h2o_socket_read_stop(c->sock);
-    kl_loop_take_back(r->loop->loop, &r->later);
+    kl_loop_cancel(r->loop->loop, &r->later);
     c->body.reader = NULL;
     r->body_next(r, rc);
 }
@@ -245,20 +248,20 @@ static void end_piece(struct kl_net__request *r, enum kl_rc rc) {
 static void on_piece(h2o_socket_t *sock, const char *err) {
     struct kl_net__conn *c = conn_of(sock);
     struct kl_net__request *r = c->body.reader;
-    enum kl_rc rc = err ? KL_E_CANCELLED : take_piece(c, r->body_out);
-    if (rc != KL_OK || !c->body.waits || r->body_out->len - c->body.before >= ENOUGH_BYTES) {
+    enum kl_rc rc = err ? KL_E_CANCELLED : copy_piece(c, r->body_out);
+    if (rc != KL_OK || !c->body.has_more || r->body_out->len - c->body.piece_start >= ENOUGH_BYTES) {
         end_piece(r, rc);
     }
 }
 
-static void on_late(struct kl_task *t) {
+static void on_read_timeout(struct kl_task *t) {
     struct kl_net__request *r = H2O_STRUCT_FROM_MEMBER(struct kl_net__request, later.task, t);
-    end_piece(r, r->body_out->len - kl_net__conn_of(r)->body.before >= PACE_BYTES ? KL_OK : KL_E_TIMEOUT);
+    end_piece(r, r->body_out->len - kl_net__conn_of(r)->body.piece_start >= PACE_BYTES ? KL_OK : KL_E_TIMEOUT);
 }
 
 static void read_piece(struct kl_net__request *r) {
     struct kl_net__conn *c = kl_net__conn_of(r);
-    r->later.task.run = on_late;
+    r->later.task.run = on_read_timeout;
     kl_loop_post_later(r->loop->loop, &r->later, (int64_t)r->loop->net->o.keepalive_s * 1000);
     h2o_socket_read_start(c->sock, on_piece);
     if (c->sock->input->size > 0) {
@@ -281,18 +284,18 @@ static void on_continued(h2o_socket_t *sock, const char *err) {
 
 void kl_net__body_next(
     struct kl_net__request *r, struct kl_buf *out, void (*next)(struct kl_net__request *r, enum kl_rc rc)) {
-    static h2o_iovec_t go_on = {H2O_STRLIT("HTTP/1.1 100 Continue\r\n\r\n")};
+    static h2o_iovec_t continue_response = {H2O_STRLIT("HTTP/1.1 100 Continue\r\n\r\n")};
     struct kl_net__conn *c = kl_net__conn_of(r);
     bool first = !c->body.head;
     if (first) {
         open_body(c);
     }
-    c->body.before = out->len;
+    c->body.piece_start = out->len;
     r->body_out = out;
     r->body_next = next;
     c->body.reader = r;
-    if (first && c->body.expects && c->sock->input->size == 0) {
-        h2o_socket_write(c->sock, &go_on, 1, on_continued);
+    if (first && c->body.expects_continue && c->sock->input->size == 0) {
+        h2o_socket_write(c->sock, &continue_response, 1, on_continued);
     } else {
         read_piece(r);
     }
@@ -302,7 +305,7 @@ void kl_net__body_stop(struct kl_net__request *r) {
     struct kl_net__conn *c = kl_net__conn_of(r);
     if (c->body.reader == r) {
         h2o_socket_read_stop(c->sock);
-        kl_loop_take_back(r->loop->loop, &r->later);
+        kl_loop_cancel(r->loop->loop, &r->later);
         c->body.reader = NULL;
     }
 }
@@ -366,7 +369,7 @@ void kl_net__linger_end(struct kl_net__loop *l) {
     while (l->lingering.next != &l->lingering) {
         struct lingering *g = H2O_STRUCT_FROM_MEMBER(struct lingering, link, l->lingering.next);
         /* the timer must not fire, because the loop runs once more when it is freed */
-        kl_loop_take_back(l->loop, &g->due);
+        kl_loop_cancel(l->loop, &g->due);
         end_lingering(g);
     }
 }
@@ -374,10 +377,10 @@ void kl_net__linger_end(struct kl_net__loop *l) {
 void kl_net__body_abandon(struct kl_net__request *r) {
     struct kl_net__conn *c = kl_net__conn_of(r);
     close_body(c);
-    if (c->body.waits) {
+    if (c->body.has_more) {
         r->req->http1_is_persistent = 0;
         c->linger = c->linger < 0 ? fcntl(h2o_socket_get_fd(c->sock), F_DUPFD_CLOEXEC, 0) : c->linger;
-        if (kl_process_needs_file(c->linger)) {
+        if (kl_process_fd_is_reserved(c->linger)) {
             close(c->linger);
             c->linger = -1;
         }

@@ -12,7 +12,7 @@ struct copying {
     struct kl_net__login *login; /* NULL if the request has no bearer token, which is allowed only for local clients */
     struct kl_slice whole;       /* the body if it is already in memory; passed to the engine in one piece */
     uint64_t length;             /* length of a streamed body, used to compute the progress; 0 if unknown */
-    bool comes;
+    bool is_streamed;
 };
 
 static struct copying *of_feed(struct kl_feed *f) { return H2O_STRUCT_FROM_MEMBER(struct copying, feed, f); }
@@ -24,7 +24,7 @@ static enum kl_rc check_login(struct copying *c, struct kl_err *err) {
     if (kl_clock_wall_us() / 1000000 >= c->login->expires_s) {
         return kl_fail(err, KL_E_TOKEN_EXPIRED, "the token expired while rows were being received");
     }
-    if (kl_net__login_check(c->r->loop, c->login) != KL_GRANT_HOLDS) {
+    if (kl_net__login_check(c->r->loop, c->login) != KL_GRANT_VALID) {
         return kl_fail(err, KL_E_INVALID_CREDENTIALS, "the token was revoked while rows were being received");
     }
     return KL_OK;
@@ -34,7 +34,7 @@ static void on_piece(struct kl_net__request *r, enum kl_rc rc) {
     struct copying *c = of_feed(r->exec.feed);
     struct kl_err err = {0};
     const struct kl_net__body *body = &kl_net__conn_of(r)->body;
-    bool last = rc == KL_OK && !body->waits;
+    bool last = rc == KL_OK && !body->has_more;
     if (c->length > 0) {
         atomic_store(&c->feed.percent, (int)((c->length - body->left) * 100 / c->length));
     }
@@ -52,10 +52,10 @@ static void read_text(struct kl_feed *f, struct kl_buf *out) {
     struct kl_err err = {0};
     if (!c->r->req) {
         f->take(f, false, kl_fail(&err, KL_E_CANCELLED, "the client has disconnected"), &err);
-    } else if (c->comes && c->r->loop->phase != KL_NET_SERVING) {
+    } else if (c->is_streamed && c->r->loop->phase != KL_NET_SERVING) {
         /* with an Idempotency-Key, the client can resume after the restart */
         f->take(f, false, kl_fail(&err, KL_E_SHUTTING_DOWN, "the server is shutting down"), &err);
-    } else if (c->comes) {
+    } else if (c->is_streamed) {
         kl_buf_clear(out);
         kl_net__body_next(c->r, out, on_piece);
     } else {
@@ -100,21 +100,21 @@ static enum kl_rc prepare(struct copying *c, struct kl_err *err) {
     if (before.ptr && (!kl_parse_u64(before, &c->feed.rows_before) || c->feed.rows_before > INT64_MAX)) {
         return kl_fail(err, KL_E_INVALID_INPUT, "parameter \"rows_before\" must be a non-negative integer");
     }
-    uint64_t said = 0;
-    if (percent.ptr && (!kl_parse_u64(percent, &said) || said > 100)) {
+    uint64_t client_percent = 0;
+    if (percent.ptr && (!kl_parse_u64(percent, &client_percent) || client_percent > 100)) {
         return kl_fail(err, KL_E_INVALID_INPUT, "parameter \"percent\" must be an integer from 0 to 100");
     }
     KL_TRY(kl_net__use_namespace(r, text_param(r, "namespace_id"), err));
-    c->comes = kl_net__conn_of(r)->body.waits;
-    c->length = c->comes && !percent.ptr ? kl_net__conn_of(r)->body.left : 0;
+    c->is_streamed = kl_net__conn_of(r)->body.has_more;
+    c->length = c->is_streamed && !percent.ptr ? kl_net__conn_of(r)->body.left : 0;
     int initial_percent = -1;
     if (percent.ptr) {
-        initial_percent = (int)said;
+        initial_percent = (int)client_percent;
     } else if (c->length > 0) {
         initial_percent = 0;
     }
     atomic_init(&c->feed.percent, initial_percent);
-    if (!c->comes) {
+    if (!c->is_streamed) {
         KL_TRY(kl_net__body(r, r->loop->net->o.max_body_bytes, &c->whole, err));
     }
     KL_TRY(kl_net__sql_prepare(r, &request, err));
@@ -126,7 +126,7 @@ static void run(struct kl_net__request *r) {
     struct copying *c = KL_ARENA_NEW(&r->arena, struct copying);
     struct kl_exec *x = &r->exec;
     kl_net__clear_exec(r);
-    if (!kl_net__serving(r) || !kl_net__allowed_rate(r)) {
+    if (!kl_net__check_serving(r) || !kl_net__check_query_rate(r)) {
         return;
     }
     enum kl_rc rc = c ? KL_OK : kl_fail(&x->err, KL_E_NOMEM, "out of memory");

@@ -15,7 +15,7 @@
 #include <stdio.h>
 
 #define CHUNK_BYTES ((size_t)512 << 10)
-#define SCANT_BYTES ((size_t)32 << 10) /* chunk size for a user whose memory share is used up */
+#define SMALL_CHUNK_BYTES ((size_t)32 << 10) /* chunk size for a user whose memory share is used up */
 
 static void close_source(struct kl_net__download *d) {
     if (d->open) {
@@ -32,7 +32,7 @@ static enum kl_rc read_chunk(struct kl_net__download *d) {
     kl_buf_clear(out);
     if (!kl_buf_reserve(out, want)) {
         kl_buf_clear(out);
-        want = KL_MIN(want, SCANT_BYTES);
+        want = KL_MIN(want, SMALL_CHUNK_BYTES);
     }
     if (want > 0) {
         KL_TRY(d->source->read(d, d->at, want, out, &d->r->exec.err));
@@ -46,34 +46,34 @@ static enum kl_rc open_source(struct kl_net__download *d) {
     KL_TRY(d->source->open(d, &d->r->exec.err));
     d->open = true;
     d->end = d->size;
-    d->part = kl_range_parse(d->range, d->size, &d->at, &length);
-    d->end = d->part ? d->at + length : d->end;
-    return d->wanted ? read_chunk(d) : KL_OK;
+    d->is_partial = kl_range_parse(d->range, d->size, &d->at, &length);
+    d->end = d->is_partial ? d->at + length : d->end;
+    return d->wants_body ? read_chunk(d) : KL_OK;
 }
 
 /* ---- on the loop ---- */
 
-static void read_on(struct kl_net__download *d, void (*run)(struct kl_task *t));
+static void post_read(struct kl_net__download *d, void (*run)(struct kl_task *t));
 
 static void send_chunk(struct kl_net__download *d) {
     struct kl_net__request *r = d->r;
     h2o_iovec_t body = h2o_iovec_init(r->out.data, r->out.len);
-    bool last = d->at == d->end || !d->wanted;
+    bool last = d->at == d->end || !d->wants_body;
     if (last) {
         close_source(d);
     }
-    h2o_send(r->req, &body, body.len > 0 && d->wanted, last ? H2O_SEND_STATE_FINAL : H2O_SEND_STATE_IN_PROGRESS);
+    h2o_send(r->req, &body, body.len > 0 && d->wants_body, last ? H2O_SEND_STATE_FINAL : H2O_SEND_STATE_IN_PROGRESS);
 }
 
 /* Aborts a response after a read error. A client that is still connected detects the truncation from Content-Length. */
-static void give_up(struct kl_net__download *d) {
+static void abort_download(struct kl_net__download *d) {
     kl_log_warn("net", "request %s: a download ended early: %s", d->r->id, d->r->exec.err.msg);
     close_source(d);
     h2o_send(d->r->req, NULL, 0, H2O_SEND_STATE_ERROR);
 }
 
 /* Releases the request after a pool task. Returns false if the client has disconnected; `d` has then been freed. */
-static bool take_back(struct kl_net__download *d) {
+static bool release_download(struct kl_net__download *d) {
     if (!d->r->req) {
         close_source(d);
     }
@@ -82,13 +82,13 @@ static bool take_back(struct kl_net__download *d) {
 
 static void on_chunk(struct kl_task *t) {
     struct kl_net__download *d = KL_CONTAINER_OF(t, struct kl_net__download, turn.task);
-    if (!take_back(d)) {
+    if (!release_download(d)) {
         return;
     }
     if (d->rc == KL_OK) {
         send_chunk(d);
     } else {
-        give_up(d);
+        abort_download(d);
     }
 }
 
@@ -101,7 +101,7 @@ static void run_chunk(struct kl_task *t) {
 
 static void proceed(h2o_generator_t *g, h2o_req_t *req) {
     (void)req;
-    read_on(KL_CONTAINER_OF(g, struct kl_net__download, generator), run_chunk);
+    post_read(KL_CONTAINER_OF(g, struct kl_net__download, generator), run_chunk);
 }
 
 static void stop(h2o_generator_t *g, h2o_req_t *req) {
@@ -116,10 +116,10 @@ static void stop(h2o_generator_t *g, h2o_req_t *req) {
 static void start_sending(struct kl_net__download *d) {
     struct kl_net__request *r = d->r;
     uint64_t first = d->at - r->out.len;
-    bool none = d->part && first == d->end;
+    bool none = d->is_partial && first == d->end;
     char text[96];
     kl_net__add_header(r, "accept-ranges", KL_S("bytes"));
-    if (d->part) {
+    if (d->is_partial) {
         int n = none ? snprintf(text, sizeof text, "bytes */%llu", (unsigned long long)d->size)
                      : snprintf(text, sizeof text, "bytes %llu-%llu/%llu", (unsigned long long)first,
                            (unsigned long long)d->end - 1, (unsigned long long)d->size);
@@ -132,13 +132,13 @@ static void start_sending(struct kl_net__download *d) {
     }
     const char *type = d->source->describe(d);
     d->generator = (h2o_generator_t){proceed, stop};
-    kl_net__start_response(r, d->part ? 206 : 200, type, d->end - first, &d->generator);
+    kl_net__start_response(r, d->is_partial ? 206 : 200, type, d->end - first, &d->generator);
     send_chunk(d);
 }
 
 static void on_open(struct kl_task *t) {
     struct kl_net__download *d = KL_CONTAINER_OF(t, struct kl_net__download, turn.task);
-    if (!take_back(d)) {
+    if (!release_download(d)) {
         return;
     }
     if (d->rc == KL_OK) {
@@ -158,8 +158,8 @@ static void run_open(struct kl_task *t) {
 
 /* Holds the request and runs `run` in the query pool. The pool schedules fairly between users, regardless of how many
  * downloads each one has. */
-static void read_on(struct kl_net__download *d, void (*run)(struct kl_task *t)) {
-    d->turn = (struct kl_turn){.task.run = run};
+static void post_read(struct kl_net__download *d, void (*run)(struct kl_task *t)) {
+    d->turn = (struct kl_fair_task){.task.run = run};
     kl_net__request_hold(d->r);
     kl_engine_pool_post_for(d->r->loop->net->o.engine, &d->turn, d->payer);
 }
@@ -169,8 +169,8 @@ void kl_net__download(struct kl_net__request *r, struct kl_net__download *d, con
     d->source = source;
     d->payer = d->payer.len ? d->payer : r->session.user;
     kl_charge_begin(&r->charge, r->loop->net->o.budget, d->payer);
-    d->wanted = kl_net__wants_body(r);
+    d->wants_body = kl_net__wants_body(r);
     /* Range applies only to GET */
-    d->range = d->wanted ? kl_arena_dup(&r->arena, kl_net__header(r, "range")) : KL_SLICE_NONE;
-    read_on(d, run_open);
+    d->range = d->wants_body ? kl_arena_dup(&r->arena, kl_net__header(r, "range")) : KL_SLICE_NONE;
+    post_read(d, run_open);
 }

@@ -96,7 +96,7 @@ static void start(struct kl_net__request *r) {
         fail(r, KL_E_PERMISSION_DENIED, "You can only download your own exports");
         return;
     }
-    if (kl_net__serving(r)) {
+    if (kl_net__check_serving(r)) {
         kl_net__download(r, &x->download, &source);
     }
 }

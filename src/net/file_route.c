@@ -12,7 +12,7 @@ struct file {
     struct kl_net__download download;
     struct kl_file_address address;
     struct kl_open_file open;
-    struct kl_slice known; /* value of the If-None-Match header */
+    struct kl_slice if_none_match; /* value of the If-None-Match header */
     struct kl_slice if_range;
     char tag[2 * KL_FILE_SHA_BYTES + 3];
 };
@@ -21,7 +21,7 @@ static struct file *file_of(struct kl_net__download *d) { return KL_CONTAINER_OF
 
 /* ---- the content ---- */
 
-static void make_tag(struct file *f) {
+static void format_etag(struct file *f) {
     struct kl_buf tag = kl_buf_on(f->tag, sizeof f->tag);
     kl_buf_putc(&tag, '"');
     kl_hex_encode(&tag, kl_slice(f->open.about.sha256, KL_FILE_SHA_BYTES));
@@ -29,17 +29,17 @@ static void make_tag(struct file *f) {
     f->tag[tag.len] = '\0';
 }
 
-static bool is_known(const struct file *f) {
-    return kl_slice_eq_str(kl_slice_trim(f->known), "*") ||
-           (f->known.len && memmem(f->known.ptr, f->known.len, f->tag, strlen(f->tag)));
+static bool matches_etag(const struct file *f) {
+    return kl_slice_eq_str(kl_slice_trim(f->if_none_match), "*") ||
+           (f->if_none_match.len && memmem(f->if_none_match.ptr, f->if_none_match.len, f->tag, strlen(f->tag)));
 }
 
 static enum kl_rc open_file(struct kl_net__download *d, struct kl_err *err) {
     struct file *f = file_of(d);
     struct kl_engine *e = d->r->loop->net->o.engine;
     KL_TRY(kl_engine_file_open(e, &f->address, &d->r->arena, &f->open, err));
-    make_tag(f);
-    if (is_known(f)) {
+    format_etag(f);
+    if (matches_etag(f)) {
         kl_engine_file_close(e, &f->open);
         return KL_E_UNCHANGED;
     }
@@ -52,7 +52,7 @@ static enum kl_rc open_file(struct kl_net__download *d, struct kl_err *err) {
 
 static enum kl_rc read_file(
     struct kl_net__download *d, uint64_t offset, size_t length, struct kl_buf *out, struct kl_err *err) {
-    const struct kl_until until = {.cancelled = &d->r->exec.cancelled};
+    const struct kl_deadline until = {.cancelled = &d->r->exec.cancelled};
     return kl_engine_file_read(&file_of(d)->open, offset, length, out, &until, err);
 }
 
@@ -119,13 +119,13 @@ static void fail_file(struct kl_net__download *d, enum kl_rc rc, const struct kl
 
 /* ---- routing and authorization ---- */
 
-static struct kl_slice behind(const struct kl_net__request *r, const char *word) {
+static struct kl_slice path_after(const struct kl_net__request *r, const char *word) {
     const char *found = memmem(r->path.ptr, r->path.len, word, strlen(word));
     return found ? kl_slice_from(r->path, (size_t)(found - r->path.ptr) + strlen(word)) : KL_SLICE_NONE;
 }
 
 static bool read_link(struct kl_net__request *r, struct kl_file_address *a) {
-    struct kl_slice name = behind(r, "/files/signed/"), user = kl_query_get(r->query, "user"),
+    struct kl_slice name = path_after(r, "/files/signed/"), user = kl_query_get(r->query, "user"),
                     signature = kl_query_get(r->query, "signature");
     return kl_net__path_part(r, &name, &a->name) && !name.ptr && kl_net__path_part(r, &user, &a->user) &&
            kl_net__path_part(r, &signature, &a->signature) &&
@@ -133,7 +133,7 @@ static bool read_link(struct kl_net__request *r, struct kl_file_address *a) {
 }
 
 static bool read_address(struct kl_net__request *r, struct kl_file_address *a) {
-    struct kl_slice rest = behind(r, "/files/");
+    struct kl_slice rest = path_after(r, "/files/");
     struct kl_slice user = kl_query_get(r->query, "user_id");
     a->session = &r->session;
     return kl_net__path_part(r, &rest, &a->ns) && kl_net__path_part(r, &rest, &a->table) &&
@@ -152,8 +152,8 @@ static void open_address(
         kl_net__respond_failure(r, kl_fail(&err, KL_E_NOMEM, "out of memory"), &err);
     } else if (!read(r, &f->address)) {
         kl_net__respond_failure(r, kl_fail(&err, KL_E_INVALID_INPUT, "Invalid file path"), &err);
-    } else if (kl_net__serving(r)) {
-        f->known = kl_arena_dup(&r->arena, kl_net__header(r, "if-none-match"));
+    } else if (kl_net__check_serving(r)) {
+        f->if_none_match = kl_arena_dup(&r->arena, kl_net__header(r, "if-none-match"));
         f->if_range = kl_arena_dup(&r->arena, kl_net__header(r, "if-range"));
         /* a signed link is charged to the user who created it */
         f->download.payer = f->address.session ? KL_SLICE_NONE : f->address.user;
@@ -165,7 +165,7 @@ static void start(struct kl_net__request *r) { open_address(r, read_address); }
 
 void kl_net__file(struct kl_net__request *r) {
     if (kl_query_get(r->query, "signature").len) {
-        kl_net__anonymous(r);
+        kl_net__set_anonymous(r);
         open_address(r, read_link);
     } else {
         kl_net__authenticate_link(r, start);

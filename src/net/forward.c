@@ -22,7 +22,7 @@
 #include <openssl/hmac.h>
 #include <stdio.h>
 
-#define AGAIN_MS 50
+#define RETRY_MS 50
 #define WATCH_MS 250
 #define CLOCK_SKEW_S 60
 #define CHUNK_HEAD 10 /* length of a chunk header such as "0003ffff\r\n" */
@@ -33,10 +33,10 @@ struct kl_net__forward {
     struct kl_buf head, piece;
     struct kl_delayed again; /* timer for the next attempt, also used to complete a canceled or abandoned attempt */
     int64_t until_ms;
-    uint16_t asked; /* id of the node that is handling the current attempt, or 0 */
-    uint16_t named; /* node selected by X-Kalam-Node; 0 means the leader */
-    bool failed;    /* an earlier attempt has failed */
-    bool begun;     /* part of a streamed body has been consumed, so the request cannot be retried */
+    uint16_t target; /* id of the node that is handling the current attempt, or 0 */
+    uint16_t named;  /* node selected by X-Kalam-Node; 0 means the leader */
+    bool failed;     /* an earlier attempt has failed */
+    bool begun;      /* part of a streamed body has been consumed, so the request cannot be retried */
     bool cancelled;
 };
 
@@ -65,15 +65,15 @@ void kl_net__forward_init(struct kl_net *n) {
 
 /* Returns true if the request uses the local root token. That token never leaves this machine; the signature stands in
  * for it. */
-static bool is_by_root_token(const struct kl_net__request *r) {
-    return r->local && !r->passed_on &&
+static bool uses_root_token(const struct kl_net__request *r) {
+    return r->local && !r->forwarded &&
            kl_net__is_root_token(r->loop->net, kl_auth_scheme(r->headers.authorization, "Bearer"));
 }
 
 /* Computes the signature of a forwarded request. It covers the claim, which expires after a minute, and the method,
  * path and credentials. */
 static void sign(const struct kl_net__request *r, const uint8_t key[32], struct kl_slice claim, uint8_t ret[32]) {
-    struct kl_slice credentials = is_by_root_token(r) ? KL_SLICE_NONE : r->headers.authorization;
+    struct kl_slice credentials = uses_root_token(r) ? KL_SLICE_NONE : r->headers.authorization;
     struct kl_buf text = {0};
     unsigned len = 32;
     kl_buf_printf(&text, "%.*s\n%.*s %.*s\n%.*s\n%.*s", KL_FMT(claim), KL_FMT(kl_net__slice(r->req->method)),
@@ -89,7 +89,7 @@ static void put_claim(const struct kl_net__request *r, struct kl_buf *out) {
     uint8_t signature[32];
     size_t at = out->len;
     kl_buf_printf(out, "%lld -%s%s%s %s", (long long)(kl_clock_wall_us() / KL_US_PER_SEC), r->local ? "l" : "",
-        is_by_root_token(r) ? "r" : "", r->https ? "s" : "", r->ip_text);
+        uses_root_token(r) ? "r" : "", r->https ? "s" : "", r->ip_text);
     sign(r, r->loop->net->member_keys[0], kl_slice_from(kl_buf_view(out), at), signature);
     kl_buf_putc(out, ' ');
     kl_hex_encode(out, kl_slice(signature, sizeof signature));
@@ -97,18 +97,18 @@ static void put_claim(const struct kl_net__request *r, struct kl_buf *out) {
 
 static bool is_signed(const struct kl_net__request *r, struct kl_slice claim, struct kl_slice hex) {
     uint8_t wanted[32];
-    struct kl_buf given = {0};
-    bool is = false, readable = hex.len == 64 && kl_hex_decode(&given, hex);
+    struct kl_buf received = {0};
+    bool is = false, readable = hex.len == 64 && kl_hex_decode(&received, hex);
     for (size_t i = 0; readable && i < KL_LEN(r->loop->net->member_keys); i++) {
         sign(r, r->loop->net->member_keys[i], claim, wanted);
-        is = is || CRYPTO_memcmp(given.data, wanted, sizeof wanted) == 0;
+        is = is || CRYPTO_memcmp(received.data, wanted, sizeof wanted) == 0;
     }
-    kl_buf_deinit(&given);
+    kl_buf_deinit(&received);
     return is;
 }
 
-bool kl_net__take_claim(struct kl_net__request *r) {
-    struct kl_slice rest = r->headers.passed_on, words[4] = {0}, claim = rest;
+bool kl_net__verify_forwarded(struct kl_net__request *r) {
+    struct kl_slice rest = r->headers.kalam_forwarded, words[4] = {0}, claim = rest;
     int64_t at_s = 0;
     for (size_t i = 0; i < KL_LEN(words); i++) {
         const char *space = rest.len > 0 ? memchr(rest.ptr, ' ', rest.len) : NULL;
@@ -123,7 +123,7 @@ bool kl_net__take_claim(struct kl_net__request *r) {
     kl_ip_format(&r->ip, r->ip_text);
     r->local = memchr(words[1].ptr, 'l', words[1].len) != NULL;
     r->https = memchr(words[1].ptr, 's', words[1].len) != NULL;
-    r->passed_on = true;
+    r->forwarded = true;
     if (memchr(words[1].ptr, 'r', words[1].len)) {
         const struct kl_net *n = r->loop->net;
         r->headers.authorization =
@@ -134,7 +134,7 @@ bool kl_net__take_claim(struct kl_net__request *r) {
 
 /* ---- the outgoing request ---- */
 
-static bool is_passed_on(struct kl_slice name) {
+static bool is_forwarded_header(struct kl_slice name) {
     static const char *const own[] = {"connection", "keep-alive", "content-length", "transfer-encoding", "expect", "te",
         "trailer", "upgrade", "accept-encoding", "forwarded", "x-forwarded-for", "x-forwarded-proto", "x-real-ip",
         "x-request-id", "x-kalam-forwarded", "x-kalam-length", "x-kalam-transfers"};
@@ -158,9 +158,9 @@ static void put_head(struct kl_net__forward *f) {
     put_claim(r, &f->head);
     for (size_t i = 0; i < all->size; i++) {
         struct kl_slice name = kl_net__slice(*all->entries[i].name);
-        bool left_out = (r->kept.ptr && kl_slice_ieq_str(name, "content-encoding")) ||
-                        (is_by_root_token(r) && kl_slice_ieq_str(name, "authorization"));
-        if (is_passed_on(name) && !left_out) {
+        bool left_out = (r->forward_body.ptr && kl_slice_ieq_str(name, "content-encoding")) ||
+                        (uses_root_token(r) && kl_slice_ieq_str(name, "authorization"));
+        if (is_forwarded_header(name) && !left_out) {
             kl_buf_printf(&f->head, "\r\n%.*s: %.*s", KL_FMT(name), KL_FMT(kl_net__slice(all->entries[i].value)));
         }
     }
@@ -180,13 +180,13 @@ static bool end(struct kl_net__forward *f) {
     }
     kl_buf_deinit(&f->head);
     kl_buf_deinit(&f->piece);
-    kl_loop_take_back(r->loop->loop, &f->again);
+    kl_loop_cancel(r->loop->loop, &f->again);
     r->forward = NULL;
     r->on_cancel = NULL;
     return kl_net__request_release(r);
 }
 
-static void refuse(struct kl_net__forward *f, enum kl_rc rc, const struct kl_err *err) {
+static void fail_forward(struct kl_net__forward *f, enum kl_rc rc, const struct kl_err *err) {
     struct kl_net__request *r = f->r;
     kl_count(&r->loop->counts.forward_failures, 1);
     if (end(f)) {
@@ -202,10 +202,10 @@ static void on_piece(struct kl_net__request *r, enum kl_rc rc) {
     if (rc != KL_OK) {
         kl_net__call_cancel(&f->call);
         kl_net__body_error(rc, &err);
-        refuse(f, rc, &err);
+        fail_forward(f, rc, &err);
         return;
     }
-    bool last = !kl_net__conn_of(r)->body.waits;
+    bool last = !kl_net__conn_of(r)->body.has_more;
     size_t n = f->piece.len - CHUNK_HEAD;
     if (n == 0) {
         kl_buf_clear(&f->piece);
@@ -229,26 +229,27 @@ static void send_more(struct kl_net__call *c) {
 
 /* ---- choosing the target ---- */
 
-static void refuse_without_leader(struct kl_net__forward *f, const struct kl_cluster_state *s) {
+static void fail_without_leader(struct kl_net__forward *f, const struct kl_cluster_state *s) {
     struct kl_err err = {0};
-    char away[200] = "";
-    for (size_t i = 0, at = 0; i < s->n_members && at < sizeof away - 12; i++) {
+    char unreachable[200] = "";
+    for (size_t i = 0, at = 0; i < s->n_members && at < sizeof unreachable - 12; i++) {
         if (!s->members[i].reachable) {
-            at += (size_t)snprintf(away + at, sizeof away - at, "%s%u", at ? ", " : "", s->members[i].node);
+            at +=
+                (size_t)snprintf(unreachable + at, sizeof unreachable - at, "%s%u", at ? ", " : "", s->members[i].node);
         }
     }
     if (kl_cluster_check_majority(cluster_of(f->r), &err) == KL_OK) {
-        kl_fail(&err, KL_E_CLUSTER_UNAVAILABLE, "the cluster has no leader%s%s", away[0] ? "; unreachable nodes: " : "",
-            away);
+        kl_fail(&err, KL_E_CLUSTER_UNAVAILABLE, "the cluster has no leader%s%s",
+            unreachable[0] ? "; unreachable nodes: " : "", unreachable);
     }
-    refuse(f, KL_E_CLUSTER_UNAVAILABLE, &err);
+    fail_forward(f, KL_E_CLUSTER_UNAVAILABLE, &err);
 }
 
 /* Returns true if the node has left the cluster, or is not the leader and has stopped responding. The node may be this
  * server itself, if it has become the leader. */
 static bool is_gone(const struct kl_cluster_state *s, uint16_t node) {
     const struct kl_cluster_member *m = kl_cluster_find(s, node);
-    return !m || (!m->leads && m->silent_ms >= KL_CLUSTER_SILENT_MS);
+    return !m || (!m->is_leader && m->silent_ms >= KL_CLUSTER_SILENT_MS);
 }
 
 /* Periodically abandons the attempts whose target is gone. They complete through the f->again timer, because the list
@@ -260,13 +261,13 @@ static void watch(struct kl_task *t) {
     l->watches_forwards = false;
     for (struct kl_net__link *at = l->held.next; at != &l->held; at = at->next) {
         struct kl_net__forward *f = H2O_STRUCT_FROM_MEMBER(struct kl_net__request, link, at)->forward;
-        if (!f || !f->asked || f->cancelled) {
+        if (!f || !f->target || f->cancelled) {
             continue;
         }
         l->watches_forwards = true;
-        if (is_gone(&s, f->asked)) {
+        if (is_gone(&s, f->target)) {
             kl_net__call_cancel(&f->call);
-            kl_loop_take_back(l->loop, &f->again);
+            kl_loop_cancel(l->loop, &f->again);
             kl_loop_post_later(l->loop, &f->again, 0);
         }
     }
@@ -285,7 +286,7 @@ static void start_watch(struct kl_net__loop *l) {
 
 /* Sends the request to the leader or to the named node. Retries later if no leader is known, and refuses to send a
  * password or root privileges over an unencrypted network connection. */
-static void ask_leader(struct kl_net__forward *f) {
+static void send_to_leader(struct kl_net__forward *f) {
     struct kl_cluster_state s;
     struct kl_err err = {0};
     kl_cluster_state(cluster_of(f->r), &s);
@@ -294,40 +295,41 @@ static void ask_leader(struct kl_net__forward *f) {
         enum kl_rc rc = leader ? KL_E_CLUSTER_UNAVAILABLE : KL_E_INVALID_INPUT;
         kl_fail(&err, rc, "X-Kalam-Node: node %u %s", f->named,
             leader ? "is not responding" : "is not in this cluster (see system.cluster)");
-        refuse(f, rc, &err);
+        fail_forward(f, rc, &err);
         return;
     }
     if (!leader) {
         if (kl_clock_mono_ms() >= f->until_ms) {
-            refuse_without_leader(f, &s);
+            fail_without_leader(f, &s);
         } else {
-            kl_loop_post_later(f->r->loop->loop, &f->again, AGAIN_MS);
+            kl_loop_post_later(f->r->loop->loop, &f->again, RETRY_MS);
         }
         return;
     }
     enum kl_rc rc = kl_url_parse(kl_slice_str(leader->api_addr), &f->call.url, &err);
     if (rc != KL_OK) {
-        refuse(f, KL_E_INTERNAL, &err);
+        fail_forward(f, KL_E_INTERNAL, &err);
         return;
     }
-    bool in_clear = !f->call.url.tls && !kl_url_is_local(&f->call.url);
-    if (in_clear && kl_auth_scheme(f->r->headers.authorization, "Basic").ptr) {
+    bool unencrypted = !f->call.url.tls && !kl_url_is_local(&f->call.url);
+    if (unencrypted && kl_auth_scheme(f->r->headers.authorization, "Basic").ptr) {
         rc = kl_fail(&err, KL_E_INVALID_CREDENTIALS,
             "cannot forward a password to another machine without TLS; log in and send the token instead");
-        refuse(f, rc, &err);
+        fail_forward(f, rc, &err);
         return;
     }
-    if (in_clear && is_by_root_token(f->r)) { /* an eavesdropper could use the signature to act as root for a minute */
+    if (unencrypted &&
+        uses_root_token(f->r)) { /* an eavesdropper could use the signature to act as root for a minute */
         rc = kl_fail(&err, KL_E_INVALID_CREDENTIALS,
             "cannot forward a request with the local root token to another machine without TLS; log in as a user, or "
             "send the request on the leader's machine, %s",
             leader->api_addr);
-        refuse(f, rc, &err);
+        fail_forward(f, rc, &err);
         return;
     }
     put_head(f);
     f->call.head = kl_buf_view(&f->head);
-    f->asked = leader->node;
+    f->target = leader->node;
     start_watch(f->r->loop);
     kl_net__call(&f->call);
 }
@@ -357,29 +359,29 @@ static char *lower_name(struct kl_net__request *r, struct kl_slice name) {
 
 /* Sends the other node's response to the client. Headers that every response has are generated by this node instead of
  * being copied. */
-static void relay(struct kl_net__forward *f, const struct kl_http *answer) {
+static void relay(struct kl_net__forward *f, const struct kl_http *response) {
     struct kl_net__request *r = f->r;
     kl_count(&r->loop->counts.forwarded, 1);
     if (!end(f)) {
         return;
     }
-    struct kl_slice type = kl_http_header(answer, "content-type"), name, value;
-    for (struct kl_slice rest = kl_buf_view(&answer->head); kl_http_next_header(&rest, &name, &value);) {
+    struct kl_slice type = kl_http_header(response, "content-type"), name, value;
+    for (struct kl_slice rest = kl_buf_view(&response->head); kl_http_next_header(&rest, &name, &value);) {
         bool own = kl_slice_ieq_str(name, "content-type") || kl_slice_ieq_str(name, "date") ||
                    kl_slice_ieq_str(name, "server") || kl_slice_ieq_str(name, "vary") ||
                    kl_slice_starts_with(name, KL_S("access-control-"));
-        if (is_passed_on(name) && !own) {
+        if (is_forwarded_header(name) && !own) {
             kl_net__add_header(r, lower_name(r, name), value);
         }
     }
     kl_buf_clear(&r->out);
-    kl_buf_slice(&r->out, kl_buf_view(&answer->body));
-    kl_net__respond(r, answer->status, type.len > 0 ? kl_arena_printf(&r->arena, "%.*s", KL_FMT(type)) : NULL);
+    kl_buf_slice(&r->out, kl_buf_view(&response->body));
+    kl_net__respond(r, response->status, type.len > 0 ? kl_arena_printf(&r->arena, "%.*s", KL_FMT(type)) : NULL);
 }
 
 /* Returns true if the request cannot have committed anything, because it runs in an open transaction and contains no
  * statement that commits. */
-static bool did_nothing(const struct kl_net__request *r) {
+static bool cannot_have_committed(const struct kl_net__request *r) {
     const struct kl_msg_sql_request *body = &r->sql;
     bool may_commit = kl_engine_may_commit(body->sql);
     for (size_t i = 0; i < body->n_statements; i++) {
@@ -388,13 +390,13 @@ static bool did_nothing(const struct kl_net__request *r) {
     return body->transaction_id.len > 0 && !may_commit;
 }
 
-static bool is_of_consumer(const struct kl_net__request *r) {
+static bool is_consumer_request(const struct kl_net__request *r) {
     return kl_slice_starts_with(r->path, KL_S("/v1/api/topics/")) &&
            !kl_slice_eq_str(r->path, "/v1/api/topics/publish");
 }
 
 /* Returns true if the request is idempotent. Streams use producer ids for this instead of an Idempotency-Key. */
-static bool happens_once(const struct kl_net__request *r) {
+static bool is_idempotent(const struct kl_net__request *r) {
     if (!kl_slice_starts_with(r->path, KL_NET__STREAMS)) {
         return r->headers.idempotency_key.len > 0;
     }
@@ -407,38 +409,38 @@ static bool happens_once(const struct kl_net__request *r) {
  * failure. */
 static void on_done(struct kl_net__call *c, enum kl_rc rc, const struct kl_err *problem) {
     struct kl_net__forward *f = H2O_STRUCT_FROM_MEMBER(struct kl_net__forward, call, c);
-    bool consumer = is_of_consumer(f->r);
-    bool refused = rc == KL_OK && (is_error(c->answer, KL_E_NOT_LEADER) || (consumer && c->answer->status == 503));
-    bool unknown = rc == KL_OK ? is_error(c->answer, KL_E_COMMIT_UNKNOWN) : c->sent;
+    bool consumer = is_consumer_request(f->r);
+    bool refused = rc == KL_OK && (is_error(c->response, KL_E_NOT_LEADER) || (consumer && c->response->status == 503));
+    bool unknown = rc == KL_OK ? is_error(c->response, KL_E_COMMIT_UNKNOWN) : c->sent;
     if (consumer && !f->failed) {
         /* restart the deadline, because the consumer may have been waiting for messages until now */
         f->until_ms = kl_clock_mono_ms() + f->r->loop->net->o.leader_timeout_ms;
     }
     bool again = (refused || ((unknown || rc != KL_OK) && !f->named)) && !f->begun &&
-                 (!unknown || consumer || happens_once(f->r)) && kl_clock_mono_ms() < f->until_ms;
+                 (!unknown || consumer || is_idempotent(f->r)) && kl_clock_mono_ms() < f->until_ms;
     f->failed = true;
     f->named = 0;
     struct kl_err err = {0};
-    f->asked = 0;
+    f->target = 0;
     kl_net__body_stop(f->r);
     if (again) {
-        kl_loop_post_later(f->r->loop->loop, &f->again, AGAIN_MS);
-    } else if (unknown && did_nothing(f->r)) {
+        kl_loop_post_later(f->r->loop->loop, &f->again, RETRY_MS);
+    } else if (unknown && cannot_have_committed(f->r)) {
         kl_fail(&err, KL_E_CONFLICT, KL_TRANSACTION_LOST);
-        refuse(f, KL_E_CONFLICT, &err);
+        fail_forward(f, KL_E_CONFLICT, &err);
     } else if (rc == KL_OK) {
-        relay(f, c->answer);
+        relay(f, c->response);
     } else if (unknown) {
         kl_fail(&err, KL_E_FORWARD_FAILED,
             "no response from the leader (%s); the request may or may not have been executed", problem->msg);
-        refuse(f, KL_E_FORWARD_FAILED, &err);
+        fail_forward(f, KL_E_FORWARD_FAILED, &err);
     } else {
         kl_fail(&err, KL_E_CLUSTER_UNAVAILABLE,
             "could not forward the request to another server: %s; if that server is running, check that its "
             "server.host "
             "and address match cluster.peers on this server",
             problem->msg);
-        refuse(f, KL_E_CLUSTER_UNAVAILABLE, &err);
+        fail_forward(f, KL_E_CLUSTER_UNAVAILABLE, &err);
     }
 }
 
@@ -446,11 +448,11 @@ static void on_again(struct kl_task *t) {
     struct kl_net__forward *f = H2O_STRUCT_FROM_MEMBER(struct kl_net__forward, again.task, t);
     struct kl_err err = {0};
     if (f->cancelled) {
-        refuse(f, kl_fail(&err, KL_E_CANCELLED, "the request was canceled"), &err);
-    } else if (f->asked) {
-        on_done(&f->call, kl_fail(&err, KL_E_IO, "node %u is not responding", f->asked), &err);
+        fail_forward(f, kl_fail(&err, KL_E_CANCELLED, "the request was canceled"), &err);
+    } else if (f->target) {
+        on_done(&f->call, kl_fail(&err, KL_E_IO, "node %u is not responding", f->target), &err);
     } else {
-        ask_leader(f);
+        send_to_leader(f);
     }
 }
 
@@ -458,7 +460,7 @@ static void on_again(struct kl_task *t) {
 
 bool kl_net__may_forward(struct kl_net__request *r) {
     struct kl_cluster *c = cluster_of(r);
-    if (!c || r->passed_on || kl_cluster_may_read(c) || kl_net__only_reads(r)) {
+    if (!c || r->forwarded || kl_cluster_has_lease(c) || kl_net__is_read_method(r)) {
         return false;
     }
     struct kl_cluster_state s;
@@ -472,7 +474,7 @@ static void on_cancel(struct kl_net__request *r) {
     if (f && !f->cancelled) {
         f->cancelled = true;
         kl_net__call_cancel(&f->call);
-        kl_loop_take_back(r->loop->loop, &f->again);
+        kl_loop_cancel(r->loop->loop, &f->again);
         /* complete it later, because the caller is iterating over the held requests */
         kl_loop_post_later(r->loop->loop, &f->again, 0);
     }
@@ -492,14 +494,14 @@ static void forward_to(struct kl_net__request *r, uint16_t named) {
         .again.task.run = on_again,
         .until_ms = kl_clock_mono_ms() + r->loop->net->o.leader_timeout_ms,
         .call = {.loop = r->loop,
-            .body = r->kept.ptr ? r->kept : kl_net__slice(r->req->entity),
-            .more = kl_net__conn_of(r)->body.waits ? send_more : NULL,
+            .body = r->forward_body.ptr ? r->forward_body : kl_net__slice(r->req->entity),
+            .more = kl_net__conn_of(r)->body.has_more ? send_more : NULL,
             .done = on_done}};
     r->forward = f;
     r->on_cancel = on_cancel;
     r->waited = kl_slice_eq_str(r->path, "/v1/api/topics/consume");
     kl_net__request_hold(r);
-    ask_leader(f);
+    send_to_leader(f);
 }
 
 void kl_net__forward(struct kl_net__request *r) { forward_to(r, 0); }
@@ -518,10 +520,10 @@ static uint16_t own_node(const struct kl_net__request *r) {
     return (uint16_t)(kl_engine_ids(r->loop->net->o.engine)->node >> 12);
 }
 
-bool kl_net__is_for_leader(const struct kl_net__request *r) { return r->passed_on && named_node(r) != own_node(r); }
+bool kl_net__is_for_leader(const struct kl_net__request *r) { return r->forwarded && named_node(r) != own_node(r); }
 
 bool kl_net__forward_if_named(struct kl_net__request *r) {
-    uint16_t node = r->passed_on ? 0 : named_node(r);
+    uint16_t node = r->forwarded ? 0 : named_node(r);
     struct kl_err err = {0};
     if (node == UINT16_MAX) {
         kl_fail(&err, KL_E_INVALID_INPUT, "X-Kalam-Node must be a node_id of system.cluster");

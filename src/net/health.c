@@ -34,14 +34,14 @@ void kl_net__health(struct kl_net__request *r) {
 
 /* ---- for supervisors and load balancers ---- */
 
-static void respond_probe(struct kl_net__request *r, const char *no, const char *yes, int64_t percent) {
-    kl_msg_put_probe(&r->out, &(struct kl_msg_probe){.status = no ? no : yes, .percent = percent});
-    kl_net__respond_json(r, no ? 503 : 200);
+static void respond_probe(struct kl_net__request *r, const char *failure, const char *success, int64_t percent) {
+    kl_msg_put_probe(&r->out, &(struct kl_msg_probe){.status = failure ? failure : success, .percent = percent});
+    kl_net__respond_json(r, failure ? 503 : 200);
 }
 
 void kl_net__health_live(struct kl_net__request *r) { respond_probe(r, NULL, "live", 0); }
 
-static const char *why_not_serving(const struct kl_net__request *r) {
+static const char *not_serving_reason(const struct kl_net__request *r) {
     if (r->loop->phase != KL_NET_SERVING) {
         return "stopping";
     }
@@ -52,29 +52,29 @@ static const char *why_not_serving(const struct kl_net__request *r) {
  * rest of its cluster as a result. */
 void kl_net__health_ready(struct kl_net__request *r) {
     const struct kl_cluster_state s = state_of(r);
-    const char *no = why_not_serving(r);
+    const char *failure = not_serving_reason(r);
     const struct kl_cluster *c = kl_engine_cluster(r->loop->net->o.engine);
     bool is_full = c && kl_cluster_falls_behind(c);
-    if (!no && is_full) {
-        no = "disk_full";
+    if (!failure && is_full) {
+        failure = "disk_full";
     }
     int percent = s.n_members > 0 && !is_full ? kl_cluster_progress(&s, &s.members[0]) : -1;
     /* also true until a follower has caught up for the first time */
     bool lags = s.role != KL_ROLE_LEADER && kl_cluster_staleness_ms(c) > LAG_MS;
-    if (!no && s.leader == 0) {
-        no = "no_leader";
-    } else if (!no && (percent >= 0 || lags)) {
-        no = "filling";
+    if (!failure && s.leader == 0) {
+        failure = "no_leader";
+    } else if (!failure && (percent >= 0 || lags)) {
+        failure = "filling";
     }
-    respond_probe(r, no, "ready", KL_MAX(percent, 0));
+    respond_probe(r, failure, "ready", KL_MAX(percent, 0));
 }
 
 void kl_net__health_leader(struct kl_net__request *r) {
-    const char *no = why_not_serving(r);
-    if (!no && state_of(r).role != KL_ROLE_LEADER) {
-        no = "follower";
+    const char *failure = not_serving_reason(r);
+    if (!failure && state_of(r).role != KL_ROLE_LEADER) {
+        failure = "follower";
     }
-    respond_probe(r, no, "leader", 0);
+    respond_probe(r, failure, "leader", 0);
 }
 
 /* ---- for operators ---- */
@@ -87,8 +87,8 @@ static struct kl_slice api_address(struct kl_net__request *r) {
     if (n->o.public_origin && *n->o.public_origin) {
         return kl_slice_str(n->o.public_origin);
     }
-    bool six = strchr(n->o.host, ':') != NULL;
-    return kl_slice_str(kl_arena_printf(&r->arena, six ? "http://[%s]:%d" : "http://%s:%d", n->o.host, n->port));
+    bool is_ipv6 = strchr(n->o.host, ':') != NULL;
+    return kl_slice_str(kl_arena_printf(&r->arena, is_ipv6 ? "http://[%s]:%d" : "http://%s:%d", n->o.host, n->port));
 }
 
 /* Fills in the status and process metrics of this node. *ret points into the buffers `host` and `uptime`. */
@@ -103,18 +103,18 @@ static void describe_process(struct kl_net__request *r, char host[256], char upt
     ret->hostname = kl_slice_str(host);
     ret->memory_usage_mb = (int64_t)(kl_process_rss_bytes() >> 20);
     ret->cpu_usage_percent = (int64_t)(cpu_percent(uptime_s) * 1000);
-    ret->uptime_seconds = (struct kl_msg_whole){.given = true, .value = (int64_t)uptime_s};
+    ret->uptime_seconds = (struct kl_msg_whole){.present = true, .value = (int64_t)uptime_s};
     ret->uptime_human = kl_slice_str(uptime);
 }
 
 /* Returns the description of a node, with the same values as system.cluster. */
 static struct kl_msg_node member_of(const struct kl_cluster_state *s, const struct kl_cluster_member *m) {
-    const char *non_leader_role = m->votes ? "follower" : "learner";
+    const char *non_leader_role = m->is_voter ? "follower" : "learner";
     return (struct kl_msg_node){.node_id = m->node,
-        .role = m->leads ? "leader" : non_leader_role,
+        .role = m->is_leader ? "leader" : non_leader_role,
         .status = kl_cluster_status(s, m),
         .api_addr = kl_slice_str(m->api_addr),
-        .is_leader = m->leads,
+        .is_leader = m->is_leader,
         .replication_lag = KL_MAX(kl_cluster_lag(s, m), 0)};
 }
 

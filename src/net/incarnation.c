@@ -13,22 +13,22 @@ void kl_net__describe_cluster(const struct kl_net *n, struct kl_net__cluster *re
     struct kl_incarnation own = kl_cluster_incarnation(c);
     bool one_origin = n->o.public_origin && n->o.public_origin[0];
     snprintf(ret->id, sizeof ret->id, "%08x", own.cluster);
-    ret->said = (struct kl_msg_cluster){.id = kl_slice_str(ret->id), .incarnation = own.number, .nodes = ret->nodes};
+    ret->message = (struct kl_msg_cluster){.id = kl_slice_str(ret->id), .incarnation = own.number, .nodes = ret->nodes};
     if (own.number > 1) {
         snprintf(ret->query, sizeof ret->query, "?cluster=%s.%u&", ret->id, own.number);
-        ret->said.query = kl_slice_str(ret->query);
+        ret->message.query = kl_slice_str(ret->query);
     }
     kl_cluster_state(c, &ret->state);
     for (size_t i = 0; !one_origin && i < ret->state.n_members; i++) {
         const struct kl_cluster_member *m = &ret->state.members[i];
         if (m->api_addr[0]) {
-            ret->nodes[ret->said.n_nodes++] =
+            ret->nodes[ret->message.n_nodes++] =
                 (struct kl_msg_cluster_node){.node_id = m->node, .url = kl_slice_str(m->api_addr)};
         }
     }
 }
 
-bool kl_net__refuse_if_outdated(struct kl_net__request *r) {
+bool kl_net__reject_if_outdated(struct kl_net__request *r) {
     struct kl_cluster *c = r->query.len > 0 ? kl_engine_cluster(r->loop->net->o.engine) : NULL;
     struct kl_slice seen = c ? kl_query_get(r->query, "cluster") : KL_SLICE_NONE;
     char text[40];

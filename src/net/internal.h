@@ -48,12 +48,12 @@ static inline struct kl_slice kl_net__slice(h2o_iovec_t v) { return kl_slice(v.b
 
 /* State of a request body that is hidden from h2o and read by body.c. */
 struct kl_net__body {
-    bool waits; /* part of the body has not been read yet */
-    bool whole; /* the endpoint needs the complete body in memory */
-    bool chunked, expects;
+    bool has_more; /* part of the body has not been read yet */
+    bool whole;    /* the endpoint needs the complete body in memory */
+    bool chunked, expects_continue;
     uint64_t left; /* bytes still to be read; not used for chunked bodies */
     size_t head_len;
-    size_t before; /* length of the reader's buffer before the current piece */
+    size_t piece_start; /* length of the reader's buffer before the current piece */
     struct kl_chunked chunks;
     h2o_buffer_t *head; /* h2o's buffer with the request headers, while the socket reads into another buffer; or NULL */
     struct kl_net__request *reader; /* request that is waiting for body bytes, or NULL */
@@ -61,10 +61,10 @@ struct kl_net__body {
 
 /* A TCP connection that carries HTTP. */
 struct kl_net__conn {
-    struct kl_net__link link;     /* entry in loop->conns */
-    struct kl_net__link answered; /* entry in loop->responded */
-    h2o_socket_cb read;           /* h2o's own read callback */
-    h2o_socket_cb first_read;     /* read callback to install once the first byte has identified the protocol as HTTP */
+    struct kl_net__link link;      /* entry in loop->conns */
+    struct kl_net__link responded; /* entry in loop->responded */
+    h2o_socket_cb read;            /* h2o's own read callback */
+    h2o_socket_cb first_read; /* read callback to install once the first byte has identified the protocol as HTTP */
     struct kl_net__body body;
     int linger; /* duplicate descriptor for a lingering close after the last response, or -1 */
     struct kl_net__loop *loop;
@@ -105,7 +105,7 @@ struct kl_net__loop {
     bool listening, ctx_ready;
     enum kl_net__phase phase;
     struct kl_net__link conns, held;
-    struct kl_net__link answered;  /* connections that have sent a response and wait for their next request (body.c) */
+    struct kl_net__link responded; /* connections that have sent a response and wait for their next request (body.c) */
     struct kl_net__link upstreams; /* idle connections to other nodes */
     struct kl_net__link calls;     /* outgoing requests that wait for a connection to another node */
     unsigned connecting;           /* number of connections to other nodes that are being established */
@@ -133,7 +133,7 @@ struct kl_net__loop {
     struct kl_net__move move; /* parameters of the current round of move requests (ws.c) */
     int64_t move_skip;        /* number of clients to skip before the next one is asked to move */
     /* earliest time at which all clients are asked to move again, and of the next rebalancing round (move.c) */
-    int64_t move_again_ms, share_again_ms;
+    int64_t move_again_ms, rebalance_ms;
     struct kl_delayed forward_watch; /* periodic check for unresponsive targets of forwarded requests (forward.c) */
     bool watches_forwards;
     struct kl_net__link pgs; /* connections that use the PostgreSQL protocol (pg_connection.c) */
@@ -154,14 +154,14 @@ struct kl_net__ui_file {
 struct kl_net__ui {
     const struct kl_net__ui_file *files; /* all files of the UI; constant while the server runs */
     size_t n_files;
-    struct kl_net__ui_file *own; /* owned array behind `files` if they were loaded from a directory, else NULL */
+    struct kl_net__ui_file *owned; /* owned array behind `files` if they were loaded from a directory, else NULL */
 };
 /* The UI files embedded in the binary. The list is empty if the server was built without Node. */
 extern const struct kl_net__ui_file kl_net__ui_built[];
 extern const size_t kl_net__ui_n_built;
 /* Loads the UI files from `directory`, or uses the embedded files if it is NULL. The caller must call kl_net__ui_deinit
  * even after an error. */
-enum kl_rc kl_net__ui_init(struct kl_net__ui *ui, const char *folder, struct kl_err *err);
+enum kl_rc kl_net__ui_init(struct kl_net__ui *ui, const char *directory, struct kl_err *err);
 /* Frees the files that were loaded from a directory. */
 void kl_net__ui_deinit(struct kl_net__ui *ui);
 
@@ -216,12 +216,12 @@ void kl_net__uncount_address(_Atomic uint32_t *same_address);
 struct kl_net__headers {
     struct kl_slice authorization, content_type, content_encoding, origin, request_id, idempotency_key;
     struct kl_slice forwarded, forwarded_for, forwarded_proto, real_ip;
-    struct kl_slice passed_on; /* X-Kalam-Forwarded header (forward.c) */
+    struct kl_slice kalam_forwarded; /* X-Kalam-Forwarded header (forward.c) */
 };
 /* Messages that a response delivers to a consumer group. They are returned to the group if the response cannot be
  * sent. */
-struct kl_net__handed {
-    struct kl_delivery *places; /* array with space for the request's message limit; NULL if the request has no group */
+struct kl_net__deliveries {
+    struct kl_delivery *items; /* array with space for the request's message limit; NULL if the request has no group */
     size_t n;
 };
 /* An HTTP request. It lives until h2o has released it and no asynchronous operation holds it. */
@@ -236,8 +236,8 @@ struct kl_net__request {
     bool auth_envelope;           /* errors use the format of /v1/api/auth */
     bool stopped;                 /* canceled by the server's shutdown rather than by the client */
     bool waited;                  /* the request waits for new data, so it is left out of the latency histogram */
-    bool passed_on;               /* another node of the cluster forwarded this request */
-    bool fresh;                   /* the request has passed the cluster's read barrier */
+    bool forwarded;               /* another node of the cluster forwarded this request */
+    bool caught_up;               /* the request has passed the cluster's read barrier */
     struct kl_ip ip;              /* address of the client */
     char ip_text[KL_IP_TEXT_MAX];
     char id[65];
@@ -250,8 +250,8 @@ struct kl_net__request {
     struct kl_buf whole;         /* request body, if it was long or compressed */
     struct kl_net__link sending; /* entry in loop->sending while a large response is being sent */
     /* bytes that the client had acknowledged at the last check; acked_ns is when that number last changed */
-    uint64_t taken;
-    int64_t taken_ns;
+    uint64_t acked;
+    int64_t acked_ns;
     struct kl_charge charge; /* charges `arena`, `out` and `whole` to the user, once the user is known */
     struct kl_sink sink;
     size_t n_rows, n_cols;
@@ -262,10 +262,10 @@ struct kl_net__request {
     int64_t session_expires_s;
     /* callback that runs once the caller is authenticated and the body is available */
     void (*authenticated)(struct kl_net__request *r);
-    struct kl_task fresh_task; /* task and callback of kl_net__when_caught_up */
-    void (*when_fresh)(struct kl_net__request *r);
+    struct kl_task barrier_task; /* task and callback of kl_net__when_caught_up */
+    void (*on_caught_up)(struct kl_net__request *r);
     /* callback of kl_net__oidc_resolve_request; NULL if the request has not used that function */
-    void (*introduced)(struct kl_net__request *r);
+    void (*on_resolved)(struct kl_net__request *r);
     struct kl_slice token; /* bearer token of the caller; absent for Basic authentication */
     struct kl_exec exec;
     struct kl_auth_op auth;
@@ -273,13 +273,13 @@ struct kl_net__request {
     struct kl_net__upload *upload; /* state of a multipart request; allocated in the arena */
     struct kl_buf *body_out;       /* destination buffer and callback of kl_net__body_next */
     void (*body_next)(struct kl_net__request *r, enum kl_rc rc);
-    struct kl_net__handed handed;
+    struct kl_net__deliveries deliveries;
     h2o_generator_t watched; /* generator and callback of kl_net__respond_watched */
-    void (*unread)(struct kl_net__request *r);
+    void (*on_undelivered)(struct kl_net__request *r);
     /* pool task and callbacks of kl_net__in_pool; the task is also used by /metrics and by streams */
-    struct kl_turn turn;
-    void (*work)(struct kl_net__request *r), (*worked)(struct kl_net__request *r);
-    enum kl_rc unpacked;      /* result of decompressing the body */
+    struct kl_fair_task turn;
+    void (*work)(struct kl_net__request *r), (*work_done)(struct kl_net__request *r);
+    enum kl_rc gunzip_rc;     /* result of decompressing the body */
     struct kl_slice sql_text; /* body of a /v1/api/sql request; `sql` is its parsed form */
     struct kl_msg_sql_request sql;
     struct kl_delayed later;         /* timer for a delayed rejection, or for the timeout of a body read */
@@ -290,7 +290,7 @@ struct kl_net__request {
     struct kl_net__stream *stream; /* state of a durable stream request (stream.h); NULL for other paths */
     /* Called four times per second while the request is held, unless NULL. It must not release the request. */
     void (*on_watch)(struct kl_net__request *r, int64_t now_ns);
-    struct kl_slice kept; /* unmodified copy of the body for forwarding to another node; may be absent */
+    struct kl_slice forward_body; /* unmodified copy of the body for forwarding to another node; may be absent */
     uint64_t term;    /* Raft term seen by kl_net__may_forward; 0 if this node is the leader or there is no cluster */
     unsigned retry_s; /* value of Retry-After in a rejection, in seconds; 0 means one second */
 };
@@ -305,12 +305,12 @@ void kl_net__request_free_idle(struct kl_net__loop *l);
 /* Frees the response buffer if it has grown large. */
 void kl_net__trim_out(struct kl_net__request *r);
 /* Returns the length of the empty line that h2o skips before a request, or 0 if `in` does not start with one. */
-size_t kl_net__empty_line(struct kl_slice in);
+size_t kl_net__empty_line_len(struct kl_slice in);
 /* Returns true if the request declares the length of its body more than once. A proxy in front of the server may have
  * split such bytes into different requests (request smuggling). */
 bool kl_net__is_ambiguous(const struct kl_net__request *r);
-bool kl_net__only_reads(const struct kl_net__request *r); /* Returns true if the method is GET or HEAD. */
-#define KL_NET__STREAMS KL_S("/v1/streams/")              /* path prefix of the Durable Streams protocol (stream.h) */
+bool kl_net__is_read_method(const struct kl_net__request *r); /* Returns true if the method is GET or HEAD. */
+#define KL_NET__STREAMS KL_S("/v1/streams/") /* path prefix of the Durable Streams protocol (stream.h) */
 /* Returns true if `peer` is in one of the configured ranges of trusted proxies. */
 bool kl_net__trusted_proxy(const struct kl_net *n, const struct kl_ip *peer);
 /* Returns true if `token` is the local root token. The caller must check separately that the client is local. */
@@ -320,9 +320,9 @@ struct kl_slice kl_net__header(const struct kl_net__request *r, const char *lowe
 /* Removes the next path segment from the front of *rest and stores it in *ret, percent-decoded into the request's
  * arena. rest->ptr is NULL after the last segment. Returns false if the segment is empty or malformed. */
 bool kl_net__path_part(struct kl_net__request *r, struct kl_slice *rest, struct kl_slice *ret);
-bool kl_net__is_packed(const struct kl_net__request *r); /* Returns true if the body's Content-Encoding is gzip. */
+bool kl_net__is_gzipped(const struct kl_net__request *r); /* Returns true if the body's Content-Encoding is gzip. */
 /* Converts an error code of kl_gunzip into an error for the client, and returns the code of that error. */
-enum kl_rc kl_net__unpack_error(enum kl_rc rc, size_t max, struct kl_err *err);
+enum kl_rc kl_net__gunzip_error(enum kl_rc rc, size_t max, struct kl_err *err);
 /* Sets *ret to the request body, decompressed if it has a Content-Encoding. Fails if the result is longer than `max`
  * bytes. The body of an authenticated request is already decompressed (whole_body.c). For other requests this function
  * decompresses on the event loop, so `max` must be small. */
@@ -338,7 +338,7 @@ void kl_net__charge(struct kl_net__request *r);
 /* Resets r->exec to its initial, empty state. */
 void kl_net__clear_exec(struct kl_net__request *r);
 /* Resets the session to an anonymous one and clears r->exec. This is the state of a request before authentication. */
-void kl_net__anonymous(struct kl_net__request *r);
+void kl_net__set_anonymous(struct kl_net__request *r);
 
 /* ==== waiting.c: requests that complete asynchronously ==== */
 /* Marks the request as busy, which keeps it alive until kl_net__request_release even if the client disconnects. */
@@ -356,9 +356,9 @@ void kl_net__loop_release(struct kl_net__loop *l);
 /* Returns true if the client has closed its connection. */
 bool kl_net__is_abandoned(const struct kl_net__request *r);
 /* Starts watching for a stalled client if the response that begins now, of `bytes` bytes, is large. */
-void kl_net__sending(struct kl_net__request *r, size_t bytes);
+void kl_net__watch_send(struct kl_net__request *r, size_t bytes);
 /* Notifies kl_net_stop that this stopping loop has no operations left. Idempotent. */
-void kl_net__drained(struct kl_net__loop *l);
+void kl_net__mark_drained(struct kl_net__loop *l);
 
 /* ==== body.c: request bodies that are read incrementally ==== */
 /* Initializes the loop's state for incremental bodies. */
@@ -366,7 +366,7 @@ void kl_net__body_init(struct kl_net__loop *l);
 /* Starts inspecting the requests of a new connection. Call it after h2o has begun to read from the socket. */
 void kl_net__body_watch(struct kl_net__conn *c);
 /* Schedules the inspection of the connection's next request. Called when a response is complete. */
-void kl_net__body_answered(struct kl_net__conn *c);
+void kl_net__body_rearm(struct kl_net__conn *c);
 /* Returns the request's connection. r->req must not be NULL. */
 struct kl_net__conn *kl_net__conn_of(const struct kl_net__request *r);
 #define KL_NET__SHORT_BODY ((uint64_t)64 << 10) /* largest body that h2o buffers before authentication */
@@ -393,7 +393,7 @@ void kl_net__linger_end(struct kl_net__loop *l);
 /* Holds the request, runs `work` in the query pool, and then runs `work_done` on the event loop unless the client has
  * disconnected. `work` may access only memory that the request owns. */
 void kl_net__in_pool(
-    struct kl_net__request *r, void (*work)(struct kl_net__request *r), void (*worked)(struct kl_net__request *r));
+    struct kl_net__request *r, void (*work)(struct kl_net__request *r), void (*work_done)(struct kl_net__request *r));
 
 /* ==== response.c ==== */
 /* Adds a response header. The value is copied, but the name must outlive the response. */
@@ -406,7 +406,7 @@ void kl_net__respond(struct kl_net__request *r, int status, const char *content_
 void kl_net__respond_json(struct kl_net__request *r, int status);
 /* Sends r->out as a JSON response with status 200. Calls `on_undelivered` if the response cannot be delivered, for
  * example because the client disconnects before or during the transfer. */
-void kl_net__respond_watched(struct kl_net__request *r, void (*unread)(struct kl_net__request *r));
+void kl_net__respond_watched(struct kl_net__request *r, void (*on_undelivered)(struct kl_net__request *r));
 /* Starts a response by setting its status and headers. The caller then sends the body of `length` bytes through
  * `generator`. */
 void kl_net__start_response(
@@ -420,10 +420,10 @@ void kl_net__respond_failure(struct kl_net__request *r, enum kl_rc rc, const str
 void kl_net__hide_internals(struct kl_net__request *r, enum kl_rc rc, struct kl_err *err);
 /* Records the time at which the result was ready. Returns the microseconds since the request arrived, rounded up if
  * policies applied to it. */
-int64_t kl_net__end(struct kl_net__request *r, int64_t now_ns);
+int64_t kl_net__stop_clock(struct kl_net__request *r, int64_t now_ns);
 /* Records the request for system.requests, just before the response is sent. `code` and `message` are empty on
  * success. */
-void kl_net__ended(struct kl_net__request *r, int status, const char *code, const char *message);
+void kl_net__log_request(struct kl_net__request *r, int status, const char *code, const char *message);
 /* Counts an error response in the loop's metrics. */
 static inline void kl_net__count_error(struct kl_net__request *r, enum kl_rc rc) {
     kl_count(&r->loop->counts.errors[rc], 1);
@@ -444,10 +444,10 @@ void kl_net__body_begin(struct kl_net__request *r);
 /* ==== limits.c ==== */
 /* Returns true if the server is accepting work. During shutdown it sends an error response and returns false, because
  * new requests must not reach the engine. */
-bool kl_net__serving(struct kl_net__request *r);
+bool kl_net__check_serving(struct kl_net__request *r);
 /* Returns the error code to report to the client. If the shutdown canceled the request, the error is replaced with the
  * retryable KL_E_SHUTTING_DOWN, regardless of which part of the engine noticed the cancellation. */
-enum kl_rc kl_net__told(const struct kl_net__request *r, enum kl_rc rc, struct kl_err *err);
+enum kl_rc kl_net__client_error(const struct kl_net__request *r, enum kl_rc rc, struct kl_err *err);
 /* Applies the per-address request rate limit. Returns false if the request is rejected; the response is then sent after
  * a delay. */
 bool kl_net__admit(struct kl_net__request *r);
@@ -457,34 +457,34 @@ bool kl_net__admit_auth(struct kl_net__loop *l, const struct kl_ip *ip, bool exe
 /* ==== read_barrier.c: waiting until this node has applied what the cluster has committed ==== */
 /* Returns true if this node can read without a read barrier: it is a single server, or a leader that holds its
  * lease. */
-bool kl_net__loop_is_fresh(const struct kl_net__loop *l);
+bool kl_net__loop_is_caught_up(const struct kl_net__loop *l);
 /* Returns true if the request needs no read barrier or has already passed one. */
-bool kl_net__is_fresh(const struct kl_net__request *r);
+bool kl_net__is_caught_up(const struct kl_net__request *r);
 /* Calls `next` on the event loop once the read barrier completes. Responds with an error instead if the cluster has no
  * leader. */
-void kl_net__when_fresh(struct kl_net__request *r, void (*next)(struct kl_net__request *r));
+void kl_net__when_caught_up(struct kl_net__request *r, void (*next)(struct kl_net__request *r));
 
 /* ==== oidc_resolve.c: fetching keys and creating accounts for the tokens of identity providers ==== */
-struct kl_net__introduction {
+struct kl_net__oidc_task {
     struct kl_oidc_job job; /* the OIDC job; holds the result */
     struct kl_arena arena;
     struct kl_net__loop *loop;
-    bool fresh;
+    bool caught_up;
     /* runs on the event loop, never synchronously; the task is freed when it returns */
-    void (*done)(struct kl_net__introduction *in);
+    void (*done)(struct kl_net__oidc_task *in);
     void *ctx;
 };
 /* Creates a task whose job the caller passes to a function of oidc/. If the job verifies an identity, its account is
  * created or updated as needed before `done` runs. */
-struct kl_net__introduction *kl_net__introduction_new(
-    struct kl_net__loop *l, void (*done)(struct kl_net__introduction *in), void *ctx);
+struct kl_net__oidc_task *kl_net__oidc_task_new(
+    struct kl_net__loop *l, void (*done)(struct kl_net__oidc_task *in), void *ctx);
 /* Fetches the keys and creates the account that a rejected provider token may need, then calls `done`, which may be
  * NULL. If the job succeeded, the caller should check the token again. */
-void kl_net__introduce(
-    struct kl_net__loop *l, struct kl_slice token, void (*done)(struct kl_net__introduction *in), void *ctx);
+void kl_net__oidc_resolve(
+    struct kl_net__loop *l, struct kl_slice token, void (*done)(struct kl_net__oidc_task *in), void *ctx);
 /* Runs kl_net__oidc_resolve for a request, then calls `next` or responds with the error. Returns false and does nothing
  * if the token is not from an identity provider, or if this request has already been resolved. */
-bool kl_net__introduce_request(
+bool kl_net__oidc_resolve_request(
     struct kl_net__request *r, struct kl_slice token, void (*next)(struct kl_net__request *r));
 
 /* ==== authenticate.c: identifying the sender of a request ==== */
@@ -523,7 +523,7 @@ struct kl_net__login {
     char user[]; /* the user id, followed by the claims */
 };
 /* Creates a login for an identity that was valid at the given token generation. The caller frees it with free(). */
-struct kl_net__login *kl_net__login_of(const struct kl_net__identity *who, uint64_t generation);
+struct kl_net__login *kl_net__login_of(const struct kl_net__identity *identity, uint64_t generation);
 /* Verifies a token and creates a login for it. The caller frees *ret with free(). */
 enum kl_rc kl_net__login_new(
     struct kl_net__loop *l, struct kl_slice token, bool local, struct kl_net__login **ret, struct kl_err *err);
@@ -551,13 +551,13 @@ struct kl_net__source {
 };
 struct kl_net__download {
     h2o_generator_t generator;
-    struct kl_turn turn;
+    struct kl_fair_task turn;
     struct kl_net__request *r;
     const struct kl_net__source *source;
     struct kl_slice payer; /* user who is charged for the memory and the pool time; empty means the session's user */
     struct kl_slice range; /* value of the Range header */
-    bool open, part;
-    bool wanted; /* false for a HEAD request */
+    bool open, is_partial;
+    bool wants_body; /* false for a HEAD request */
     enum kl_rc rc;
     uint64_t size, at, end; /* total size, and the byte range that remains to be read */
 };
@@ -577,7 +577,7 @@ struct kl_net__call {
     /* Completion callback; never called from within kl_net__call. On KL_OK, `response` is valid until the callback
      * returns. */
     void (*done)(struct kl_net__call *c, enum kl_rc rc, const struct kl_err *err);
-    const struct kl_http *answer;
+    const struct kl_http *response;
     bool sent, body_sent;              /* `sent` means that the other node may have received part of the request */
     struct kl_net__upstream *upstream; /* connection in use while the call is in progress */
 };
@@ -607,18 +607,18 @@ bool kl_net__forward_if_named(struct kl_net__request *r);
 bool kl_net__is_for_leader(const struct kl_net__request *r);
 /* Verifies the X-Kalam-Forwarded header and adopts the client details that it carries. Returns false if it is not
  * validly signed by a node of this cluster. */
-bool kl_net__take_claim(struct kl_net__request *r);
+bool kl_net__verify_forwarded(struct kl_net__request *r);
 
 /* ==== move.c: asking clients to move to another server ==== */
 /* Returns true if this node's store is empty or outdated, so that it cannot serve reads until a snapshot transfer
  * completes. */
-bool kl_net__is_filling(const struct kl_net *n);
+bool kl_net__awaits_snapshot(const struct kl_net *n);
 /* Returns which clients should be asked to move now. Called periodically while the loop has WebSockets. */
 struct kl_net__move kl_net__due_move(struct kl_net__loop *l);
 
 /* ==== incarnation.c: cluster information for clients ==== */
 struct kl_net__cluster {
-    struct kl_msg_cluster said; /* message for the client; points into the other fields */
+    struct kl_msg_cluster message; /* message for the client; points into the other fields */
     char id[12], query[40];
     struct kl_cluster_state state;
     struct kl_msg_cluster_node nodes[KL_LEN(((struct kl_cluster_state *)0)->members)];
@@ -627,7 +627,7 @@ struct kl_net__cluster {
 void kl_net__describe_cluster(const struct kl_net *n, struct kl_net__cluster *ret);
 /* Responds with an error and returns true if the client has seen a later incarnation of the cluster than this node
  * has. */
-bool kl_net__refuse_if_outdated(struct kl_net__request *r);
+bool kl_net__reject_if_outdated(struct kl_net__request *r);
 
 /* ==== transport.c: byte transport for connections that no longer use HTTP ==== */
 struct kl_net__transport;
@@ -638,7 +638,8 @@ struct kl_net__transport_ops {
     /* more bytes can be sent; may be called even if the protocol is not waiting for it */
     void (*writable)(struct kl_net__transport *w);
     void (*gone)(struct kl_net__transport *w); /* the connection is closed or broken in both directions */
-    bool answers; /* clients wait for responses, which carry the TCP acknowledgments, so no immediate ACK is needed */
+    /* clients wait for responses, which carry the TCP acknowledgments, so no immediate ACK is needed */
+    bool request_response;
 };
 struct kl_net__transport {
     struct kl_net__loop *loop; /* must be set, like `ops`, before the transport is opened */
@@ -684,12 +685,12 @@ struct kl_net__ws {
     struct kl_ip ip;
     uint32_t since_s; /* start of the wait for authentication or for the peer's close frame */
     /* times of the last input and the last ping; like since_s, in seconds since the server started */
-    uint32_t heard_s, pinged_s;
+    uint32_t received_s, pinged_s;
     uint32_t rate_s, rate_n; /* current second, and the number of messages received in it */
     bool local : 1;
     bool gzip : 1;        /* the client requested compression; clients that expect plain JSON never get it */
     bool no_gzip : 1;     /* the URL disabled compression, which overrides the `authenticate` message */
-    bool relayed : 1;     /* the client is behind a proxy */
+    bool proxied : 1;     /* the client is behind a proxy */
     bool closing : 1;     /* the server's close frame has been queued */
     bool peer_closed : 1; /* further input from the peer is ignored */
     bool ended : 1;       /* all output has been sent; waiting for the peer to disconnect */
@@ -704,7 +705,7 @@ void kl_net__ws_put_close(struct kl_net__ws *ws, uint16_t code, const char *reas
 /* Sends one batch of frames unless the socket is full. May mark the connection as dead. */
 void kl_net__ws_flush(struct kl_net__ws *ws);
 /* Sends one batch of frames when the socket has become writable again. */
-void kl_net__ws_send_on(struct kl_net__ws *ws);
+void kl_net__ws_resume_send(struct kl_net__ws *ws);
 /* Discards and frees all unsent output. */
 void kl_net__ws_drop_output(struct kl_net__ws *ws);
 /* Closes the connection's live client, which ends its subscriptions, and ends its topic consumers. */
@@ -744,13 +745,13 @@ void kl_net__ws_each(struct kl_net__loop *l, void (*visit)(struct kl_net__ws *ws
 /* ==== ws_messages.c: handling of incoming WebSocket messages ==== */
 /* Handles a text message, or queues it until this node has caught up with the cluster. `limit` is the maximum message
  * size, from which the queue's limit is derived. */
-void kl_net__ws_take(struct kl_net__ws *ws, struct kl_slice text, size_t limit);
+void kl_net__ws_handle_message(struct kl_net__ws *ws, struct kl_slice text, size_t limit);
 /* Discards the queued messages of a connection that is being destroyed. */
 void kl_net__ws_drop_queue(struct kl_net__ws *ws);
 /* Queues an `error` message for the subscription `id`. */
 void kl_net__ws_error(struct kl_net__ws *ws, struct kl_slice id, const char *code, const char *message);
 /* Sends auth_error with `message`, and closes the connection with `reason`. */
-void kl_net__ws_refuse(struct kl_net__ws *ws, struct kl_slice message, const char *reason);
+void kl_net__ws_reject_auth(struct kl_net__ws *ws, struct kl_slice message, const char *reason);
 /* Authenticates with a token from the upgrade request or from an `authenticate` message. Sends auth_success, or sends
  * auth_error and closes the connection. */
 void kl_net__ws_authenticate(struct kl_net__ws *ws, struct kl_slice token);
@@ -766,7 +767,7 @@ bool kl_net__ws_holds_memory(const struct kl_net__ws *ws);
 bool kl_net__ws_is_evicted(struct kl_net__ws *ws);
 /* Sends the queued output, and destroys the connection if it is dead. Must be called at the end of every callback; `ws`
  * must not be used afterward. */
-void kl_net__ws_settle(struct kl_net__ws *ws);
+void kl_net__ws_finish_event(struct kl_net__ws *ws);
 /* Returns the number of seconds since the server started. */
 uint32_t kl_net__now_s(const struct kl_net__loop *l);
 /* Queues a close frame and ends the connection's subscriptions and consumers. Idempotent. */
@@ -784,7 +785,7 @@ void kl_net__ws_free_all(struct kl_net__loop *l);
  * next. */
 void kl_net__pg_open(struct kl_net__conn *from);
 /* Runs the periodic checks of the loop's sessions, and ends those that have timed out or must close for shutdown. */
-void kl_net__pg_look(struct kl_net__loop *l);
+void kl_net__pg_check_all(struct kl_net__loop *l);
 /* Closes all PostgreSQL connections of a loop that has stopped, and frees those that have no operation pending. */
 void kl_net__pg_free_all(struct kl_net__loop *l);
 
@@ -795,9 +796,9 @@ void kl_net__ws_upgrade(struct kl_net__request *r);
 void kl_net__sink_init(struct kl_net__request *r);
 /* Returns the results written to the response body so far, which the engine stores for an idempotent request. The slice
  * is borrowed from the body. */
-struct kl_slice kl_net__answered(struct kl_exec *x);
+struct kl_slice kl_net__written_results(struct kl_exec *x);
 /* Replaces the response body with the stored results of an earlier request that had the same Idempotency-Key. */
-void kl_net__answer_again(struct kl_exec *x, struct kl_slice answered);
+void kl_net__replay_results(struct kl_exec *x, struct kl_slice results);
 void kl_net__sql(struct kl_net__request *r); /* Handles POST /v1/api/sql (sql_route.c). */
 /* Prepares r->exec to run the statements of `body`. The endpoints for uploads and COPY use it too. */
 enum kl_rc kl_net__sql_prepare(struct kl_net__request *r, const struct kl_msg_sql_request *body, struct kl_err *err);
@@ -808,7 +809,7 @@ enum kl_rc kl_net__use_namespace(struct kl_net__request *r, struct kl_slice ns, 
 /* Handles a multipart SQL request with files (upload.c). `body` is the part that has already been received. */
 void kl_net__multipart(struct kl_net__request *r, struct kl_slice body);
 /* Counts a query against the user's rate limit. Responds with an error and returns false if the limit is exceeded. */
-bool kl_net__allowed_rate(struct kl_net__request *r);
+bool kl_net__check_query_rate(struct kl_net__request *r);
 void kl_net__copy(struct kl_net__request *r);       /* Handles POST /v1/api/copy (copy_route.c). */
 void kl_net__file(struct kl_net__request *r);       /* Handles GET /v1/files/... (file_route.c). */
 void kl_net__auth_login(struct kl_net__request *r); /* Handles POST /v1/api/auth/login (auth_route.c). */

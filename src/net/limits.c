@@ -3,30 +3,30 @@
 
 #include <stdio.h>
 
-#define REFUSE_AFTER_MS 100
+#define REJECT_DELAY_MS 100
 
 /* Responds with the shutdown error. This is a separate function because clearing the 700 bytes of a struct kl_err costs
  * more than the check, which rarely fails. */
-static void refuse_late(struct kl_net__request *r) {
+static void respond_shutting_down(struct kl_net__request *r) {
     struct kl_err err = {0};
     kl_fail(&err, KL_E_SHUTTING_DOWN, "the server is shutting down");
     kl_net__respond_failure(r, KL_E_SHUTTING_DOWN, &err);
 }
 
-bool kl_net__serving(struct kl_net__request *r) {
+bool kl_net__check_serving(struct kl_net__request *r) {
     if (r->loop->phase == KL_NET_SERVING) {
         return true;
     }
-    refuse_late(r);
+    respond_shutting_down(r);
     return false;
 }
 
-enum kl_rc kl_net__told(const struct kl_net__request *r, enum kl_rc rc, struct kl_err *err) {
+enum kl_rc kl_net__client_error(const struct kl_net__request *r, enum kl_rc rc, struct kl_err *err) {
     return r->stopped && rc == KL_E_CANCELLED ? kl_fail(err, KL_E_SHUTTING_DOWN, "the server is shutting down") : rc;
 }
 
 /* Sends the delayed 429 response to a request that exceeded the rate limit of its address. */
-static void refuse_rate(struct kl_task *t) {
+static void respond_rate_limited(struct kl_task *t) {
     struct kl_net__request *r = H2O_STRUCT_FROM_MEMBER(struct kl_net__request, later.task, t);
     if (!kl_net__request_release(r)) {
         return;
@@ -46,13 +46,13 @@ static void refuse_rate(struct kl_task *t) {
 /* The rejection is delayed by REJECT_DELAY_MS, which slows down a client that retries immediately. */
 bool kl_net__admit(struct kl_net__request *r) {
     const struct kl_net *n = r->loop->net;
-    if (!n->o.connection_protection || r->local || kl_limiter_take(n->requests, kl_ip_site(&r->ip), r->start_ns)) {
+    if (!n->o.connection_protection || r->local || kl_limiter_take(n->requests, kl_ip_limit_key(&r->ip), r->start_ns)) {
         return true;
     }
-    kl_net__anonymous(r);
-    r->later.task.run = refuse_rate;
+    kl_net__set_anonymous(r);
+    r->later.task.run = respond_rate_limited;
     kl_net__request_hold(r);
-    kl_loop_post_later(r->loop->loop, &r->later, REFUSE_AFTER_MS);
+    kl_loop_post_later(r->loop->loop, &r->later, REJECT_DELAY_MS);
     return false;
 }
 
@@ -62,5 +62,5 @@ bool kl_net__admit_auth(struct kl_net__loop *l, const struct kl_ip *ip, bool exe
     if (exempt) {
         return true;
     }
-    return kl_limiter_take(n->auths, kl_ip_site(ip), kl_clock_mono_ns());
+    return kl_limiter_take(n->auths, kl_ip_limit_key(ip), kl_clock_mono_ns());
 }

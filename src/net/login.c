@@ -11,22 +11,22 @@
 
 #define TOKEN_MAX 8192
 
-struct kl_net__login *kl_net__login_of(const struct kl_net__identity *who, uint64_t generation) {
-    struct kl_net__login *login = kl_xmalloc(sizeof *login + who->user.len + who->claims.len);
+struct kl_net__login *kl_net__login_of(const struct kl_net__identity *identity, uint64_t generation) {
+    struct kl_net__login *login = kl_xmalloc(sizeof *login + identity->user.len + identity->claims.len);
     *login = (struct kl_net__login){.generation = generation,
         .claims_generation = generation,
-        .expires_s = who->expires_s,
-        .grant = who->grant,
-        .claims_len = (uint16_t)who->claims.len,
-        .user_len = (uint8_t)who->user.len};
-    memcpy(login->user, who->user.ptr, who->user.len);
-    memcpy(login->user + who->user.len, who->claims.ptr, who->claims.len);
+        .expires_s = identity->expires_s,
+        .grant = identity->grant,
+        .claims_len = (uint16_t)identity->claims.len,
+        .user_len = (uint8_t)identity->user.len};
+    memcpy(login->user, identity->user.ptr, identity->user.len);
+    memcpy(login->user + identity->user.len, identity->claims.ptr, identity->claims.len);
     return login;
 }
 
 enum kl_rc kl_net__login_new(
     struct kl_net__loop *l, struct kl_slice token, bool local, struct kl_net__login **ret, struct kl_err *err) {
-    struct kl_net__identity who;
+    struct kl_net__identity identity;
     struct kl_arena arena;
     /* read before verifying, so that a concurrent revocation triggers another check */
     uint64_t generation = kl_tokens_generation(l->net->o.tokens);
@@ -34,17 +34,17 @@ enum kl_rc kl_net__login_new(
         return kl_fail(err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
     }
     kl_arena_init(&arena, 1u << 20);
-    enum kl_rc rc = kl_net__check_token(l, token, local, &arena, &who, err);
-    if (rc == KL_OK && kl_clock_wall_us() / 1000000 >= who.expires_s) {
+    enum kl_rc rc = kl_net__check_token(l, token, local, &arena, &identity, err);
+    if (rc == KL_OK && kl_clock_wall_us() / 1000000 >= identity.expires_s) {
         /* Token verification allows for clock skew, but a connection with an expired token would be closed
          * immediately. */
         rc = kl_fail(err, KL_E_TOKEN_EXPIRED, "the token has expired");
     }
     if (rc == KL_OK) {
-        *ret = kl_net__login_of(&who, generation);
+        *ret = kl_net__login_of(&identity, generation);
     }
-    if (rc == KL_OK && who.has_new_email && l->phase == KL_NET_SERVING) {
-        kl_net__introduce(l, token, NULL, NULL); /* the connection does not wait for the update */
+    if (rc == KL_OK && identity.has_new_email && l->phase == KL_NET_SERVING) {
+        kl_net__oidc_resolve(l, token, NULL, NULL); /* the connection does not wait for the update */
     }
     kl_arena_deinit(&arena);
     return rc;
@@ -62,10 +62,10 @@ enum kl_grant_state kl_net__login_check(struct kl_net__loop *l, struct kl_net__l
     const struct kl_net_options *o = &l->net->o;
     uint64_t generation = kl_tokens_generation(o->tokens);
     if (login->generation == generation || login->expires_s == INT64_MAX) {
-        return KL_GRANT_HOLDS;
+        return KL_GRANT_VALID;
     }
     enum kl_grant_state state = kl_grant_check(o->tokens, o->store, kl_net__login_user(login), &login->grant);
-    if (state == KL_GRANT_HOLDS) {
+    if (state == KL_GRANT_VALID) {
         login->generation = generation;
     }
     return state;

@@ -17,16 +17,16 @@ struct kl_net__mcp {
     bool streams, is_sending, has_ended;
 };
 
-static struct kl_net__mcp *door_of(struct kl_mcp_request *m) { return KL_CONTAINER_OF(m, struct kl_net__mcp, request); }
+static struct kl_net__mcp *mcp_of(struct kl_mcp_request *m) { return KL_CONTAINER_OF(m, struct kl_net__mcp, request); }
 
-static void refuse(struct kl_net__request *r, enum kl_rc rc, const char *message) {
+static void respond_error(struct kl_net__request *r, enum kl_rc rc, const char *message) {
     struct kl_err err = {0};
     kl_net__respond_failure(r, kl_fail(&err, rc, "%s", message), &err);
 }
 
 /* ---- the response ---- */
 
-static void give_back(struct kl_net__request *r) { kl_mcp_unread(&r->mcp->request); }
+static void return_messages(struct kl_net__request *r) { kl_mcp_undelivered(&r->mcp->request); }
 
 static void send_last_event(struct kl_net__request *r) {
     h2o_iovec_t last = h2o_iovec_init(r->out.data, r->out.len);
@@ -46,7 +46,7 @@ static void on_events_sent(h2o_generator_t *g, h2o_req_t *req) {
 /* Sends server-sent events, starting the response on the first call. Returns false if the client has disconnected,
  * earlier events are still being sent, or memory runs out. */
 static bool send_events(struct kl_mcp_request *m, struct kl_slice events) {
-    struct kl_net__mcp *d = door_of(m);
+    struct kl_net__mcp *d = mcp_of(m);
     struct kl_net__request *r = d->r;
     if (!r->req || d->is_sending || (!d->events && !(d->events = kl_arena_alloc(&r->arena, KL_MCP_EVENTS_MAX)))) {
         return false;
@@ -58,11 +58,11 @@ static bool send_events(struct kl_mcp_request *m, struct kl_slice events) {
         d->generator = (h2o_generator_t){on_events_sent, NULL};
         kl_net__add_header(r, "cache-control", KL_S("no-store"));
         kl_net__add_header(r, "x-accel-buffering", KL_S("no")); /* disables response buffering in nginx */
-        kl_net__ended(r, 200, "", "");
+        kl_net__log_request(r, 200, "", "");
         kl_net__start_response(r, 200, "text/event-stream", SIZE_MAX, &d->generator);
     } else {
         /* watch for a stalled client, because even short events can block on a full socket */
-        kl_net__sending(r, SIZE_MAX);
+        kl_net__watch_send(r, SIZE_MAX);
     }
     d->is_sending = true;
     h2o_send(r->req, &copy, 1, H2O_SEND_STATE_IN_PROGRESS);
@@ -75,28 +75,28 @@ static void respond(struct kl_net__request *r) {
     if (kl_rc_http_status(m->rc) == 401 || (m->rc == KL_OK && m->missing_scopes != 0)) {
         kl_net__add_challenge(r, m->rc == KL_OK ? r->session.agent->scopes | m->missing_scopes : 0);
     }
-    if (m->rc == KL_E_NOT_LEADER && !r->passed_on) {
+    if (m->rc == KL_E_NOT_LEADER && !r->forwarded) {
         kl_net__forward(r);
     } else if (m->rc != KL_OK) {
         kl_net__respond_failure(r, m->rc, &m->err);
     } else if (m->status == 202) {
         kl_net__respond(r, 202, NULL);
     } else if (m->status == 200 && r->mcp->need == KL_MCP_WRITES) {
-        kl_net__ended(r, 200, "", "");
-        kl_net__respond_watched(r, give_back);
+        kl_net__log_request(r, 200, "", "");
+        kl_net__respond_watched(r, return_messages);
     } else {
-        kl_net__ended(r, m->status, m->status == 200 ? "" : "MCP", "");
+        kl_net__log_request(r, m->status, m->status == 200 ? "" : "MCP", "");
         kl_net__respond_json(r, m->status);
     }
 }
 
 /* Completes an MCP request by sending its response or ending its event stream. */
 static void on_done(struct kl_mcp_request *m) {
-    struct kl_net__mcp *d = door_of(m);
+    struct kl_net__mcp *d = mcp_of(m);
     struct kl_net__request *r = d->r;
     r->on_cancel = NULL;
     if (!r->req) {
-        give_back(r);
+        return_messages(r);
     }
     if (!kl_net__request_release(r)) {
         return;
@@ -114,7 +114,7 @@ static void on_done(struct kl_mcp_request *m) {
 /* Checks that the agent's token is still valid. Also fails if this node is disconnected from its cluster, because it
  * would then miss both changes and DROP TOKEN. */
 static enum kl_rc check_caller(struct kl_mcp_request *m, struct kl_err *err) {
-    const struct kl_net_options *o = &door_of(m)->r->loop->net->o;
+    const struct kl_net_options *o = &mcp_of(m)->r->loop->net->o;
     struct kl_cluster *cluster = kl_engine_cluster(o->engine);
     if (cluster && kl_cluster_staleness_ms(cluster) > o->leader_timeout_ms) {
         return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "this server is disconnected from its cluster");
@@ -128,11 +128,11 @@ static void read_message(struct kl_net__request *r) { r->mcp->need = kl_mcp_read
 
 static void start_message(struct kl_net__request *r) {
     struct kl_net__mcp *d = r->mcp;
-    if (d->need == KL_MCP_ANSWERED) {
+    if (d->need == KL_MCP_COMPLETE) {
         respond(r);
     } else if (d->need == KL_MCP_WRITES && kl_net__may_forward(r)) {
         kl_net__forward(r);
-    } else if (kl_net__serving(r)) {
+    } else if (kl_net__check_serving(r)) {
         r->waited = d->need == KL_MCP_WAITS;
         r->on_cancel = on_cancel;
         kl_net__request_hold(r);
@@ -140,18 +140,18 @@ static void start_message(struct kl_net__request *r) {
     }
 }
 
-static struct kl_slice own_header(struct kl_net__request *r, const char *name) {
+static struct kl_slice copy_header(struct kl_net__request *r, const char *name) {
     struct kl_slice value = kl_net__header(r, name);
     return value.ptr ? kl_arena_dup(&r->arena, value) : value;
 }
 
 /* Creates the MCP request from an authenticated HTTP request, parses its body and starts it. A long body is parsed in
  * the query pool. */
-static void take_body(struct kl_net__request *r) {
+static void handle_request(struct kl_net__request *r) {
     static const struct kl_mcp_ops ops = {check_caller, send_events, on_done};
     struct kl_err *err = &r->exec.err;
     struct kl_slice body;
-    if (!kl_net__serving(r) || !kl_net__agent_holds(r) || !kl_net__allowed_rate(r)) {
+    if (!kl_net__check_serving(r) || !kl_net__recheck_agent(r) || !kl_net__check_query_rate(r)) {
         return;
     }
     enum kl_rc rc = kl_media_type_is(r->headers.content_type, "application/json")
@@ -163,17 +163,17 @@ static void take_body(struct kl_net__request *r) {
     }
     kl_net__charge(r);
     body = kl_net__own_body(r, body);
-    r->kept = r->whole.data ? body : KL_SLICE_NONE;
+    r->forward_body = r->whole.data ? body : KL_SLICE_NONE;
     r->mcp = body.ptr ? KL_ARENA_NEW(&r->arena, struct kl_net__mcp) : NULL;
     if (!r->mcp) {
-        refuse(r, KL_E_NOMEM, "out of memory");
+        respond_error(r, KL_E_NOMEM, "out of memory");
         return;
     }
     r->mcp->r = r;
     r->mcp->request = (struct kl_mcp_request){.body = body,
-        .version_header = own_header(r, "mcp-protocol-version"),
-        .method_header = own_header(r, "mcp-method"),
-        .name_header = own_header(r, "mcp-name"),
+        .version_header = copy_header(r, "mcp-protocol-version"),
+        .method_header = copy_header(r, "mcp-method"),
+        .name_header = copy_header(r, "mcp-name"),
         .session = r->session,
         .arena = &r->arena,
         .out = &r->out,
@@ -181,7 +181,7 @@ static void take_body(struct kl_net__request *r) {
         .loop = r->loop->loop,
         .engine = r->loop->engine,
         .charge = &r->charge,
-        .passed_on = kl_net__is_for_leader(r),
+        .forwarded = kl_net__is_for_leader(r),
         .ops = &ops};
     if (body.len > KL_NET__SHORT_BODY) {
         kl_net__in_pool(r, read_message, start_message);
@@ -208,14 +208,14 @@ static bool is_origin_allowed(const struct kl_net__request *r) {
 }
 
 void kl_net__mcp(struct kl_net__request *r) {
-    kl_net__anonymous(r);
+    kl_net__set_anonymous(r);
     if (!is_origin_allowed(r)) {
-        refuse(r, KL_E_PERMISSION_DENIED,
+        respond_error(r, KL_E_PERMISSION_DENIED,
             "requests to /mcp are not allowed from this origin (security.cors.allowed_origins)");
     } else if (r->query.len > 0) { /* ignoring a parameter such as `read_only=true` would mislead the client */
-        refuse(r, KL_E_INVALID_INPUT,
+        respond_error(r, KL_E_INVALID_INPUT,
             "/mcp does not accept query parameters; the token's scope determines the permissions");
     } else {
-        kl_net__authenticate_agent(r, take_body);
+        kl_net__authenticate_agent(r, handle_request);
     }
 }

@@ -16,13 +16,13 @@
 #define SIZE_BOUNDS 10 /* number of buckets in a size histogram (1 to 512), used for commands per commit */
 
 /* All values collected for one scrape. The entries of `metrics` refer to its fields by offset. */
-struct figures {
-    struct kl_net *asked;
+struct scrape {
+    struct kl_net *server;
     struct kl_net_stats net;
     struct kl_live_stats live;
     struct kl_engine_stats engine;
     struct kl_store_stats store;
-    struct kl_process_figures process;
+    struct kl_process_stats process;
     struct kl_budget_stats budget;
     uint64_t uptime_s, writable, max_files, topic_bytes;
     struct kl_buf lags; /* formatted lines of topic_lag_messages */
@@ -43,7 +43,7 @@ struct metric {
     const char *help;
     size_t at; /* offset of a uint64_t or struct kl_histogram_sum in struct scrape; unused if `put` is set */
     /* writes a metric that has labels or a fractional value, or NULL */
-    void (*put)(struct kl_buf *b, const char *name, const struct figures *f);
+    void (*put)(struct kl_buf *b, const char *name, const struct scrape *f);
 };
 
 /* ---- metrics with labels ---- */
@@ -52,14 +52,14 @@ static void put_value(struct kl_buf *b, const char *name, const char *labels, ui
     kl_buf_printf(b, "kalamdb_%s%s %" PRIu64 "\n", name, labels, value);
 }
 
-static void put_build(struct kl_buf *b, const char *name, const struct figures *f) {
+static void put_build(struct kl_buf *b, const char *name, const struct scrape *f) {
     (void)f;
     char labels[128];
     snprintf(labels, sizeof labels, "{version=\"%s\",build_date=\"%s\"}", KL_VERSION, kl_net_build_date());
     put_value(b, name, labels, 1);
 }
 
-static void put_connections(struct kl_buf *b, const char *name, const struct figures *f) {
+static void put_connections(struct kl_buf *b, const char *name, const struct scrape *f) {
     uint64_t all = f->net.connections, websockets = KL_MIN(f->net.websockets, all);
     uint64_t postgres = KL_MIN(f->net.postgres, all - websockets);
     put_value(b, name, "{protocol=\"http\"}", all - websockets - postgres);
@@ -67,7 +67,7 @@ static void put_connections(struct kl_buf *b, const char *name, const struct fig
     put_value(b, name, "{protocol=\"websocket\"}", websockets);
 }
 
-static void put_responses(struct kl_buf *b, const char *name, const struct figures *f) {
+static void put_responses(struct kl_buf *b, const char *name, const struct scrape *f) {
     for (int i = 0; i < KL_NET_CLASSES; i++) {
         char labels[] = "{class=\"?xx\"}";
         *strchr(labels, '?') = (char)('1' + i);
@@ -75,7 +75,7 @@ static void put_responses(struct kl_buf *b, const char *name, const struct figur
     }
 }
 
-static void put_errors(struct kl_buf *b, const char *name, const struct figures *f) {
+static void put_errors(struct kl_buf *b, const char *name, const struct scrape *f) {
     for (int rc = KL_OK + 1; rc < KL_E_COUNT_; rc++) {
         char labels[128];
         snprintf(labels, sizeof labels, "{code=\"%s\",reason=\"%s\"}", kl_rc_wire(rc), kl_rc_name(rc));
@@ -83,8 +83,8 @@ static void put_errors(struct kl_buf *b, const char *name, const struct figures 
     }
 }
 
-static void put_writer_queues(struct kl_buf *b, const char *name, const struct figures *f) {
-    struct kl_engine *e = f->asked->o.engine;
+static void put_writer_queues(struct kl_buf *b, const char *name, const struct scrape *f) {
+    struct kl_engine *e = f->server->o.engine;
     for (unsigned i = 0; i < kl_engine_writers(e); i++) {
         char labels[32];
         snprintf(labels, sizeof labels, "{writer=\"%u\"}", i);
@@ -93,7 +93,7 @@ static void put_writer_queues(struct kl_buf *b, const char *name, const struct f
 }
 
 /* Writes the memory of each component that tracks its size, and then the unaccounted rest of the resident memory. */
-static void put_memory(struct kl_buf *b, const char *name, const struct figures *f) {
+static void put_memory(struct kl_buf *b, const char *name, const struct scrape *f) {
     const struct {
         const char *part;
         uint64_t bytes;
@@ -103,14 +103,14 @@ static void put_memory(struct kl_buf *b, const char *name, const struct figures 
         {"cold_cache", f->engine.cold_cache_bytes}, {"streams", f->engine.stream_bytes},
         {"vector_indexes", f->engine.vector_bytes}, {"live_output", f->live.queued_bytes},
         {"analytics", kl_duck_memory_bytes()}, {"allocator", mallinfo2().fordblks}};
-    uint64_t left = f->process.rss_bytes;
+    uint64_t unaccounted = f->process.rss_bytes;
     char labels[64];
     for (size_t i = 0; i < KL_LEN(parts); i++) {
         snprintf(labels, sizeof labels, "{part=\"%s\"}", parts[i].part);
         put_value(b, name, labels, parts[i].bytes);
-        left -= KL_MIN(left, parts[i].bytes);
+        unaccounted -= KL_MIN(unaccounted, parts[i].bytes);
     }
-    put_value(b, name, "{part=\"unaccounted\"}", left);
+    put_value(b, name, "{part=\"unaccounted\"}", unaccounted);
 }
 
 static void put_label(struct kl_buf *b, const char *name, struct kl_slice value) {
@@ -124,7 +124,7 @@ static void put_label(struct kl_buf *b, const char *name, struct kl_slice value)
 }
 
 static void add_lag(void *ctx, struct kl_slice topic, struct kl_slice group, uint64_t lag) {
-    struct figures *f = ctx;
+    struct scrape *f = ctx;
     if (f->n_lags == LAGS_MAX) {
         f->other_lag += lag;
         return;
@@ -136,14 +136,14 @@ static void add_lag(void *ctx, struct kl_slice topic, struct kl_slice group, uin
     kl_buf_printf(&f->lags, "} %" PRIu64 "\n", lag);
 }
 
-static void put_lags(struct kl_buf *b, const char *name, const struct figures *f) {
+static void put_lags(struct kl_buf *b, const char *name, const struct scrape *f) {
     kl_buf_slice(b, kl_buf_view(&f->lags));
     put_value(b, name, "{topic=\"\",group=\"\"}", f->other_lag);
 }
 
-static void add_problem(void *ctx, const struct kl_problem *p) { ((struct figures *)ctx)->problems[p->kind]++; }
+static void add_problem(void *ctx, const struct kl_problem *p) { ((struct scrape *)ctx)->problems[p->kind]++; }
 
-static void put_problems(struct kl_buf *b, const char *name, const struct figures *f) {
+static void put_problems(struct kl_buf *b, const char *name, const struct scrape *f) {
     for (int k = 0; k < KL_PROBLEM_KINDS; k++) {
         char labels[96];
         snprintf(labels, sizeof labels, "{problem=\"%s\",severity=\"%s\"}", kl_problem_name(k),
@@ -152,7 +152,7 @@ static void put_problems(struct kl_buf *b, const char *name, const struct figure
     }
 }
 
-static void put_cpu(struct kl_buf *b, const char *name, const struct figures *f) {
+static void put_cpu(struct kl_buf *b, const char *name, const struct scrape *f) {
     (void)f;
     uint64_t us = (uint64_t)kl_process_cpu_us();
     kl_buf_printf(b, "kalamdb_%s %" PRIu64 ".%06" PRIu64 "\n", name, us / 1000000, us % 1000000);
@@ -160,8 +160,8 @@ static void put_cpu(struct kl_buf *b, const char *name, const struct figures *f)
 
 /* ---- cluster metrics ---- */
 
-static void put_peers(struct kl_buf *b, const char *name, const struct figures *f,
-    bool (*value)(const struct figures *f, const struct kl_cluster_member *m, char *out, size_t size)) {
+static void put_peers(struct kl_buf *b, const char *name, const struct scrape *f,
+    bool (*value)(const struct scrape *f, const struct kl_cluster_member *m, char *out, size_t size)) {
     for (size_t i = 0; i < f->cluster.n_members; i++) {
         const struct kl_cluster_member *m = &f->cluster.members[i];
         char text[40];
@@ -171,49 +171,49 @@ static void put_peers(struct kl_buf *b, const char *name, const struct figures *
     }
 }
 
-static bool is_up(const struct figures *f, const struct kl_cluster_member *m, char *out, size_t size) {
+static bool is_up(const struct scrape *f, const struct kl_cluster_member *m, char *out, size_t size) {
     return snprintf(out, size, "%d", m->reachable) > 0;
 }
 
-static void put_peers_up(struct kl_buf *b, const char *name, const struct figures *f) { put_peers(b, name, f, is_up); }
+static void put_peers_up(struct kl_buf *b, const char *name, const struct scrape *f) { put_peers(b, name, f, is_up); }
 
-static bool lag(const struct figures *f, const struct kl_cluster_member *m, char *out, size_t size) {
+static bool lag(const struct scrape *f, const struct kl_cluster_member *m, char *out, size_t size) {
     uint64_t last = f->cluster.last_index;
     return f->leads && snprintf(out, size, "%" PRIu64, last - KL_MIN(last, m->last_index)) > 0;
 }
 
-static void put_peer_lags(struct kl_buf *b, const char *name, const struct figures *f) { put_peers(b, name, f, lag); }
+static void put_peer_lags(struct kl_buf *b, const char *name, const struct scrape *f) { put_peers(b, name, f, lag); }
 
-static void put_files_missing(struct kl_buf *b, const char *name, const struct figures *f) {
+static void put_files_missing(struct kl_buf *b, const char *name, const struct scrape *f) {
     if (f->cluster.n_members > 0 && f->cluster.members[0].report.files_missing >= 0) {
         kl_buf_printf(b, "kalamdb_%s %" PRId64 "\n", name, f->cluster.members[0].report.files_missing);
     }
 }
 
-static bool round_trip(const struct figures *f, const struct kl_cluster_member *m, char *out, size_t size) {
+static bool round_trip(const struct scrape *f, const struct kl_cluster_member *m, char *out, size_t size) {
     return m->reachable && snprintf(out, size, "%.6f", (double)m->round_trip_us / 1e6) > 0;
 }
 
-static void put_round_trips(struct kl_buf *b, const char *name, const struct figures *f) {
+static void put_round_trips(struct kl_buf *b, const char *name, const struct scrape *f) {
     put_peers(b, name, f, round_trip);
 }
 
-static bool clock_offset(const struct figures *f, const struct kl_cluster_member *m, char *out, size_t size) {
+static bool clock_offset(const struct scrape *f, const struct kl_cluster_member *m, char *out, size_t size) {
     return m->reachable && snprintf(out, size, "%.6f", (double)m->clock_offset_us / 1e6) > 0;
 }
 
-static void put_forwarded(struct kl_buf *b, const char *name, const struct figures *f) {
+static void put_forwarded(struct kl_buf *b, const char *name, const struct scrape *f) {
     put_value(b, name, "{result=\"answered\"}", f->net.forwarded);
     put_value(b, name, "{result=\"failed\"}", f->net.forward_failures);
 }
 
-static void put_clock_offsets(struct kl_buf *b, const char *name, const struct figures *f) {
+static void put_clock_offsets(struct kl_buf *b, const char *name, const struct scrape *f) {
     put_peers(b, name, f, clock_offset);
 }
 
 /* ---- the table of metrics ---- */
 
-#define AT(field) offsetof(struct figures, field), NULL
+#define AT(field) offsetof(struct scrape, field), NULL
 #define BY(function) 0, function
 
 static const struct metric metrics[] = {
@@ -246,7 +246,7 @@ static const struct metric metrics[] = {
     {"slow_statements_total", COUNTER, "Statements that took logging.slow_statement_ms or longer.",
         AT(engine.slow_statements)},
     {"queries_given_up_total", COUNTER, "Queries that exceeded their native execution budget and restarted in DuckDB.",
-        AT(engine.queries_given_up)},
+        AT(engine.duck_fallbacks)},
     {"plan_cache_entries", GAUGE, "Plans cached by the event loops.", AT(engine.plan_cache_size)},
     {"plan_cache_hits_total", COUNTER, "Statements whose plan was found in the cache.", AT(engine.plan_cache_hits)},
     {"plan_cache_misses_total", COUNTER, "Statements that had to be planned.", AT(engine.plan_cache_misses)},
@@ -337,7 +337,7 @@ static const struct metric metrics[] = {
     {"users_memory_bytes", GAUGE,
         "Memory charged to users for results, unsent responses and the rows of running statements.", AT(budget.bytes)},
     {"users_memory_limit_bytes", GAUGE, "Limit on the memory charged to users (limits.memory_bytes).",
-        AT(budget.most_bytes)},
+        AT(budget.max_bytes)},
     {"users_memory_largest_bytes", GAUGE, "Largest amount of memory charged to a single user.", AT(budget.user_bytes)},
     {"users_memory_refused_total", COUNTER, "Memory requests of users that were rejected.", AT(budget.refused)},
 
@@ -385,7 +385,7 @@ static void put_histogram(struct kl_buf *b, const struct metric *m, const struct
 }
 
 /* Writes one metric: its HELP and TYPE lines, followed by its series. */
-static void put_metric(struct kl_buf *b, const struct metric *m, const struct figures *f) {
+static void put_metric(struct kl_buf *b, const struct metric *m, const struct scrape *f) {
     static const char *const types[] = {"gauge", "counter", "histogram", "histogram"};
     const void *at = (const char *)f + m->at;
     size_t before = b->len;
@@ -403,8 +403,8 @@ static void put_metric(struct kl_buf *b, const struct metric *m, const struct fi
 }
 
 /* Collects the current values from all components. The caller must free ret->lags. */
-static void ask(struct kl_net *n, struct figures *ret) {
-    *ret = (struct figures){.asked = n,
+static void collect_metrics(struct kl_net *n, struct scrape *ret) {
+    *ret = (struct scrape){.server = n,
         .uptime_s = (uint64_t)(kl_clock_mono_ns() - n->started_ns) / 1000000000,
         .writable = kl_store_is_writable(n->o.store),
         .max_files = kl_process_file_limit()};
@@ -419,7 +419,7 @@ static void ask(struct kl_net *n, struct figures *ret) {
     kl_live_stats(n->o.live, &ret->live);
     kl_engine_stats(n->o.engine, &ret->engine);
     kl_store_stats(n->o.store, &ret->store);
-    kl_process_figures(&ret->process);
+    kl_process_stats(&ret->process);
     kl_budget_stats(n->o.budget, &ret->budget);
     kl_engine_problems(n->o.engine, add_problem, ret);
     ret->topic_bytes = kl_engine_topic_lags(n->o.engine, add_lag, ret);
@@ -433,7 +433,7 @@ static void fail(struct kl_net__request *r, enum kl_rc rc, const char *message) 
     kl_net__respond_failure(r, rc, &err);
 }
 
-static void answer(struct kl_task *t) {
+static void send_metrics(struct kl_task *t) {
     struct kl_net__request *r = KL_CONTAINER_OF(t, struct kl_net__request, turn.task);
     if (!kl_net__request_release(r)) {
         return;
@@ -447,20 +447,20 @@ static void answer(struct kl_task *t) {
 
 static void write_text(struct kl_task *t) {
     struct kl_net__request *r = KL_CONTAINER_OF(t, struct kl_net__request, turn.task);
-    struct figures f;
-    ask(r->loop->net, &f);
+    struct scrape f;
+    collect_metrics(r->loop->net, &f);
     for (size_t i = 0; i < KL_LEN(metrics); i++) {
         if (f.clustered || strncmp(metrics[i].name, "cluster_", 8) != 0) {
             put_metric(&r->out, &metrics[i], &f);
         }
     }
     kl_buf_deinit(&f.lags);
-    t->run = answer;
+    t->run = send_metrics;
     kl_loop_post(r->loop->loop, t);
 }
 
 static void start(struct kl_net__request *r) {
-    if (!kl_net__serving(r)) { /* during shutdown, the components that supply the values may be freed soon */
+    if (!kl_net__check_serving(r)) { /* during shutdown, the components that supply the values may be freed soon */
         return;
     }
     r->turn.task.run = write_text;
@@ -482,7 +482,7 @@ static void check_role(struct kl_net__request *r) {
 
 void kl_net__metrics(struct kl_net__request *r) {
     if (r->local || r->loop->net->o.metrics_public) {
-        kl_net__anonymous(r);
+        kl_net__set_anonymous(r);
         start(r);
     } else {
         kl_net__authenticate(r, check_role);

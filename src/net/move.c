@@ -10,33 +10,33 @@
 #include "net/internal.h"
 
 #define WITHIN_MS 1000
-#define AGAIN_MS 5000
-#define SHARE_MS 1000
+#define REPEAT_MS 5000
+#define REBALANCE_MS 1000
 #define STRIDE_MAX 100
-#define FEW 8 /* an excess of this many WebSockets over the mean does not trigger rebalancing */
+#define TOLERATED_EXCESS 8 /* an excess of this many WebSockets over the mean does not trigger rebalancing */
 
-static bool is_cut_off(const struct kl_net *n) {
+static bool must_evacuate(const struct kl_net *n) {
     struct kl_cluster *c = kl_engine_cluster(n->o.engine);
     struct kl_cluster_state s = {0};
     if (c) {
         kl_cluster_state(c, &s);
     }
-    size_t voters = 0, heard = 0; /* both counts include this node */
+    size_t voters = 0, responding = 0; /* both counts include this node */
     for (const struct kl_cluster_member *m = s.members; m < s.members + s.n_members; m++) {
-        voters += m->votes;
-        heard += m->votes && m->silent_ms >= 0 && m->silent_ms < KL_CLUSTER_SILENT_MS;
+        voters += m->is_voter;
+        responding += m->is_voter && m->silent_ms >= 0 && m->silent_ms < KL_CLUSTER_SILENT_MS;
     }
-    return heard * 2 <= voters || kl_cluster_is_filling(&s) || (c && kl_cluster_falls_behind(c));
+    return responding * 2 <= voters || kl_cluster_needs_snapshot(&s) || (c && kl_cluster_falls_behind(c));
 }
 
-bool kl_net__is_filling(const struct kl_net *n) {
+bool kl_net__awaits_snapshot(const struct kl_net *n) {
     struct kl_cluster *c = kl_engine_cluster(n->o.engine);
     struct kl_cluster_state s;
     if (!c) {
         return false;
     }
     kl_cluster_state(c, &s);
-    return kl_cluster_is_filling(&s);
+    return kl_cluster_needs_snapshot(&s);
 }
 
 /* ---- rebalancing ---- */
@@ -51,7 +51,7 @@ static int64_t stride_of(const struct kl_cluster_state *s) {
         }
     }
     int64_t mean = servers > 1 ? all / servers : own;
-    return own > mean + mean / 10 + FEW ? KL_MIN(own, STRIDE_MAX) : 0;
+    return own > mean + mean / 10 + TOLERATED_EXCESS ? KL_MIN(own, STRIDE_MAX) : 0;
 }
 
 struct kl_net__move kl_net__due_move(struct kl_net__loop *l) {
@@ -66,16 +66,16 @@ struct kl_net__move kl_net__due_move(struct kl_net__loop *l) {
         l->move_again_ms = now_ms + WITHIN_MS;
         return (struct kl_net__move){.stride = now_ms >= l->net->moved_by_ms, .within_ms = WITHIN_MS};
     }
-    if (is_cut_off(l->net)) {
-        l->move_again_ms = now_ms + AGAIN_MS;
+    if (must_evacuate(l->net)) {
+        l->move_again_ms = now_ms + REPEAT_MS;
         return (struct kl_net__move){.stride = 1, .within_ms = WITHIN_MS};
     }
     /* Rebalancing lasts only a few minutes after a change, because clients that do not know the less loaded node would
      * otherwise keep moving forever. */
-    if (now_ms < l->share_again_ms || !kl_cluster_is_balancing(c)) {
+    if (now_ms < l->rebalance_ms || !kl_cluster_is_balancing(c)) {
         return (struct kl_net__move){0};
     }
-    l->share_again_ms = now_ms + SHARE_MS;
+    l->rebalance_ms = now_ms + REBALANCE_MS;
     kl_cluster_state(c, &s);
-    return (struct kl_net__move){.stride = stride_of(&s), .within_ms = SHARE_MS};
+    return (struct kl_net__move){.stride = stride_of(&s), .within_ms = REBALANCE_MS};
 }

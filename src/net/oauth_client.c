@@ -20,11 +20,11 @@ struct kl_oauth_keys kl_net__oauth_keys(const struct kl_net__request *r) {
 
 struct kl_slice kl_net__form_value(struct kl_net__request *r, struct kl_slice form, const char *name) {
     struct kl_slice raw = kl_query_get(form, name);
-    char *room = raw.len > 0 ? kl_arena_alloc(&r->arena, raw.len + 1) : NULL;
-    if (room == NULL) {
+    char *buffer = raw.len > 0 ? kl_arena_alloc(&r->arena, raw.len + 1) : NULL;
+    if (buffer == NULL) {
         return KL_SLICE_NONE;
     }
-    struct kl_buf text = kl_buf_on(room, raw.len + 1);
+    struct kl_buf text = kl_buf_on(buffer, raw.len + 1);
     return kl_percent_decode(raw, &text) ? kl_buf_view(&text) : KL_SLICE_NONE;
 }
 
@@ -50,8 +50,8 @@ static void respond_object(struct kl_net__request *r, int status) {
     kl_net__respond_json(r, status);
 }
 
-static void respond_refusal(struct kl_net__request *r, int status, const char *code, const char *message) {
-    kl_net__ended(r, status, code, message);
+static void respond_oauth_error(struct kl_net__request *r, int status, const char *code, const char *message) {
+    kl_net__log_request(r, status, code, message);
     kl_buf_clear(&r->out);
     kl_buf_printf(&r->out, "{\"error\":\"%s\",\"error_description\":", code);
     kl_json_str(&r->out, kl_slice_str(message));
@@ -60,7 +60,7 @@ static void respond_refusal(struct kl_net__request *r, int status, const char *c
 }
 
 static void put_address(struct kl_net__request *r, const char *before, const char *path) {
-    struct kl_slice address = kl_net__own_address(r);
+    struct kl_slice address = kl_net__base_url(r);
     kl_buf_puts(&r->out, before);
     kl_json_str(&r->out, kl_slice_str(kl_arena_printf(&r->arena, "%.*s%s", KL_FMT(address), path)));
 }
@@ -80,7 +80,7 @@ void kl_net__oauth_server(struct kl_net__request *r) {
     put_address(r, ",\"token_endpoint\":", "/oauth/token");
     put_address(r, ",\"registration_endpoint\":", "/oauth/register");
     kl_buf_puts(&r->out, ",\"scopes_supported\":[\"");
-    kl_agent_scopes_text(kl_agent_scopes_of_user(&(struct kl_user){.role = KL_ROLE_SYSTEM}), "\",\"", &r->out);
+    kl_agent_scopes_format(kl_agent_scopes_of_user(&(struct kl_user){.role = KL_ROLE_SYSTEM}), "\",\"", &r->out);
     kl_buf_puts(&r->out, "\"],\"response_types_supported\":[\"code\"],\"response_modes_supported\":[\"query\"],"
                          "\"grant_types_supported\":[\"authorization_code\"],"
                          "\"token_endpoint_auth_methods_supported\":[\"none\"],"
@@ -99,7 +99,7 @@ void kl_net__oauth_register(struct kl_net__request *r) {
     struct kl_err err = {0};
     if (kl_net__body(r, BODY_MAX, &body, &err) != KL_OK ||
         kl_oauth_client_read(body, &r->arena, &client, &code, &err) != KL_OK) {
-        respond_refusal(r, 400, code, err.msg);
+        respond_oauth_error(r, 400, code, err.msg);
         return;
     }
     kl_buf_puts(&r->out, "{\"client_id\":\"");
@@ -126,7 +126,7 @@ struct exchange {
     char secret[KL_AGENT_SECRET_BYTES + 1];
 };
 
-static enum kl_rc take_columns(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
+static enum kl_rc find_secret_column(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct exchange *x = KL_CONTAINER_OF(s, struct exchange, sink);
     for (size_t i = 0; i < n; i++) {
         x->secret_col = kl_slice_eq_str(cols[i].name, "secret") ? i : x->secret_col;
@@ -134,7 +134,7 @@ static enum kl_rc take_columns(struct kl_sink *s, const struct kl_sink_col *cols
     return KL_OK;
 }
 
-static enum kl_rc take_secret(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
+static enum kl_rc copy_secret(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
     struct exchange *x = KL_CONTAINER_OF(s, struct exchange, sink);
     snprintf(x->secret, sizeof(x->secret), "%.*s", KL_FMT(kl_val_slice(&vals[x->secret_col])));
     return KL_OK;
@@ -143,9 +143,9 @@ static enum kl_rc take_secret(struct kl_sink *s, const struct kl_val *vals, stru
 static void ignore_end(struct kl_sink *s, uint64_t rows) {}
 static void ignore_message(struct kl_sink *s, uint64_t rows, struct kl_slice message) {}
 
-static void respond_trouble(struct kl_net__request *r, enum kl_rc rc, struct kl_err *err) {
-    if (kl_rc_http_status(kl_net__told(r, rc, err)) < 500) {
-        respond_refusal(r, 400, "invalid_grant", err->msg);
+static void respond_grant_failure(struct kl_net__request *r, enum kl_rc rc, struct kl_err *err) {
+    if (kl_rc_http_status(kl_net__client_error(r, rc, err)) < 500) {
+        respond_oauth_error(r, 400, "invalid_grant", err->msg);
     } else {
         kl_net__respond_failure(r, rc, err);
     }
@@ -160,15 +160,15 @@ static void respond_token(struct kl_exec *exec) {
         return;
     }
     if (x->redeem.rc == KL_E_EXISTS) {
-        respond_refusal(r, 400, "invalid_grant",
+        respond_oauth_error(r, 400, "invalid_grant",
             "the authorization code was already used, and its token has been revoked; sign in again");
     } else if (exec->rc != KL_OK) {
-        respond_trouble(r, exec->rc, &exec->err);
+        respond_grant_failure(r, exec->rc, &exec->err);
     } else {
         kl_buf_printf(&r->out, "{\"access_token\":\"%s\",\"token_type\":\"Bearer\",\"expires_in\":%d,\"scope\":\"",
             x->secret, KL_NET__OAUTH_DAYS * 86400);
         OPENSSL_cleanse(x->secret, sizeof(x->secret));
-        kl_agent_scopes_text(x->code.scopes, " ", &r->out);
+        kl_agent_scopes_format(x->code.scopes, " ", &r->out);
         kl_buf_puts(&r->out, "\"}");
         respond_object(r, 200);
     }
@@ -195,11 +195,11 @@ static void run_statement(struct kl_redeem *redeem) {
     struct kl_net__request *r = x->r;
     struct kl_buf sql = {0};
     char name[KL_AGENT_NAME_MAX + 1];
-    if (!kl_net__request_release(r) || !kl_net__serving(r)) {
+    if (!kl_net__request_release(r) || !kl_net__check_serving(r)) {
         return;
     }
     if (redeem->rc != KL_OK && redeem->rc != KL_E_EXISTS) {
-        respond_trouble(r, redeem->rc, &redeem->err);
+        respond_grant_failure(r, redeem->rc, &redeem->err);
         return;
     }
     snprintf(name, sizeof(name), "%s (%.6s)", x->client.name, x->code.id);
@@ -207,12 +207,12 @@ static void run_statement(struct kl_redeem *redeem) {
     kl_text_to_sql(kl_slice_str(name), &sql);
     if (redeem->rc == KL_OK) {
         kl_buf_printf(&sql, " WITH (EXPIRES = '%d days', SCOPE = '", KL_NET__OAUTH_DAYS);
-        kl_agent_scopes_text(x->code.scopes, ", ", &sql);
+        kl_agent_scopes_format(x->code.scopes, ", ", &sql);
         kl_buf_puts(&sql, "')");
     }
     x->statement.sql = kl_arena_dup(&r->arena, kl_buf_view(&sql));
     kl_buf_deinit(&sql);
-    x->sink = (struct kl_sink){take_columns, take_secret, ignore_end, ignore_message};
+    x->sink = (struct kl_sink){find_secret_column, copy_secret, ignore_end, ignore_message};
     kl_net__clear_exec(r);
     r->exec.session = r->session;
     r->exec.parts = &x->statement;
@@ -255,7 +255,7 @@ static const char *check_exchange(struct exchange *x, struct kl_slice form, stru
         wrong = BAD_CODE;
     } else if (!has_digest(client_id, x->code.client) || (uri.ptr != NULL && !has_digest(uri, x->code.uri))) {
         wrong = "the authorization code was issued for another client_id or redirect_uri";
-    } else if (!kl_oauth_verifies(kl_net__form_value(r, form, "code_verifier"), x->code.challenge)) {
+    } else if (!kl_oauth_check_verifier(kl_net__form_value(r, form, "code_verifier"), x->code.challenge)) {
         wrong = "the code_verifier does not match the code_challenge";
     }
     if (wrong != NULL) {
@@ -289,15 +289,15 @@ void kl_net__oauth_token(struct kl_net__request *r) {
     struct exchange *x = KL_ARENA_NEW(&r->arena, struct exchange);
     enum kl_rc rc = x != NULL ? kl_net__body(r, BODY_MAX, &form, &err) : kl_fail(&err, KL_E_NOMEM, "out of memory");
     if (rc != KL_OK) {
-        respond_refusal(r, 400, "invalid_request", err.msg);
+        respond_oauth_error(r, 400, "invalid_request", err.msg);
         return;
     }
     x->r = r;
-    const char *refusal = check_exchange(x, form, &err);
-    if (refusal != NULL) {
-        respond_refusal(r, 400, refusal, err.msg);
+    const char *error_code = check_exchange(x, form, &err);
+    if (error_code != NULL) {
+        respond_oauth_error(r, 400, error_code, err.msg);
     } else if ((rc = act_as_user(x, &err)) != KL_OK) {
-        respond_trouble(r, rc, &err);
+        respond_grant_failure(r, rc, &err);
     } else {
         x->redeem = (struct kl_redeem){
             .id = kl_slice_str(x->code.id), .expires_s = x->code.expires_s, .done = run_statement, .ctx = x};

@@ -25,13 +25,13 @@ static const struct {
     {KL_AGENT_DEFINE, "define", "define_ticked"}, {KL_AGENT_TOPIC, "topic", "topic_ticked"}};
 
 /* A client's authorization request, and what the user has entered so far. */
-struct asking {
+struct consent {
     struct kl_net__request *r;
     struct kl_slice query, client_id, uri, state, challenge;
     struct kl_oauth_client client;
     struct kl_redirect redirect;
-    unsigned asked, chosen; /* scopes that the client requested, and those that the user selected */
-    struct kl_slice user;   /* user name or email address as entered in the form */
+    unsigned requested, chosen; /* scopes that the client requested, and those that the user selected */
+    struct kl_slice user;       /* user name or email address as entered in the form */
 };
 
 /* Parses a space-separated list of scopes. Unknown names are ignored, because some clients always send scopes of other
@@ -50,18 +50,19 @@ static unsigned read_scopes(struct kl_slice text) {
 }
 
 /* Parses and validates the query string of an authorization request into *a. */
-static enum kl_rc read_request(struct kl_net__request *r, struct kl_slice query, struct asking *a, struct kl_err *err) {
+static enum kl_rc read_request(
+    struct kl_net__request *r, struct kl_slice query, struct consent *a, struct kl_err *err) {
     const struct kl_oauth_keys keys = kl_net__oauth_keys(r);
     if (query.len > QUERY_MAX) {
         return kl_fail(err, KL_E_TOO_LARGE, "the authorization request is longer than %d bytes", QUERY_MAX);
     }
-    *a = (struct asking){.r = r,
+    *a = (struct consent){.r = r,
         .query = query,
         .client_id = kl_net__form_value(r, query, "client_id"),
         .uri = kl_net__form_value(r, query, "redirect_uri"),
         .state = kl_net__form_value(r, query, "state"),
         .challenge = kl_net__form_value(r, query, "code_challenge"),
-        .asked = read_scopes(kl_net__form_value(r, query, "scope"))};
+        .requested = read_scopes(kl_net__form_value(r, query, "scope"))};
     if (!kl_oauth_client_open(&keys, a->client_id, &a->client)) {
         return kl_fail(err, KL_E_INVALID_INPUT,
             "the client_id was not issued by this server; remove the server from the application and add it again");
@@ -77,38 +78,37 @@ static enum kl_rc read_request(struct kl_net__request *r, struct kl_slice query,
         return kl_fail(err, KL_E_INVALID_INPUT,
             "PKCE is required: the request must have a code_challenge and code_challenge_method=S256");
     }
-    KL_TRY(kl_net__check_resource(kl_net__form_value(r, query, "resource"), kl_net__own_address(r), err));
+    KL_TRY(kl_net__check_resource(kl_net__form_value(r, query, "resource"), kl_net__base_url(r), err));
     return kl_redirect_parse(a->uri, &a->redirect, err);
 }
 
 /* ---- responses ---- */
 
-static void respond_broken(struct kl_net__request *r, const struct kl_err *err) {
-    const struct kl_net__page_part why = {"broken", kl_slice_str(err->msg)};
-    kl_net__ended(r, 400, "invalid_request", err->msg);
+static void respond_invalid_request(struct kl_net__request *r, const struct kl_err *err) {
+    const struct kl_net__page_part reason = {"broken", kl_slice_str(err->msg)};
+    kl_net__log_request(r, 400, "invalid_request", err->msg);
     kl_net__add_header(r, "cache-control", KL_S("no-store"));
-    kl_net__respond_page(r, 400, &(struct kl_net__page){kl_net__consent_page, &why, 1, false});
+    kl_net__respond_page(r, 400, &(struct kl_net__page){kl_net__consent_page, &reason, 1, false});
 }
 
 static struct kl_slice shown_if(bool shown) { return shown ? KL_S("yes") : KL_SLICE_NONE; }
 
 /* Renders the consent form. `problem` is an error to show above the buttons, or NULL. */
-static void respond_form(const struct asking *a, int status, const char *problem) {
+static void respond_form(const struct consent *a, int status, const char *problem) {
     struct kl_net__request *r = a->r;
     struct kl_net__page_part parts[10 + 2 * KL_LEN(choices)] = {{"client", kl_slice_str(a->client.name)},
-        {"server", kl_net__own_address(r)}, {"request", a->query}, {"user", a->user},
-        {"problem", kl_slice_str(problem)},
-        {"days", kl_slice_str(kl_arena_printf(&r->arena, "%d", KL_NET__OAUTH_DAYS))}, {"place", a->redirect.place},
-        {"to_web", shown_if(a->redirect.kind == KL_REDIRECT_WEB)},
+        {"server", kl_net__base_url(r)}, {"request", a->query}, {"user", a->user}, {"problem", kl_slice_str(problem)},
+        {"days", kl_slice_str(kl_arena_printf(&r->arena, "%d", KL_NET__OAUTH_DAYS))},
+        {"place", a->redirect.destination}, {"to_web", shown_if(a->redirect.kind == KL_REDIRECT_WEB)},
         {"to_loopback", shown_if(a->redirect.kind == KL_REDIRECT_LOOPBACK)},
         {"to_app", shown_if(a->redirect.kind == KL_REDIRECT_APP)}};
     struct kl_net__page_part *p = parts + 10;
     for (size_t i = 0; i < KL_LEN(choices); i++) {
-        *p++ = (struct kl_net__page_part){choices[i].box, shown_if(a->asked & choices[i].scope)};
+        *p++ = (struct kl_net__page_part){choices[i].box, shown_if(a->requested & choices[i].scope)};
         *p++ = (struct kl_net__page_part){choices[i].ticked, shown_if(a->chosen & choices[i].scope)};
     }
     if (problem != NULL) {
-        kl_net__ended(r, status, status == 429 ? "rate_limited" : "unauthorized", problem);
+        kl_net__log_request(r, status, status == 429 ? "rate_limited" : "unauthorized", problem);
     }
     if (status == 429) {
         kl_net__add_retry(r);
@@ -119,7 +119,7 @@ static void respond_form(const struct asking *a, int status, const char *problem
 
 /* Redirects the browser to the client with the code, or with access_denied if `code` is NULL. Status 303 keeps the
  * browser from posting the password to the client. */
-static void send_back(const struct asking *a, const struct kl_oauth_code *code) {
+static void redirect_to_client(const struct consent *a, const struct kl_oauth_code *code) {
     struct kl_net__request *r = a->r;
     const struct kl_oauth_keys keys = kl_net__oauth_keys(r);
     struct kl_buf to = {0};
@@ -131,7 +131,7 @@ static void send_back(const struct asking *a, const struct kl_oauth_code *code) 
     kl_buf_puts(&to, a->state.ptr != NULL ? "&state=" : "");
     kl_percent_encode(&to, a->state, "");
     kl_buf_puts(&to, "&iss=");
-    kl_percent_encode(&to, kl_net__own_address(r), "");
+    kl_percent_encode(&to, kl_net__base_url(r), "");
     kl_net__add_header(r, "location", kl_buf_view(&to));
     kl_net__add_header(r, "cache-control", KL_S("no-store"));
     kl_buf_deinit(&to);
@@ -142,20 +142,20 @@ static void send_back(const struct asking *a, const struct kl_oauth_code *code) 
 
 /* Scopes that affect other users are unchecked initially. */
 void kl_net__oauth_authorize(struct kl_net__request *r) {
-    struct asking a;
+    struct consent a;
     struct kl_err err = {0};
     if (read_request(r, r->query, &a, &err) != KL_OK) {
-        respond_broken(r, &err);
+        respond_invalid_request(r, &err);
         return;
     }
-    a.chosen = a.asked & (KL_AGENT_READ | KL_AGENT_WRITE);
+    a.chosen = a.requested & (KL_AGENT_READ | KL_AGENT_WRITE);
     respond_form(&a, 200, NULL);
 }
 
 /* Completes the password check. Redirects with a new authorization code on success, and otherwise shows the form
  * again. */
 static void grant_code(struct kl_auth_op *op) {
-    struct asking *a = op->ctx;
+    struct consent *a = op->ctx;
     struct kl_net__request *r = a->r;
     if (op->password.len > 0) {
         OPENSSL_cleanse((char *)op->password.ptr, op->password.len);
@@ -179,16 +179,16 @@ static void grant_code(struct kl_auth_op *op) {
         .user_created_us = op->record.created_us,
         .epoch = op->record.token_epoch,
         .scopes = a->chosen & kl_agent_scopes_of_user(&op->record),
-        .issuer = kl_net__own_address(r),
+        .issuer = kl_net__base_url(r),
         .challenge = a->challenge};
     kl_token_id_new(code.id);
     kl_oauth_digest(a->client_id, code.client);
     kl_oauth_digest(a->uri, code.uri);
-    send_back(a, &code);
+    redirect_to_client(a, &code);
 }
 
 /* Starts the password check. The form's user field may hold an account name or an email address. */
-static void check_password(struct asking *a, struct kl_slice password) {
+static void check_password(struct consent *a, struct kl_slice password) {
     struct kl_net__request *r = a->r;
     struct kl_user named;
     bool is_email = memchr(a->user.ptr, '@', a->user.len) != NULL &&
@@ -197,10 +197,10 @@ static void check_password(struct asking *a, struct kl_slice password) {
         .user = is_email ? KL_SLICE_NONE : a->user,
         .email = is_email ? a->user : KL_SLICE_NONE,
         .password = password,
-        .bare = true,
+        .verify_only = true,
         .loopback = r->local,
         .client_ip = kl_slice_str(r->ip_text),
-        .address = kl_ip_site(&r->ip),
+        .address = kl_ip_limit_key(&r->ip),
         .cancelled = &r->exec.cancelled,
         .arena = &r->arena,
         .done = grant_code,
@@ -210,28 +210,28 @@ static void check_password(struct asking *a, struct kl_slice password) {
 }
 
 void kl_net__oauth_consent(struct kl_net__request *r) {
-    struct asking *a = KL_ARENA_NEW(&r->arena, struct asking);
+    struct consent *a = KL_ARENA_NEW(&r->arena, struct consent);
     struct kl_slice form;
     struct kl_err err = {0};
-    kl_net__anonymous(r);
-    if (!kl_net__serving(r)) {
+    kl_net__set_anonymous(r);
+    if (!kl_net__check_serving(r)) {
         return;
     }
     enum kl_rc rc = a != NULL ? kl_net__body(r, BODY_MAX, &form, &err) : kl_fail(&err, KL_E_NOMEM, "out of memory");
     if (rc != KL_OK || read_request(r, kl_net__form_value(r, form, "request"), a, &err) != KL_OK) {
-        respond_broken(r, &err);
+        respond_invalid_request(r, &err);
         return;
     }
     a->chosen = KL_AGENT_READ;
     for (size_t i = 0; i < KL_LEN(choices); i++) {
-        a->chosen |= kl_query_get(form, choices[i].box).ptr != NULL ? a->asked & choices[i].scope : 0;
+        a->chosen |= kl_query_get(form, choices[i].box).ptr != NULL ? a->requested & choices[i].scope : 0;
     }
     /* drop the shared scope if write was not selected, because it implies write */
     a->chosen &= a->chosen & KL_AGENT_WRITE ? ~0u : ~(unsigned)KL_AGENT_WRITE_SHARED;
     struct kl_slice user = kl_net__form_value(r, form, "user"), password = kl_net__form_value(r, form, "password");
     a->user = user.len <= KL_EMAIL_MAX && kl_utf8_valid(user) ? user : KL_SLICE_NONE;
     if (kl_query_get(form, "deny").ptr != NULL) {
-        send_back(a, NULL);
+        redirect_to_client(a, NULL);
     } else if (a->user.len == 0 || password.len == 0 || password.len > 256) {
         respond_form(a, 403, "Enter your user name and password.");
     } else if (!kl_net__admit_auth(r->loop, &r->ip, false)) {

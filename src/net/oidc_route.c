@@ -6,8 +6,8 @@
 
 /* Releases the request after its OIDC job. Returns false if the client has disconnected or an error response has been
  * sent. */
-static bool take_back(struct kl_net__request *r, const struct kl_oidc_job *job) {
-    if (!kl_net__request_release(r) || !kl_net__serving(r)) {
+static bool resume_request(struct kl_net__request *r, const struct kl_oidc_job *job) {
+    if (!kl_net__request_release(r) || !kl_net__check_serving(r)) {
         return false;
     }
     if (job->rc != KL_OK) {
@@ -16,9 +16,9 @@ static bool take_back(struct kl_net__request *r, const struct kl_oidc_job *job) 
     return job->rc == KL_OK;
 }
 
-static void respond_address(struct kl_net__introduction *in) {
+static void respond_authorize_url(struct kl_net__oidc_task *in) {
     struct kl_net__request *r = in->ctx;
-    if (take_back(r, &in->job)) {
+    if (resume_request(r, &in->job)) {
         kl_msg_put_authorize_response(&r->out, &(struct kl_msg_authorize_response){.url = in->job.url});
         kl_net__respond_json(r, 200);
     }
@@ -29,7 +29,7 @@ void kl_net__auth_authorize(struct kl_net__request *r) {
     if (!kl_net__read_login(r, BODY_MAX, kl_msg_shape_authorize_request(), &m)) {
         return;
     }
-    struct kl_oidc_job *job = &kl_net__introduction_new(r->loop, respond_address, r)->job;
+    struct kl_oidc_job *job = &kl_net__oidc_task_new(r->loop, respond_authorize_url, r)->job;
     job->provider = m.provider;
     job->redirect_uri = m.redirect_uri;
     job->state = m.state;
@@ -38,16 +38,16 @@ void kl_net__auth_authorize(struct kl_net__request *r) {
     kl_oidc_authorize(r->loop->net->o.oidc, job);
 }
 
-static void log_in_vouched(struct kl_net__introduction *in) {
+static void log_in_verified(struct kl_net__oidc_task *in) {
     struct kl_net__request *r = in->ctx;
     const struct kl_net_options *o = &r->loop->net->o;
     struct kl_oidc_job *job = &in->job;
     if (job->rc == KL_OK) {
-        job->rc = kl_oidc_account(o->tokens, o->store, &job->who, &in->arena, &job->err);
+        job->rc = kl_oidc_account(o->tokens, o->store, &job->identity, &in->arena, &job->err);
     }
-    if (take_back(r, job)) {
+    if (resume_request(r, job)) {
         r->auth = (struct kl_auth_op){.kind = KL_AUTH_LOGIN,
-            .user = kl_arena_dup(&r->arena, job->who.token.subject),
+            .user = kl_arena_dup(&r->arena, job->identity.token.subject),
             .proof = "by an identity provider"};
         kl_net__submit_auth(r);
     }
@@ -58,7 +58,7 @@ void kl_net__auth_exchange(struct kl_net__request *r) {
     if (!kl_net__read_login(r, BODY_MAX, kl_msg_shape_exchange_request(), &m)) {
         return;
     }
-    struct kl_oidc_job *job = &kl_net__introduction_new(r->loop, log_in_vouched, r)->job;
+    struct kl_oidc_job *job = &kl_net__oidc_task_new(r->loop, log_in_verified, r)->job;
     job->provider = m.provider;
     job->redirect_uri = m.redirect_uri;
     job->code = m.code;

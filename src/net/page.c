@@ -25,7 +25,7 @@ static struct kl_slice value_of(const struct kl_net__page *page, struct kl_slice
 }
 
 /* Appends the template `html` to `out`, substituting variables and omitting the sections whose variable is empty. */
-static void fill_in(struct kl_buf *out, const char *html, const struct kl_net__page *page, const char *nonce) {
+static void render(struct kl_buf *out, const char *html, const struct kl_net__page *page, const char *nonce) {
     const char *open;
     while ((open = strstr(html, "{{")) != NULL) {
         const char *close = strstr(open, "}}");
@@ -52,8 +52,8 @@ void kl_net__respond_page(struct kl_net__request *r, int status, const struct kl
     snprintf(policy, sizeof policy,
         "default-src 'none'; style-src 'nonce-%s'; img-src data:; base-uri 'none'; %sframe-ancestors 'none'", nonce,
         page->has_form ? "" : "form-action 'none'; ");
-    fill_in(&r->out, kl_net__page_head, page, nonce);
-    fill_in(&r->out, page->html, page, nonce);
+    render(&r->out, kl_net__page_head, page, nonce);
+    render(&r->out, page->html, page, nonce);
     kl_net__add_header(r, "content-security-policy", kl_slice_str(policy));
     kl_net__add_header(r, "x-frame-options", KL_S("DENY"));
     kl_net__add_header(r, "x-content-type-options", KL_S("nosniff"));
@@ -75,12 +75,12 @@ static bool is_plain_host(h2o_iovec_t host) {
     return host.len > 0 && host.len < 256;
 }
 
-struct kl_slice kl_net__own_address(struct kl_net__request *r) {
+struct kl_slice kl_net__base_url(struct kl_net__request *r) {
     const struct kl_net *n = r->loop->net;
     h2o_iovec_t host = r->req->authority;
     if (n->o.public_origin) {
-        struct kl_slice given = kl_slice_str(n->o.public_origin);
-        return kl_slice(given.ptr, given.len - (given.len > 0 && given.ptr[given.len - 1] == '/'));
+        struct kl_slice origin = kl_slice_str(n->o.public_origin);
+        return kl_slice(origin.ptr, origin.len - (origin.len > 0 && origin.ptr[origin.len - 1] == '/'));
     }
     if (!is_plain_host(host)) {
         return kl_slice_str(kl_arena_printf(&r->arena, "http://127.0.0.1:%d", n->port));

@@ -27,6 +27,6 @@ void kl_net__respond_page(struct kl_net__request *r, int status, const struct kl
 
 /* Returns the base URL under which this client reaches the server, without a trailing '/'. The string lives at least as
  * long as the request. */
-struct kl_slice kl_net__own_address(struct kl_net__request *r);
+struct kl_slice kl_net__base_url(struct kl_net__request *r);
 
 #endif

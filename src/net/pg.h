@@ -27,7 +27,7 @@ struct kl_slice kl_net__tls_output(struct kl_net__tls *t, struct kl_pg *from);
 void kl_net__tls_sent(struct kl_net__tls *t, size_t bytes);
 /* Returns the certificate hash for tls-server-end-point channel binding (RFC 5929), stored in `buffer`. The result is
  * empty if the RFC defines no hash for this certificate. */
-struct kl_slice kl_net__tls_binding(const struct kl_net__tls *t, uint8_t room[64]);
+struct kl_slice kl_net__tls_binding(const struct kl_net__tls *t, uint8_t buffer[64]);
 
 /* ==== a connection ==== */
 struct kl_net__pg {
@@ -39,10 +39,10 @@ struct kl_net__pg {
     struct kl_ip ip;
     char ip_text[KL_IP_TEXT_MAX];
     bool local;
-    bool closed;     /* the transport is closed, but the session may still be cleaning up */
-    bool listed;     /* registered with kl_engine_connect */
-    bool was_slowed; /* the client has been warned that its statements are delayed by the query rate limit */
-    bool has_turn;   /* the task `turn` has been posted to the loop */
+    bool closed;      /* the transport is closed, but the session may still be cleaning up */
+    bool registered;  /* registered with kl_engine_connect */
+    bool rate_warned; /* the client has been warned that its statements are delayed by the query rate limit */
+    bool has_turn;    /* the task `turn` has been posted to the loop */
     /* per-address counter that includes this connection until it has logged in, or NULL */
     _Atomic uint32_t *same_address;
     /* stuck_ms is the time since which the client has not read any output, or 0 if it is reading */
@@ -60,9 +60,9 @@ struct kl_net__pg {
     struct kl_description description; /* original description and namespace, restored before a retry */
     struct kl_slice ns;
     struct kl_delayed later;
-    int64_t leader_by_ms; /* deadline for finding a leader; 0 if the statement has not waited for one */
-    int64_t locked_ms;    /* time at which the statement began to wait for a row lock, or 0 */
-    struct kl_turn relaying;
+    int64_t leader_deadline_ms; /* deadline for finding a leader; 0 if the statement has not waited for one */
+    int64_t locked_ms;          /* time at which the statement began to wait for a row lock, or 0 */
+    struct kl_fair_task relaying;
     uint16_t relayed_to; /* node to which the statement is being forwarded, or 0 */
 };
 
@@ -99,11 +99,11 @@ bool kl_net__pg_check_login(struct kl_net__pg *c);
 void kl_net__advisory_start(struct kl_net *n);
 /* Frees the advisory lock table and its thread pool. */
 void kl_net__advisory_free(struct kl_net *n);
-/* Starts an advisory lock request, and calls kl_pg_locked when it has completed. Implements kl_pg_ops.lock. */
-void kl_net__pg_lock(void *ctx, struct kl_pg_locking *r);
+/* Starts an advisory lock request, and calls kl_pg_lock_done when it has completed. Implements kl_pg_ops.lock. */
+void kl_net__pg_lock(void *ctx, struct kl_pg_lock_request *r);
 /* Returns true if the session still owns its advisory locks. If their lease has been lost or has expired, ends the
  * session and returns false. */
-bool kl_net__pg_locks_hold(struct kl_net__pg *c);
+bool kl_net__pg_check_locks(struct kl_net__pg *c);
 /* Renews the lease on the session's advisory locks if a renewal is due. */
 void kl_net__pg_locks_renew(struct kl_net__pg *c);
 /* Frees the connection's advisory lock state, unless a claim is still in progress. */
@@ -119,7 +119,7 @@ void kl_net__pg_unsubscribe(void *ctx, enum kl_pg_feed feed, struct kl_slice id)
  * Implements kl_pg_ops.next_message. */
 struct kl_slice kl_net__pg_next_message(void *ctx, enum kl_pg_feed feed);
 /* Starts a consume request for each listened partition that has none in progress, if the feed's queue has space. */
-void kl_net__pg_feeds_look(struct kl_net__pg *c);
+void kl_net__pg_feeds_poll(struct kl_net__pg *c);
 /* Closes both feeds of the connection and frees their state. */
 void kl_net__pg_feeds_free(struct kl_net__pg *c);
 
@@ -129,6 +129,6 @@ void kl_net__pg_exec(void *ctx, struct kl_pg_request *r);
 /* Cancels the statement of the connection with this id and key, on whichever node it is. Implements
  * kl_pg_ops.cancel. */
 void kl_net__pg_cancel(void *ctx, int32_t id, uint32_t key);
-#define KL_NET__PG_STOPS "terminating connection: the server is shutting down"
+#define KL_NET__PG_SHUTDOWN_MESSAGE "terminating connection: the server is shutting down"
 
 #endif

@@ -30,7 +30,7 @@ static void fail(struct kl_net__pg *c, enum kl_rc rc) {
 }
 
 /* Copies the statement's transaction id into the connection, so that the id remains valid for a retry. */
-static void keep_transaction(struct kl_net__pg *c) {
+static void save_transaction_id(struct kl_net__pg *c) {
     struct kl_exec *x = &c->request->x;
     size_t n = KL_MIN(x->transaction_id.len, sizeof c->transaction - 1);
     memmove(c->transaction, n > 0 ? x->transaction_id.ptr : "", n);
@@ -52,11 +52,11 @@ static void wait_for_lock(struct kl_net__pg *c) {
     int64_t now_ms = kl_clock_mono_ms();
     c->locked_ms = c->locked_ms != 0 ? c->locked_ms : now_ms;
     int64_t waited_ms = now_ms - c->locked_ms;
-    keep_transaction(c);
+    save_transaction_id(c);
     if (r->lock_timeout_ms > 0 && waited_ms >= r->lock_timeout_ms) {
         fail(c, kl_fail(&r->x.err, KL_E_TIMEOUT, "canceling statement due to lock timeout"));
     } else if (r->x.timeout_ms > 0 && waited_ms >= r->x.timeout_ms) {
-        fail(c, kl_until_fail(KL_E_TIMEOUT, &r->x.err));
+        fail(c, kl_deadline_fail(KL_E_TIMEOUT, &r->x.err));
     } else {
         try_again(c, KL_MIN(1 + waited_ms / 4, LOCK_WAIT_MS));
     }
@@ -67,10 +67,10 @@ static void wait_for_lock(struct kl_net__pg *c) {
 static void wait_for_leader(struct kl_net__pg *c) {
     struct kl_exec *x = &c->request->x;
     int64_t now_ms = kl_clock_mono_ms();
-    bool is_first = c->leader_by_ms == 0;
-    c->leader_by_ms = is_first ? now_ms + c->loop->net->o.leader_timeout_ms : c->leader_by_ms;
+    bool is_first = c->leader_deadline_ms == 0;
+    c->leader_deadline_ms = is_first ? now_ms + c->loop->net->o.leader_timeout_ms : c->leader_deadline_ms;
     x->transaction_id = kl_slice_str(c->transaction);
-    if (now_ms <= c->leader_by_ms) {
+    if (now_ms <= c->leader_deadline_ms) {
         try_again(c, is_first ? 0 : LEADER_WAIT_MS);
     } else {
         fail(c, kl_fail(&x->err, KL_E_CLUSTER_UNAVAILABLE, "the cluster has no leader; try again"));
@@ -81,8 +81,8 @@ static void wait_for_leader(struct kl_net__pg *c) {
  * statement. */
 static void on_done(struct kl_exec *x) {
     struct kl_net__pg *c = x->ctx;
-    if (x->rc != KL_OK && x->lent != NULL) {
-        kl_engine_exec_unread(c->loop->engine, x);
+    if (x->rc != KL_OK && x->deliveries != NULL) {
+        kl_engine_exec_undelivered(c->loop->engine, x);
     }
     if (x->rc == KL_E_DECLINED) {
         wait_for_lock(c);
@@ -99,7 +99,7 @@ static void on_done(struct kl_exec *x) {
 /* Checks the login again after a read barrier, because the commits that were applied may have revoked it. */
 static enum kl_rc check_caller(struct kl_exec *x) {
     struct kl_net__pg *c = x->ctx;
-    return c->request->rolls_back || kl_net__pg_check_login(c) ? KL_OK : kl_until_fail(KL_E_CANCELLED, &x->err);
+    return c->request->rolls_back || kl_net__pg_check_login(c) ? KL_OK : kl_deadline_fail(KL_E_CANCELLED, &x->err);
 }
 
 /* Applies the user's query rate limit, and returns false if it is exceeded. Retries, COMMIT and ROLLBACK are not
@@ -107,13 +107,14 @@ static enum kl_rc check_caller(struct kl_exec *x) {
 static bool is_within_rate(struct kl_net__pg *c) {
     const struct kl_net *n = c->loop->net;
     const struct kl_pg_request *r = c->request;
-    return n->o.max_queries_per_sec == 0 || r->rolls_back || r->commits || c->locked_ms != 0 || c->leader_by_ms != 0 ||
+    return n->o.max_queries_per_sec == 0 || r->rolls_back || r->commits || c->locked_ms != 0 ||
+           c->leader_deadline_ms != 0 ||
            kl_limiter_take(r->x.describe != NULL ? n->prepares : n->queries, r->x.session.user, kl_clock_mono_ns());
 }
 
 static void wait_for_rate(struct kl_net__pg *c) {
-    if (!c->was_slowed) {
-        c->was_slowed = true;
+    if (!c->rate_warned) {
+        c->rate_warned = true;
         kl_pg_warn(c->session, "01000",
             "statements are being delayed because this user exceeds rate_limit.max_queries_per_sec");
     }
@@ -125,7 +126,7 @@ static bool is_for_leader(const struct kl_net__pg *c) {
     struct kl_slice verb = kl_slice_head(r->part.sql, 6);
     bool writes =
         kl_slice_ieq_str(verb, "insert") || kl_slice_ieq_str(verb, "update") || kl_slice_ieq_str(verb, "delete");
-    return c->leader_by_ms != 0 || c->transaction[0] != '\0' || (writes && r->x.describe == NULL);
+    return c->leader_deadline_ms != 0 || c->transaction[0] != '\0' || (writes && r->x.describe == NULL);
 }
 
 /* Makes one attempt to run the current statement. Checks the login, the advisory locks and the rate limit, then submits
@@ -135,14 +136,14 @@ static void start(struct kl_task *t) {
     struct kl_pg_request *r = c->request;
     const struct kl_net *n = c->loop->net;
     if (!r->rolls_back && c->loop->phase != KL_NET_SERVING) {
-        kl_pg_end(c->session, "57P01", KL_NET__PG_STOPS);
+        kl_pg_end(c->session, "57P01", KL_NET__PG_SHUTDOWN_MESSAGE);
     }
     if (!r->rolls_back) { /* also checked here, so that a client cannot avoid eviction by keeping its session busy */
         kl_pg_end_if_evicted(c->session);
     }
     uint16_t leader = n->relay != NULL && r->x.feed == NULL && is_for_leader(c) ? kl_net__pg_relay_target(n) : 0;
-    if (!r->rolls_back && (!kl_net__pg_check_login(c) || !kl_net__pg_locks_hold(c) || r->x.cancelled)) {
-        fail(c, kl_until_fail(KL_E_CANCELLED, &r->x.err));
+    if (!r->rolls_back && (!kl_net__pg_check_login(c) || !kl_net__pg_check_locks(c) || r->x.cancelled)) {
+        fail(c, kl_deadline_fail(KL_E_CANCELLED, &r->x.err));
     } else if (!is_within_rate(c)) {
         wait_for_rate(c);
     } else if (leader != 0) {
@@ -159,12 +160,12 @@ void kl_net__pg_exec(void *ctx, struct kl_pg_request *r) {
     c->ns = r->x.session.ns;
     c->done = r->x.done;
     c->done_ctx = r->x.ctx;
-    c->leader_by_ms = c->locked_ms = 0;
+    c->leader_deadline_ms = c->locked_ms = 0;
     c->later.task.run = start;
     r->x.done = on_done;
     r->x.check_caller = check_caller;
     r->x.ctx = c;
-    keep_transaction(c);
+    save_transaction_id(c);
     kl_net__loop_hold(c->loop);
     start(&c->later.task);
 }

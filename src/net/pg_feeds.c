@@ -16,7 +16,7 @@ struct partition {
     struct listener *listener;
     struct kl_topic_request request;
     struct kl_buf payloads; /* received payloads; owned by the query pool while a request is in progress */
-    bool asks, has_begun;
+    bool in_progress, has_begun;
 };
 
 struct listener {
@@ -26,13 +26,13 @@ struct listener {
     char *channel, *topic, *user; /* `channel` is the topic name as the client wrote it */
     struct kl_session session;
     _Atomic bool cancelled;
-    size_t n, n_asking, n_begun;
+    size_t n, n_in_progress, n_begun;
     struct partition partitions[];
 };
 
 struct kl_net__pg_feeds {
     struct kl_live_client *clients[KL_PG_FEEDS];
-    struct kl_frame *taken[KL_PG_FEEDS]; /* frame that the session is currently reading from each feed */
+    struct kl_frame *current[KL_PG_FEEDS]; /* frame that the session is currently reading from each feed */
     struct listener *listeners;
     size_t n_partitions;
 };
@@ -40,7 +40,7 @@ struct kl_net__pg_feeds {
 /* ---- topics ---- */
 
 static void free_if_unused(struct listener *l) {
-    if (l->c == NULL && l->n_asking == 0) {
+    if (l->c == NULL && l->n_in_progress == 0) {
         free(l->channel);
         free(l->topic);
         free(l->user);
@@ -75,12 +75,12 @@ static enum kl_rc put_payload(void *ctx, const struct kl_message *m, struct kl_e
     return out->failed ? kl_fail(err, KL_E_TOO_LARGE, "a message is too large for a notification") : KL_OK;
 }
 
-static void ask(struct partition *p) {
+static void request_messages(struct partition *p) {
     struct listener *l = p->listener;
-    if (!p->asks && (!p->has_begun || kl_live_client_has_room(l->c->feeds->clients[KL_PG_NOTIFICATIONS]))) {
-        p->asks = true;
+    if (!p->in_progress && (!p->has_begun || kl_live_client_has_space(l->c->feeds->clients[KL_PG_NOTIFICATIONS]))) {
+        p->in_progress = true;
         p->request.wait_ms = p->has_begun ? KL_CONSUME_WAIT_MS : 0;
-        l->n_asking++;
+        l->n_in_progress++;
         kl_net__loop_hold(l->loop);
         kl_engine_topic(l->loop->engine, &p->request);
     }
@@ -97,11 +97,11 @@ static void queue_message(const struct listener *l, const char *type, struct kl_
 
 /* Queues the messages of a completed consume request and starts the next request. After a retryable error, the
  * connection's next periodic check starts it instead. */
-static void take_messages(struct kl_topic_request *x) {
+static void on_messages(struct kl_topic_request *x) {
     struct partition *p = x->ctx;
     struct listener *l = p->listener;
     struct kl_net__loop *loop = l->loop;
-    p->asks = false;
+    p->in_progress = false;
     if (l->c != NULL && x->rc == KL_OK) {
         if (!p->has_begun && ++l->n_begun == l->n) {
             queue_message(l, "subscription_ack", KL_S(""));
@@ -124,17 +124,17 @@ static void take_messages(struct kl_topic_request *x) {
     }
     kl_buf_deinit(&p->payloads);
     if (l->c != NULL && x->rc == KL_OK) {
-        ask(p);
+        request_messages(p);
     }
-    l->n_asking--;
+    l->n_in_progress--;
     free_if_unused(l);
     kl_net__loop_release(loop);
 }
 
-void kl_net__pg_feeds_look(struct kl_net__pg *c) {
+void kl_net__pg_feeds_poll(struct kl_net__pg *c) {
     for (struct listener *l = c->feeds != NULL ? c->feeds->listeners : NULL; l != NULL; l = l->next) {
-        for (size_t i = 0; i < l->n && l->n_asking < l->n; i++) {
-            ask(&l->partitions[i]);
+        for (size_t i = 0; i < l->n && l->n_in_progress < l->n; i++) {
+            request_messages(&l->partitions[i]);
         }
     }
 }
@@ -172,7 +172,7 @@ static void add_listener(struct kl_net__pg *c, struct kl_slice channel, const st
     l->n = n;
     for (size_t i = 0; i < n; i++) {
         l->partitions[i].listener = l;
-        l->partitions[i].request = (struct kl_topic_request){.what = KL_TOPIC_DO_CONSUME,
+        l->partitions[i].request = (struct kl_topic_request){.action = KL_TOPIC_DO_CONSUME,
             .session = &l->session,
             .topic = kl_slice_str(l->topic),
             .partition = (int)i,
@@ -181,12 +181,12 @@ static void add_listener(struct kl_net__pg *c, struct kl_slice channel, const st
             .max_bytes = BATCH_BYTES,
             .cancelled = &l->cancelled,
             .visit = put_payload,
-            .done = take_messages,
+            .done = on_messages,
             .ctx = &l->partitions[i]};
     }
     c->feeds->listeners = l;
     c->feeds->n_partitions += n;
-    kl_net__pg_feeds_look(c);
+    kl_net__pg_feeds_poll(c);
 }
 
 /* ---- callbacks of the session ---- */
@@ -201,11 +201,11 @@ static struct kl_live_client *client_of(struct kl_net__pg *c, enum kl_pg_feed fe
     const struct kl_grant *grant = &c->login->grant;
     c->feeds = c->feeds != NULL ? c->feeds : kl_xcalloc(1, sizeof *c->feeds);
     if (c->feeds->clients[feed] == NULL) {
-        const struct kl_session who = {.user = kl_net__login_user(c->login),
+        const struct kl_session identity = {.user = kl_net__login_user(c->login),
             .role = (enum kl_role)grant->role,
             .acts_for_all = grant->acts_for_all};
         c->feeds->clients[feed] = kl_live_client_new(
-            c->loop->net->o.live, c->loop->loop, &who, &(struct kl_live_client_ops){.ctx = c, .ready = on_ready});
+            c->loop->net->o.live, c->loop->loop, &identity, &(struct kl_live_client_ops){.ctx = c, .ready = on_ready});
         kl_live_client_set_session(c->feeds->clients[feed], grant->session, kl_net__login_claims(c->login));
     }
     return c->feeds->clients[feed];
@@ -234,11 +234,11 @@ void kl_net__pg_subscribe(void *ctx, enum kl_pg_feed feed, const struct kl_pg_su
     kl_topic_unref(topic);
 }
 
-static void give_back(struct kl_net__pg_feeds *f, enum kl_pg_feed feed) {
-    if (f->taken[feed] != NULL) {
-        kl_live_client_sent(f->clients[feed], kl_frame_json(f->taken[feed]).len);
-        kl_frame_unref(f->taken[feed]);
-        f->taken[feed] = NULL;
+static void release_frame(struct kl_net__pg_feeds *f, enum kl_pg_feed feed) {
+    if (f->current[feed] != NULL) {
+        kl_live_client_sent(f->clients[feed], kl_frame_json(f->current[feed]).len);
+        kl_frame_unref(f->current[feed]);
+        f->current[feed] = NULL;
     }
 }
 
@@ -254,7 +254,7 @@ void kl_net__pg_unsubscribe(void *ctx, enum kl_pg_feed feed, struct kl_slice id)
         kl_live_unsubscribe(f->clients[feed], id);
         return;
     }
-    give_back(f, feed);
+    release_frame(f, feed);
     kl_live_client_close(f->clients[feed]);
     f->clients[feed] = NULL;
 }
@@ -262,16 +262,16 @@ void kl_net__pg_unsubscribe(void *ctx, enum kl_pg_feed feed, struct kl_slice id)
 struct kl_slice kl_net__pg_next_message(void *ctx, enum kl_pg_feed feed) {
     struct kl_net__pg *c = ctx;
     struct kl_net__pg_feeds *f = c->feeds;
-    give_back(f, feed);
+    release_frame(f, feed);
     if (kl_live_client_overrun(f->clients[feed])) {
         kl_pg_end(c->session, "53200", "terminating connection: could not queue a live query message");
         return KL_SLICE_NONE;
     }
-    if ((f->taken[feed] = kl_live_client_take(f->clients[feed])) == NULL) {
-        kl_net__pg_feeds_look(c);
+    if ((f->current[feed] = kl_live_client_take(f->clients[feed])) == NULL) {
+        kl_net__pg_feeds_poll(c);
         return KL_SLICE_NONE;
     }
-    return kl_frame_json(f->taken[feed]);
+    return kl_frame_json(f->current[feed]);
 }
 
 void kl_net__pg_feeds_free(struct kl_net__pg *c) {

@@ -16,9 +16,9 @@
 struct kl_net__pg_login {
     struct kl_net__pg *c;
     struct kl_arena arena;
-    struct kl_pg_login asked;
+    struct kl_pg_login credentials;
     struct kl_user account; /* account whose SCRAM verifier was offered; its id is empty if there is none */
-    bool fresh, introduced;
+    bool caught_up, resolved;
     struct kl_task task;
     struct kl_auth_op op;
 };
@@ -32,17 +32,17 @@ void kl_net__pg_login_free(struct kl_net__pg *c) {
 }
 
 /* Rejects the login. Like challenge and admit, it resumes the session, which may free the connection. */
-static void refuse(struct kl_net__pg *c, enum kl_rc rc, const struct kl_err *err) {
+static void reject(struct kl_net__pg *c, enum kl_rc rc, const struct kl_err *err) {
     struct kl_net__loop *l = c->loop;
     kl_count(&l->counts.pg_refused, 1);
-    kl_pg_refuse(c->session, rc, err);
+    kl_pg_reject(c->session, rc, err);
     kl_net__loop_release(l);
 }
 
 static void challenge(struct kl_net__pg *c, const struct kl_scram *verifier) {
     struct kl_net__loop *l = c->loop;
-    uint8_t room[64];
-    kl_pg_challenge(c->session, verifier, c->tls != NULL ? kl_net__tls_binding(c->tls, room) : KL_SLICE_NONE);
+    uint8_t buffer[64];
+    kl_pg_challenge(c->session, verifier, c->tls != NULL ? kl_net__tls_binding(c->tls, buffer) : KL_SLICE_NONE);
     kl_net__loop_release(l);
 }
 
@@ -57,10 +57,10 @@ static void admit(struct kl_net__pg *c) {
     a->client_ip = kl_slice_str(c->ip_text);
     enum kl_rc rc = kl_engine_connect(o->engine, a, o->postgres.max_connections_per_user, &err);
     if (rc != KL_OK) {
-        refuse(c, rc, &err);
+        reject(c, rc, &err);
         return;
     }
-    c->listed = true;
+    c->registered = true;
     kl_net__uncount_address(c->same_address);
     c->same_address = NULL;
     kl_net__pg_login_free(c);
@@ -72,11 +72,11 @@ static void admit(struct kl_net__pg *c) {
     kl_net__loop_release(l);
 }
 
-static void refuse_password(struct kl_net__pg_login *in) {
+static void reject_password(struct kl_net__pg_login *in) {
     struct kl_err err;
     kl_fail(&err, KL_E_INVALID_CREDENTIALS, "password authentication failed for user \"%.*s\"",
-        KL_FMT(kl_utf8_cut(in->asked.user, KL_USER_ID_MAX)));
-    refuse(in->c, KL_E_INVALID_CREDENTIALS, &err);
+        KL_FMT(kl_utf8_cut(in->credentials.user, KL_USER_ID_MAX)));
+    reject(in->c, KL_E_INVALID_CREDENTIALS, &err);
 }
 
 /* ---- choosing the authentication method ---- */
@@ -89,20 +89,20 @@ static void choose_challenge(struct kl_task *t) {
     struct kl_scram verifier;
     struct kl_user u;
     struct kl_err err;
-    bool is_private = c->tls != NULL || c->local, by_token = kl_slice_eq_str(in->asked.user, TOKEN_USER);
-    if (!in->fresh) {
-        refuse(c, kl_engine_not_fresh(o->engine, false, &err), &err);
+    bool is_private = c->tls != NULL || c->local, by_token = kl_slice_eq_str(in->credentials.user, TOKEN_USER);
+    if (!in->caught_up) {
+        reject(c, kl_engine_read_barrier_error(o->engine, false, &err), &err);
         return;
     }
     if (by_token && !is_private) {
         kl_fail(&err, KL_E_REMOTE_ACCESS_DENIED, "token authentication over a network requires TLS");
         kl_err_hint(&err, "Connect with TLS. The server must have postgres.tls_cert and postgres.tls_key set.");
-        refuse(c, KL_E_REMOTE_ACCESS_DENIED, &err);
+        reject(c, KL_E_REMOTE_ACCESS_DENIED, &err);
         return;
     }
     /* computed for every name, so that timing does not reveal which accounts exist */
-    kl_scram_mock(o->tokens, in->asked.user, &verifier);
-    bool exists = kl_user_get(o->store, in->asked.user, &in->arena, &u, NULL) == KL_OK && u.deleted_us == 0;
+    kl_scram_mock(o->tokens, in->credentials.user, &verifier);
+    bool exists = kl_user_get(o->store, in->credentials.user, &in->arena, &u, NULL) == KL_OK && u.deleted_us == 0;
     bool has_verifier = exists && kl_scram_of(u.password_hash, &verifier);
     bool has_other = exists && (u.password_hash.len > 0 || (c->local && kl_slice_eq_str(u.id, "root")));
     in->account = has_verifier ? u : (struct kl_user){0};
@@ -116,17 +116,17 @@ void kl_net__pg_find_account(void *ctx, struct kl_slice user) {
     struct kl_err err;
     kl_arena_init(&in->arena, ARENA_BYTES);
     in->c = c;
-    in->asked.user = user;
+    in->credentials.user = user;
     in->task.run = choose_challenge;
     kl_net__loop_hold(c->loop);
     if (o->postgres.require_tls && c->tls == NULL && !c->local) {
-        refuse(c, kl_fail(&err, KL_E_REMOTE_ACCESS_DENIED, "this server requires TLS: use sslmode=require"), &err);
+        reject(c, kl_fail(&err, KL_E_REMOTE_ACCESS_DENIED, "this server requires TLS: use sslmode=require"), &err);
     } else if (!kl_engine_is_ready(o->engine)) {
-        refuse(c, kl_fail(&err, KL_E_CLUSTER_UNAVAILABLE, "the database system is starting up"), &err);
-    } else if ((in->fresh = kl_net__loop_is_fresh(c->loop))) {
+        reject(c, kl_fail(&err, KL_E_CLUSTER_UNAVAILABLE, "the database system is starting up"), &err);
+    } else if ((in->caught_up = kl_net__loop_is_caught_up(c->loop))) {
         choose_challenge(&in->task);
     } else {
-        kl_cluster_when_read(kl_engine_cluster(o->engine), c->loop->loop, &in->task, false, &in->fresh);
+        kl_cluster_read_barrier(kl_engine_cluster(o->engine), c->loop->loop, &in->task, false, &in->caught_up);
     }
 }
 
@@ -138,35 +138,35 @@ static void on_checked(struct kl_auth_op *op) {
     struct kl_net__pg_login *in = op->ctx;
     struct kl_net__pg *c = in->c;
     const struct kl_user *u = op->proof != NULL ? &in->account : &op->record;
-    struct kl_net__identity who = {.user = u->id,
+    struct kl_net__identity identity = {.user = u->id,
         .grant = {.epoch = u->token_epoch, .role = (uint8_t)u->role, .acts_for_all = kl_user_acts_for_all(u)},
         .expires_s = INT64_MAX - 1};
-    enum kl_rc rc = op->rc == KL_OK ? kl_user_claims(u, &in->arena, &who.claims, &op->err) : op->rc;
+    enum kl_rc rc = op->rc == KL_OK ? kl_user_claims(u, &in->arena, &identity.claims, &op->err) : op->rc;
     if (rc == KL_OK) {
-        c->login = kl_net__login_of(&who, UINT64_MAX);
-        rc = kl_net__login_check(c->loop, c->login) == KL_GRANT_HOLDS ? KL_OK : KL_E_INVALID_CREDENTIALS;
+        c->login = kl_net__login_of(&identity, UINT64_MAX);
+        rc = kl_net__login_check(c->loop, c->login) == KL_GRANT_VALID ? KL_OK : KL_E_INVALID_CREDENTIALS;
     }
     if (rc == KL_OK) {
         admit(c);
     } else if (rc == KL_E_INVALID_CREDENTIALS) {
-        refuse_password(in);
+        reject_password(in);
     } else {
-        refuse(c, rc, &op->err);
+        reject(c, rc, &op->err);
     }
 }
 
 /* Submits the login to the engine. `proof` names the method that has already verified the password, or is NULL if the
  * engine must check it. */
-static void ask_engine(struct kl_net__pg_login *in, const char *proof) {
+static void submit_login(struct kl_net__pg_login *in, const char *proof) {
     struct kl_net__pg *c = in->c;
     in->op = (struct kl_auth_op){.kind = KL_AUTH_LOGIN,
-        .user = in->asked.user,
-        .password = in->asked.password,
+        .user = in->credentials.user,
+        .password = in->credentials.password,
         .proof = proof,
-        .bare = true,
+        .verify_only = true,
         .loopback = c->local,
         .client_ip = kl_slice_str(c->ip_text),
-        .address = kl_ip_site(&c->ip),
+        .address = kl_ip_limit_key(&c->ip),
         .cancelled = kl_pg_activity(c->session)->cancelled,
         .arena = &in->arena,
         .done = on_checked,
@@ -174,49 +174,50 @@ static void ask_engine(struct kl_net__pg_login *in, const char *proof) {
     kl_engine_auth(c->loop->engine, &in->op);
 }
 
-static void take_scram(struct kl_net__pg_login *in) {
+static void log_in_with_scram(struct kl_net__pg_login *in) {
     struct kl_net__pg *c = in->c;
     struct kl_err err;
-    bool right = in->asked.proven && in->account.id.len > 0;
-    enum kl_rc rc = kl_engine_count_guess(c->loop->net->o.engine, kl_ip_site(&c->ip), in->asked.user, right, &err);
+    bool is_correct = in->credentials.proof_is_valid && in->account.id.len > 0;
+    enum kl_rc rc = kl_engine_record_login_attempt(
+        c->loop->net->o.engine, kl_ip_limit_key(&c->ip), in->credentials.user, is_correct, &err);
     if (rc != KL_OK) {
-        refuse(c, rc, &err);
-    } else if (!right) {
-        refuse_password(in);
+        reject(c, rc, &err);
+    } else if (!is_correct) {
+        reject_password(in);
     } else {
-        ask_engine(in, "SCRAM-SHA-256");
+        submit_login(in, "SCRAM-SHA-256");
     }
 }
 
 /* ---- tokens ---- */
 
-static void take_token(struct kl_net__pg_login *in);
+static void log_in_with_token(struct kl_net__pg_login *in);
 
-static void on_introduced(struct kl_net__introduction *introduction) {
-    struct kl_net__pg_login *in = introduction->ctx;
-    if (introduction->job.rc == KL_OK) {
-        take_token(in);
+static void on_resolved(struct kl_net__oidc_task *task) {
+    struct kl_net__pg_login *in = task->ctx;
+    if (task->job.rc == KL_OK) {
+        log_in_with_token(in);
     } else {
-        refuse(in->c, introduction->job.rc, &introduction->job.err);
+        reject(in->c, task->job.rc, &task->job.err);
     }
 }
 
 /* Logs in with a token that was sent as the password. The user name must be "token" or the token's user. A provider's
  * token is retried once after OIDC resolution. */
-static void take_token(struct kl_net__pg_login *in) {
+static void log_in_with_token(struct kl_net__pg_login *in) {
     struct kl_net__pg *c = in->c;
     struct kl_err err;
-    enum kl_rc rc = kl_net__login_new(c->loop, in->asked.password, c->local, &c->login, &err);
-    if (rc != KL_OK && !in->introduced && kl_oidc_is_foreign(c->loop->net->o.oidc, in->asked.password)) {
-        in->introduced = true;
-        kl_net__introduce(c->loop, in->asked.password, on_introduced, in);
-    } else if (rc == KL_OK && (kl_slice_eq_str(in->asked.user, TOKEN_USER) ||
-                                  kl_slice_eq(in->asked.user, kl_net__login_user(c->login)))) {
+    enum kl_rc rc = kl_net__login_new(c->loop, in->credentials.password, c->local, &c->login, &err);
+    if (rc != KL_OK && !in->resolved && kl_oidc_is_provider_token(c->loop->net->o.oidc, in->credentials.password)) {
+        in->resolved = true;
+        kl_net__oidc_resolve(c->loop, in->credentials.password, on_resolved, in);
+    } else if (rc == KL_OK && (kl_slice_eq_str(in->credentials.user, TOKEN_USER) ||
+                                  kl_slice_eq(in->credentials.user, kl_net__login_user(c->login)))) {
         admit(c);
     } else if (rc == KL_OK || rc == KL_E_INVALID_CREDENTIALS) {
-        refuse_password(in);
+        reject_password(in);
     } else {
-        refuse(c, rc, &err);
+        reject(c, rc, &err);
     }
 }
 
@@ -227,16 +228,16 @@ void kl_net__pg_log_in(void *ctx, const struct kl_pg_login *l) {
     struct kl_net__pg_login *in = c->logging_in;
     bool is_token = l->password.len > 72 || kl_net__is_root_token(c->loop->net, l->password);
     struct kl_err err;
-    in->asked = *l;
+    in->credentials = *l;
     kl_net__loop_hold(c->loop);
     if (l->password.ptr == NULL) {
-        take_scram(in);
+        log_in_with_scram(in);
     } else if (is_token) {
-        take_token(in);
+        log_in_with_token(in);
     } else if (kl_net__admit_auth(c->loop, &c->ip, false)) {
-        ask_engine(in, NULL);
+        submit_login(in, NULL);
     } else {
-        refuse(c, kl_fail(&err, KL_E_RATE_LIMIT, "too many login attempts from this address; try again"), &err);
+        reject(c, kl_fail(&err, KL_E_RATE_LIMIT, "too many login attempts from this address; try again"), &err);
     }
 }
 
@@ -245,7 +246,7 @@ void kl_net__pg_log_in(void *ctx, const struct kl_pg_login *l) {
 bool kl_net__pg_check_login(struct kl_net__pg *c) {
     enum kl_grant_state state = kl_net__login_check(c->loop, c->login);
     bool expired = c->login->expires_s < INT64_MAX - 1 && kl_clock_wall_us() / KL_US_PER_SEC >= c->login->expires_s;
-    if (state != KL_GRANT_HOLDS || expired) {
+    if (state != KL_GRANT_VALID || expired) {
         const char *message = "terminating connection: its login was revoked or the user was dropped";
         if (expired) {
             message = "terminating connection: its token has expired";
@@ -254,5 +255,5 @@ bool kl_net__pg_check_login(struct kl_net__pg *c) {
         }
         kl_pg_end(c->session, "28000", message);
     }
-    return state == KL_GRANT_HOLDS && !expired;
+    return state == KL_GRANT_VALID && !expired;
 }

@@ -20,7 +20,7 @@
 #define MARGIN_MS 30000 /* added to the statement timeout when waiting for the leader */
 #define UNLIMITED_MS (24 * 3600 * 1000LL) /* time to wait for the leader if the statement has no timeout */
 #define NOTE_MS 2000
-#define RESULT_BYTES (KL_PEER_TEXT_MAX - ((size_t)4 << 20))
+#define RESULT_BYTES (KL_PEER_BODY_MAX - ((size_t)4 << 20))
 
 struct kl_net__pg_relay {
     struct kl_pool *statements, *notes;
@@ -30,39 +30,39 @@ struct kl_net__pg_relay {
 
 static struct kl_cluster *cluster_of(const struct kl_net *n) { return kl_engine_cluster(n->o.engine); }
 
-static enum kl_rc ask(
-    const struct kl_net *n, struct kl_peer_question q, int64_t ms, struct kl_buf *answer, struct kl_err *err) {
-    q.until = &(struct kl_until){.deadline_ns = kl_clock_mono_ns() + ms * 1000000};
-    return kl_peer_ask(cluster_of(n), &q, answer, err);
+static enum kl_rc call_peer(
+    const struct kl_net *n, struct kl_peer_request q, int64_t ms, struct kl_buf *response, struct kl_err *err) {
+    q.until = &(struct kl_deadline){.deadline_ns = kl_clock_mono_ns() + ms * 1000000};
+    return kl_peer_call(cluster_of(n), &q, response, err);
 }
 
 /* ---- at the leader ---- */
 
-struct visit {
+struct remote_statement {
     struct kl_task task;
     struct kl_net__loop *loop;
     struct kl_exec *x;
     sem_t ended;
 };
 
-static void end_visit(struct kl_exec *x) {
-    struct visit *v = x->ctx;
+static void end_remote_statement(struct kl_exec *x) {
+    struct remote_statement *v = x->ctx;
     struct kl_net__loop *l = v->loop;
-    if (x->rc != KL_OK && x->lent != NULL) {
-        kl_engine_exec_unread(l->engine, x);
+    if (x->rc != KL_OK && x->deliveries != NULL) {
+        kl_engine_exec_undelivered(l->engine, x);
     }
     sem_post(&v->ended);
     kl_net__loop_release(l);
 }
 
-static void start_visit(struct kl_task *t) {
-    struct visit *v = KL_CONTAINER_OF(t, struct visit, task);
+static void start_remote_statement(struct kl_task *t) {
+    struct remote_statement *v = KL_CONTAINER_OF(t, struct remote_statement, task);
     kl_net__loop_hold(v->loop);
     if (v->loop->phase == KL_NET_SERVING) {
         kl_engine_exec(v->loop->engine, v->x);
     } else {
         v->x->rc = kl_fail(&v->x->err, KL_E_NOT_LEADER, "this server is not the leader of the cluster");
-        end_visit(v->x);
+        end_remote_statement(v->x);
     }
 }
 
@@ -72,8 +72,9 @@ static void run_on_loop(struct kl_net *n, struct kl_pg_relayed *p) {
     struct kl_net__pg_relay *state = n->relay;
     struct kl_exec *x = &p->request.x;
     struct kl_slice id = kl_slice(&p->connection.id, sizeof p->connection.id);
-    struct visit v = {.task.run = start_visit, .loop = &n->loops[(uint32_t)p->connection.id % n->n_loops], .x = x};
-    x->done = end_visit;
+    struct remote_statement v = {
+        .task.run = start_remote_statement, .loop = &n->loops[(uint32_t)p->connection.id % n->n_loops], .x = x};
+    x->done = end_remote_statement;
     x->ctx = &v;
     sem_init(&v.ended, 0, 0);
     pthread_mutex_lock(&state->lock);
@@ -92,7 +93,7 @@ static void run_on_loop(struct kl_net *n, struct kl_pg_relayed *p) {
 
 /* Decodes and runs a forwarded statement, and encodes its result. The login is checked again, because the forwarding
  * node may not know yet that it was revoked. */
-static enum kl_rc answer_run(struct kl_net *n, struct kl_reader *r, struct kl_buf *answer, struct kl_err *err) {
+static enum kl_rc serve_run(struct kl_net *n, struct kl_reader *r, struct kl_buf *response, struct kl_err *err) {
     bool checks = kl_read_u8(r) != 0;
     struct kl_slice session = kl_read_bytes(r, 16);
     struct kl_grant grant = {.epoch = kl_read_le32(r)};
@@ -105,24 +106,24 @@ static enum kl_rc answer_run(struct kl_net *n, struct kl_reader *r, struct kl_bu
     struct kl_exec *x = &p->request.x;
     memcpy(grant.session, session.ptr, sizeof grant.session);
     grant.role = (uint8_t)x->session.role;
-    if (checks && kl_grant_check(n->o.tokens, n->o.store, x->session.user, &grant) != KL_GRANT_HOLDS) {
+    if (checks && kl_grant_check(n->o.tokens, n->o.store, x->session.user, &grant) != KL_GRANT_VALID) {
         x->rc = kl_fail(&x->err, KL_E_MISSING_AUTHORIZATION, "the login of this connection is no longer valid");
     } else {
         run_on_loop(n, p);
     }
-    kl_pg_answer_encode(&p->request, answer);
+    kl_pg_response_encode(&p->request, response);
     kl_pg_relayed_free(p);
     return KL_OK;
 }
 
 /* Handles the peer requests postgres/run, postgres/cancel and postgres/stop. */
-static enum kl_rc answer_question(
-    void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
+static enum kl_rc serve_request(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice payload, struct kl_buf *response, struct kl_err *err) {
     struct kl_net *n = ctx;
     struct kl_reader r;
-    kl_reader_init(&r, question);
+    kl_reader_init(&r, payload);
     if (strcmp(rest, "run") == 0) {
-        return answer_run(n, &r, answer, err);
+        return serve_run(n, &r, response, err);
     }
     int32_t id = (int32_t)kl_read_le32(&r);
     if (strcmp(rest, "cancel") == 0) {
@@ -150,12 +151,12 @@ struct note {
 
 static void send_note(struct kl_task *t) {
     struct note *note = KL_CONTAINER_OF(t, struct note, task);
-    struct kl_buf answer = {0};
+    struct kl_buf response = {0};
     struct kl_err err;
-    (void)ask(note->net,
-        (struct kl_peer_question){.node = note->node, .name = note->name, .text = kl_slice(note->text, 8)}, NOTE_MS,
-        &answer, &err);
-    kl_buf_deinit(&answer);
+    (void)call_peer(note->net,
+        (struct kl_peer_request){.node = note->node, .name = note->name, .body = kl_slice(note->text, 8)}, NOTE_MS,
+        &response, &err);
+    kl_buf_deinit(&response);
     free(note);
 }
 
@@ -192,7 +193,7 @@ void kl_net__pg_relay_stop(struct kl_net__pg *c) {
 
 /* Sets the statement's error when the leader has not responded. A transaction writes nothing before its COMMIT, so the
  * outcome of its other statements is known. */
-static void explain_silence(struct kl_pg_request *r, const struct kl_err *problem) {
+static void fail_without_response(struct kl_pg_request *r, const struct kl_err *problem) {
     struct kl_exec *x = &r->x;
     bool in_transaction = x->transaction_id.len > 0 || (x->block.begun && !x->block.implicit);
     r->sqlstate[0] = '\0';
@@ -206,7 +207,7 @@ static void explain_silence(struct kl_pg_request *r, const struct kl_err *proble
     }
 }
 
-static void come_back(struct kl_task *t) {
+static void on_forwarded(struct kl_task *t) {
     struct kl_net__pg *c = KL_CONTAINER_OF(t, struct kl_net__pg, relaying.task);
     kl_count(
         c->request->x.rc == KL_E_FORWARD_FAILED ? &c->loop->counts.forward_failures : &c->loop->counts.forwarded, 1);
@@ -216,46 +217,46 @@ static void come_back(struct kl_task *t) {
 
 /* Sends the statement to the leader and waits for the result. Runs in the forwarding pool, which owns the request in
  * the meantime, as the engine would. */
-static void ask_leader(struct kl_task *t) {
+static void forward_statement(struct kl_task *t) {
     struct kl_net__pg *c = KL_CONTAINER_OF(t, struct kl_net__pg, relaying.task);
     struct kl_pg_request *r = c->request;
-    struct kl_buf question = {0}, answer = {0};
+    struct kl_buf payload = {0}, response = {0};
     struct kl_err problem = {0};
-    kl_buf_u8(&question, !r->rolls_back && c->login->expires_s != INT64_MAX);
-    kl_buf_append(&question, c->login->grant.session, sizeof c->login->grant.session);
-    kl_buf_le32(&question, c->login->grant.epoch);
-    kl_pg_request_encode(r, &question);
-    const struct kl_peer_question q = {.node = c->relayed_to, .name = "postgres/run", .text = kl_buf_view(&question)};
-    if (question.failed) {
+    kl_buf_u8(&payload, !r->rolls_back && c->login->expires_s != INT64_MAX);
+    kl_buf_append(&payload, c->login->grant.session, sizeof c->login->grant.session);
+    kl_buf_le32(&payload, c->login->grant.epoch);
+    kl_pg_request_encode(r, &payload);
+    const struct kl_peer_request q = {.node = c->relayed_to, .name = "postgres/run", .body = kl_buf_view(&payload)};
+    if (payload.failed) {
         r->x.rc = kl_fail(&r->x.err, KL_E_TOO_LARGE, "the statement is too large to be forwarded to the leader");
-    } else if (ask(c->loop->net, q, r->x.timeout_ms > 0 ? r->x.timeout_ms + MARGIN_MS : UNLIMITED_MS, &answer,
+    } else if (call_peer(c->loop->net, q, r->x.timeout_ms > 0 ? r->x.timeout_ms + MARGIN_MS : UNLIMITED_MS, &response,
                    &problem) != KL_OK) {
-        explain_silence(r, &problem);
-    } else if (!kl_pg_answer_decode(r, kl_buf_view(&answer))) {
+        fail_without_response(r, &problem);
+    } else if (!kl_pg_response_decode(r, kl_buf_view(&response))) {
         kl_fail(&problem, KL_E_TOO_LARGE, "the response is invalid or too large for this server's memory");
-        explain_silence(r, &problem);
+        fail_without_response(r, &problem);
     }
-    kl_buf_deinit(&question);
-    kl_buf_deinit(&answer);
-    t->run = come_back;
+    kl_buf_deinit(&payload);
+    kl_buf_deinit(&response);
+    t->run = on_forwarded;
     kl_loop_post(c->loop->loop, t);
 }
 
 uint16_t kl_net__pg_relay_target(const struct kl_net *n) {
     struct kl_cluster_state s;
-    if (n->relay == NULL || kl_cluster_may_read(cluster_of(n))) {
+    if (n->relay == NULL || kl_cluster_has_lease(cluster_of(n))) {
         return 0;
     }
     kl_cluster_state(cluster_of(n), &s);
     const struct kl_cluster_member *leader = kl_cluster_leader(&s);
-    return leader != NULL && leader != &s.members[0] && kl_cluster_is_heard(leader) ? leader->node : 0;
+    return leader != NULL && leader != &s.members[0] && kl_cluster_is_responsive(leader) ? leader->node : 0;
 }
 
 void kl_net__pg_relay_send(struct kl_net__pg *c, uint16_t leader) {
     struct kl_exec *x = &c->request->x;
     c->relayed_to = leader;
-    c->relaying = (struct kl_turn){.task.run = ask_leader, .owner = kl_slice_hash(x->session.user)};
-    enum kl_rc rc = kl_pool_post_turn(c->loop->net->relay->statements, &c->relaying);
+    c->relaying = (struct kl_fair_task){.task.run = forward_statement, .owner = kl_slice_hash(x->session.user)};
+    enum kl_rc rc = kl_pool_post_fair(c->loop->net->relay->statements, &c->relaying);
     if (rc != KL_OK) {
         c->relayed_to = 0;
         x->rc = kl_fail(&x->err, rc, "the server is overloaded, try again");
@@ -274,7 +275,7 @@ void kl_net__pg_relay_start(struct kl_net *n) {
         .name = "pg-relay", .threads = THREADS, .share = THREADS * 3 / 4, .capacity = n->o.max_connections});
     state->notes = kl_pool_new(&(struct kl_pool_options){.name = "pg-cancel", .threads = 2, .capacity = 1024});
     pthread_mutex_init(&state->lock, NULL);
-    kl_peer_serve(cluster_of(n), &(struct kl_peer_source){.kind = "postgres", .answer = answer_question, .ctx = n});
+    kl_peer_serve(cluster_of(n), &(struct kl_peer_source){.kind = "postgres", .handle = serve_request, .ctx = n});
 }
 
 void kl_net__pg_relay_free(struct kl_net *n) {

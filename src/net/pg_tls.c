@@ -10,7 +10,7 @@
 #include <stdlib.h>
 #include <sys/stat.h>
 
-#define LOOK_MS 1000
+#define CHECK_INTERVAL_MS 1000
 #define RECORD_BYTES 16384
 #define PIECE_BYTES ((size_t)64 << 10) /* maximum number of bytes encrypted at a time */
 
@@ -21,7 +21,7 @@ struct kl_net__certificate {
     pthread_mutex_t lock; /* protects the fields below */
     SSL_CTX *ctx;
     uint64_t stamp; /* fingerprint of the files at the last attempt to load them */
-    int64_t look_ms;
+    int64_t next_check_ms;
 };
 
 static uint64_t stamp_of(const char *path) {
@@ -66,7 +66,7 @@ static enum kl_rc read_if_changed(struct kl_net__certificate *c, struct kl_err *
     uint64_t stamp = stamp_of(c->cert_path) * 31 + stamp_of(c->key_path);
     bool same = c->ctx != NULL && stamp == c->stamp;
     c->stamp = stamp;
-    c->look_ms = kl_clock_mono_ms() + LOOK_MS;
+    c->next_check_ms = kl_clock_mono_ms() + CHECK_INTERVAL_MS;
     return same ? KL_OK : read_pair(c, err);
 }
 
@@ -98,7 +98,7 @@ void kl_net__certificate_free(struct kl_net__certificate *c) {
 
 struct kl_net__tls {
     SSL *ssl; /* reads from one memory BIO and writes to another */
-    bool has_said_bye;
+    bool shutdown_sent;
     struct kl_buf out;
     size_t out_at;
 };
@@ -107,7 +107,7 @@ struct kl_net__tls *kl_net__tls_new(struct kl_net__certificate *c) {
     struct kl_net__tls *t = kl_xcalloc(1, sizeof *t);
     struct kl_err err;
     pthread_mutex_lock(&c->lock);
-    if (kl_clock_mono_ms() >= c->look_ms && read_if_changed(c, &err) != KL_OK) {
+    if (kl_clock_mono_ms() >= c->next_check_ms && read_if_changed(c, &err) != KL_OK) {
         kl_log_warn("postgres", "keeping the previous certificate: %s", err.msg);
     }
     t->ssl = SSL_new(c->ctx);
@@ -140,9 +140,9 @@ bool kl_net__tls_input(struct kl_net__tls *t, struct kl_slice bytes, struct kl_p
     while ((n = SSL_read(t->ssl, plain, sizeof plain)) > 0) {
         kl_pg_input(to, kl_slice(plain, (size_t)n));
     }
-    bool goes_on = SSL_get_error(t->ssl, n) == SSL_ERROR_WANT_READ;
+    bool wants_more = SSL_get_error(t->ssl, n) == SSL_ERROR_WANT_READ;
     ERR_clear_error();
-    return goes_on && BIO_ctrl_pending(SSL_get_wbio(t->ssl)) <= PIECE_BYTES;
+    return wants_more && BIO_ctrl_pending(SSL_get_wbio(t->ssl)) <= PIECE_BYTES;
 }
 
 struct kl_slice kl_net__tls_output(struct kl_net__tls *t, struct kl_pg *from) {
@@ -156,13 +156,13 @@ struct kl_slice kl_net__tls_output(struct kl_net__tls *t, struct kl_pg *from) {
             ERR_clear_error();
         }
         kl_pg_sent(from, plain.len);
-    } else if (is_open && kl_pg_is_over(from) && !t->has_said_bye) {
-        t->has_said_bye = true;
+    } else if (is_open && kl_pg_is_closed(from) && !t->shutdown_sent) {
+        t->shutdown_sent = true;
         SSL_shutdown(t->ssl);
         ERR_clear_error();
     }
-    char *made;
-    long n = BIO_get_mem_data(SSL_get_wbio(t->ssl), &made);
+    char *encrypted;
+    long n = BIO_get_mem_data(SSL_get_wbio(t->ssl), &encrypted);
     if (n == 0 && t->out.cap > RECORD_BYTES) {
         kl_buf_deinit(&t->out);
     } else {
@@ -170,7 +170,7 @@ struct kl_slice kl_net__tls_output(struct kl_net__tls *t, struct kl_pg *from) {
     }
     t->out_at = 0;
     if (n > 0) {
-        kl_buf_append(&t->out, made, (size_t)n);
+        kl_buf_append(&t->out, encrypted, (size_t)n);
         (void)BIO_reset(SSL_get_wbio(t->ssl));
     }
     return kl_buf_view(&t->out);
@@ -178,7 +178,7 @@ struct kl_slice kl_net__tls_output(struct kl_net__tls *t, struct kl_pg *from) {
 
 void kl_net__tls_sent(struct kl_net__tls *t, size_t bytes) { t->out_at += bytes; }
 
-struct kl_slice kl_net__tls_binding(const struct kl_net__tls *t, uint8_t room[64]) {
+struct kl_slice kl_net__tls_binding(const struct kl_net__tls *t, uint8_t buffer[64]) {
     X509 *cert = SSL_get_certificate(t->ssl);
     int nid = NID_undef;
     unsigned len = 0;
@@ -186,5 +186,5 @@ struct kl_slice kl_net__tls_binding(const struct kl_net__tls *t, uint8_t room[64
         return KL_SLICE_NONE;
     }
     const EVP_MD *md = nid == NID_md5 || nid == NID_sha1 ? EVP_sha256() : EVP_get_digestbynid(nid);
-    return md != NULL && X509_digest(cert, md, room, &len) == 1 ? kl_slice(room, len) : KL_SLICE_NONE;
+    return md != NULL && X509_digest(cert, md, buffer, &len) == 1 ? kl_slice(buffer, len) : KL_SLICE_NONE;
 }

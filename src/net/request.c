@@ -56,7 +56,7 @@ static void on_request_gone(void *chunk) {
     struct kl_net__request *r = *(struct kl_net__request **)chunk;
     h2o_conn_t *conn = r->req->conn;
     if (conn->callbacks->get_socket(conn)) {
-        kl_net__body_answered(kl_net__conn_of(r));
+        kl_net__body_rearm(kl_net__conn_of(r));
     }
     r->req = NULL;
     kl_net__list_del(&r->sending);
@@ -72,7 +72,7 @@ struct kl_slice kl_net__header(const struct kl_net__request *r, const char *lowe
     return at < 0 ? KL_SLICE_NONE : kl_net__slice(r->req->headers.entries[at].value);
 }
 
-bool kl_net__only_reads(const struct kl_net__request *r) {
+bool kl_net__is_read_method(const struct kl_net__request *r) {
     const struct kl_slice method = kl_net__slice(r->req->method);
     return kl_slice_eq(method, KL_S("GET")) || kl_slice_eq(method, KL_S("HEAD"));
 }
@@ -88,7 +88,7 @@ bool kl_net__trusted_proxy(const struct kl_net *n, const struct kl_ip *peer) {
 
 /* Returns the field of `h` for a header name, or NULL if the header is not collected. h2o has already converted names
  * to lowercase. */
-static struct kl_slice *place_of(struct kl_net__headers *h, struct kl_slice name) {
+static struct kl_slice *header_field(struct kl_net__headers *h, struct kl_slice name) {
     switch (name.len) {
     case 6:
         return kl_slice_eq(name, KL_S("origin")) ? &h->origin : NULL;
@@ -115,7 +115,7 @@ static struct kl_slice *place_of(struct kl_net__headers *h, struct kl_slice name
         if (kl_slice_eq(name, KL_S("x-forwarded-proto"))) {
             return &h->forwarded_proto;
         }
-        return kl_slice_eq(name, KL_S("x-kalam-forwarded")) ? &h->passed_on : NULL;
+        return kl_slice_eq(name, KL_S("x-kalam-forwarded")) ? &h->kalam_forwarded : NULL;
     default:
         return NULL;
     }
@@ -126,9 +126,9 @@ static void find_headers(struct kl_net__request *r) {
     const h2o_headers_t *all = &r->req->headers;
     r->headers = (struct kl_net__headers){0};
     for (size_t i = 0; i < all->size; i++) {
-        struct kl_slice *place = place_of(&r->headers, kl_net__slice(*all->entries[i].name));
-        if (place && !place->ptr) {
-            *place = kl_net__slice(all->entries[i].value);
+        struct kl_slice *field = header_field(&r->headers, kl_net__slice(*all->entries[i].name));
+        if (field && !field->ptr) {
+            *field = kl_net__slice(all->entries[i].value);
         }
     }
 }
@@ -171,10 +171,10 @@ static void find_client(struct kl_net__request *r) {
 }
 
 static void choose_id(struct kl_net__request *r) {
-    struct kl_slice given = r->headers.request_id;
-    if (kl_request_id_ok(given)) {
-        memcpy(r->id, given.ptr, given.len);
-        r->id[given.len] = '\0';
+    struct kl_slice client_id = r->headers.request_id;
+    if (kl_request_id_ok(client_id)) {
+        memcpy(r->id, client_id.ptr, client_id.len);
+        r->id[client_id.len] = '\0';
     } else {
         static const char hex[] = "0123456789abcdef";
         uint64_t v = kl_random_u64();
@@ -186,7 +186,7 @@ static void choose_id(struct kl_net__request *r) {
 }
 
 /* Returns a request object from the loop's free list, or allocates a new one. */
-static struct kl_net__request *take_idle(struct kl_net__loop *l) {
+static struct kl_net__request *acquire_request(struct kl_net__loop *l) {
     struct kl_net__request *r = l->idle;
     if (r) {
         l->idle = r->next;
@@ -213,19 +213,19 @@ static size_t skip_origin(struct kl_slice target) {
 }
 
 struct kl_net__request *kl_net__request_new(struct kl_net__loop *l, h2o_req_t *req) {
-    struct kl_net__request *r = take_idle(l);
+    struct kl_net__request *r = acquire_request(l);
     struct kl_net__request **chunk = h2o_mem_alloc_shared(&req->pool, sizeof *chunk, on_request_gone);
     *chunk = r;
     r->req = req;
     r->busy = false;
-    r->auth_envelope = r->stopped = r->waited = r->passed_on = false;
+    r->auth_envelope = r->stopped = r->waited = r->forwarded = false;
     r->forward = NULL;
-    r->fresh = false;
+    r->caught_up = false;
     r->token = KL_SLICE_NONE;
-    r->on_cancel = r->introduced = NULL;
+    r->on_cancel = r->on_resolved = NULL;
     r->on_watch = NULL;
     r->stream = NULL;
-    r->kept = KL_SLICE_NONE;
+    r->forward_body = KL_SLICE_NONE;
     r->sql = (struct kl_msg_sql_request){0};
     r->term = 0;
     r->start_ns = kl_clock_mono_ns();
@@ -270,7 +270,7 @@ static bool frames_body(const char *line, size_t len) {
     return false;
 }
 
-size_t kl_net__empty_line(struct kl_slice in) {
+size_t kl_net__empty_line_len(struct kl_slice in) {
     if (kl_slice_starts_with(in, KL_S("\r\n"))) {
         return 2;
     }
@@ -283,7 +283,7 @@ bool kl_net__is_ambiguous(const struct kl_net__request *r) {
     h2o_conn_t *conn = r->req->conn;
     const h2o_buffer_t *input = conn->callbacks->get_socket(conn)->input;
     struct kl_slice in = kl_slice(input->bytes, input->size);
-    in = kl_slice_from(in, kl_net__empty_line(in));
+    in = kl_slice_from(in, kl_net__empty_line_len(in));
     const char *at = in.ptr, *end = at + in.len;
     unsigned found = 0;
     if (!r->req->entity.base) {
@@ -298,12 +298,12 @@ bool kl_net__is_ambiguous(const struct kl_net__request *r) {
     return found > 1;
 }
 
-bool kl_net__is_packed(const struct kl_net__request *r) {
+bool kl_net__is_gzipped(const struct kl_net__request *r) {
     struct kl_slice encoding = r->headers.content_encoding;
     return kl_slice_ieq_str(encoding, "gzip") || kl_slice_ieq_str(encoding, "x-gzip");
 }
 
-enum kl_rc kl_net__unpack_error(enum kl_rc rc, size_t max, struct kl_err *err) {
+enum kl_rc kl_net__gunzip_error(enum kl_rc rc, size_t max, struct kl_err *err) {
     if (rc == KL_E_NOMEM) {
         return kl_fail(err, rc, "out of memory");
     }
@@ -322,13 +322,13 @@ enum kl_rc kl_net__body(struct kl_net__request *r, size_t max, struct kl_slice *
         return body.len <= max ? KL_OK
                                : kl_fail(err, KL_E_INVALID_INPUT, "request body exceeds the limit of %zu bytes", max);
     }
-    if (!kl_net__is_packed(r)) {
+    if (!kl_net__is_gzipped(r)) {
         return kl_fail(err, KL_E_CONTENT_ENCODING, "Content-Encoding must be gzip or none");
     }
     kl_buf_init(&plain, max);
     enum kl_rc rc = kl_gunzip(body, &plain);
     if (rc != KL_OK) {
-        kl_net__unpack_error(rc, max, err);
+        kl_net__gunzip_error(rc, max, err);
     } else {
         *ret = kl_arena_dup(&r->arena, kl_buf_view(&plain));
         rc = ret->ptr ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
@@ -381,7 +381,7 @@ void kl_net__clear_exec(struct kl_net__request *r) {
     x->err.msg[0] = x->err.hint[0] = '\0';
 }
 
-void kl_net__anonymous(struct kl_net__request *r) {
+void kl_net__set_anonymous(struct kl_net__request *r) {
     r->session = (struct kl_session){.role = KL_ROLE_ANONYMOUS, .actor_role = KL_ROLE_ANONYMOUS};
     kl_net__clear_exec(r);
 }

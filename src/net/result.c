@@ -14,7 +14,7 @@ static void begin_result(struct kl_net__request *r) {
     r->any_result = true;
 }
 
-static enum kl_rc check_room(const struct kl_net__request *r, struct kl_err *err) {
+static enum kl_rc check_result_size(const struct kl_net__request *r, struct kl_err *err) {
     if (r->out.failed) {
         return kl_fail(err, KL_E_TOO_LARGE,
             "the result exceeds the limit of %zu bytes (limits.max_result_bytes); request fewer rows",
@@ -50,7 +50,7 @@ static enum kl_rc sink_begin(struct kl_sink *s, const struct kl_sink_col *cols, 
     }
     kl_msg_put_rows_result_after_schema(&r->out, NULL);
     r->json_col = subscription_column(cols, n);
-    return check_room(r, err);
+    return check_result_size(r, err);
 }
 
 static void put_cell(struct kl_net__request *r, const struct kl_val *vals, size_t i) {
@@ -77,7 +77,7 @@ static enum kl_rc sink_row(struct kl_sink *s, const struct kl_val *vals, struct 
         put_cell(r, vals, i);
     }
     kl_buf_putc(&r->out, ']');
-    return check_room(r, err);
+    return check_result_size(r, err);
 }
 
 static struct kl_slice user_of(const struct kl_exec *x) { return x->as_user.ptr ? x->as_user : x->session.user; }
@@ -108,13 +108,13 @@ void kl_net__sink_init(struct kl_net__request *r) {
     r->results_at = r->out.len;
 }
 
-struct kl_slice kl_net__answered(struct kl_exec *x) {
+struct kl_slice kl_net__written_results(struct kl_exec *x) {
     const struct kl_net__request *r = x->ctx;
     return kl_slice_from(kl_buf_view(&r->out), r->results_at);
 }
 
-void kl_net__answer_again(struct kl_exec *x, struct kl_slice answered) {
+void kl_net__replay_results(struct kl_exec *x, struct kl_slice results) {
     struct kl_net__request *r = x->ctx;
     kl_net__sink_init(r);
-    kl_buf_slice(&r->out, answered);
+    kl_buf_slice(&r->out, results);
 }

@@ -22,16 +22,16 @@ struct route {
  *     EXACT           the path ends in '/' but is not a prefix
  *
  * LEADER and STORE_HERE routes also wait for the read barrier. */
-enum { AUTH_ENVELOPE = 1, UNLIMITED = 2, LEADER = 4, STORE = 8, STORE_HERE = 16, OF_NODE = 32, EXACT = 64 };
+enum { AUTH_ENVELOPE = 1, UNLIMITED = 2, LEADER = 4, STORE = 8, STORE_HERE = 16, NODE_HEADER = 32, EXACT = 64 };
 
 static const struct route routes[] = {
     {"/", GET, kl_net__welcome, 0},
     {"/openapi.json", GET, kl_net__openapi, 0},
     {"/ui", GET, kl_net__ui, 0},
     {"/ui/", GET, kl_net__ui, 0},
-    {"/v1/api/sql", POST, kl_net__sql, OF_NODE},
-    {"/api/sql", POST, kl_net__sql, OF_NODE},
-    {"/api/v1/query", POST, kl_net__sql, OF_NODE},
+    {"/v1/api/sql", POST, kl_net__sql, NODE_HEADER},
+    {"/api/sql", POST, kl_net__sql, NODE_HEADER},
+    {"/api/v1/query", POST, kl_net__sql, NODE_HEADER},
     {"/v1/api/copy", POST, kl_net__copy, LEADER},
     {"/mcp", POST, kl_net__mcp, 0},
     {"/mcp/", POST, kl_net__mcp, EXACT},
@@ -46,7 +46,7 @@ static const struct route routes[] = {
     {"/v1/api/topics/renew", POST, kl_net__topic_renew, LEADER},
     {"/v1/api/topics/publish", POST, kl_net__topic_publish, LEADER},
     {"/v1/streams/", GET | POST | PUT | DELETE, kl_net__stream, LEADER | STORE_HERE},
-    {"/metrics", GET, kl_net__metrics, AUTH_ENVELOPE | OF_NODE},
+    {"/metrics", GET, kl_net__metrics, AUTH_ENVELOPE | NODE_HEADER},
     {"/health", GET, kl_net__health, UNLIMITED},
     {"/health/live", GET, kl_net__health_live, UNLIMITED},
     {"/health/ready", GET, kl_net__health_ready, UNLIMITED},
@@ -100,7 +100,7 @@ static const struct route *find_route(struct kl_slice path) {
     return NULL;
 }
 
-static void unknown(struct kl_net__request *r) {
+static void respond_not_found(struct kl_net__request *r) {
     char text[180];
     snprintf(text, sizeof(text), "no endpoint at %.*s; use POST /v1/api/sql for SQL, or POST /mcp for MCP",
         (int)KL_MIN(r->path.len, (size_t)100), r->path.ptr);
@@ -111,15 +111,15 @@ static void run_again(struct kl_net__request *r);
 
 static void run_route(const struct route *route, struct kl_net__request *r) {
     struct kl_err err = {0};
-    bool lacks_store = route->flags & (STORE | STORE_HERE) && kl_net__is_filling(r->loop->net);
-    if (lacks_store && (route->flags & STORE_HERE || r->passed_on)) {
+    bool lacks_store = route->flags & (STORE | STORE_HERE) && kl_net__awaits_snapshot(r->loop->net);
+    if (lacks_store && (route->flags & STORE_HERE || r->forwarded)) {
         kl_fail(
             &err, KL_E_CLUSTER_UNAVAILABLE, "this server is still receiving the cluster's data; use another server");
         kl_net__respond_failure(r, KL_E_CLUSTER_UNAVAILABLE, &err);
     } else if (lacks_store || (route->flags & LEADER && kl_net__may_forward(r))) {
         kl_net__forward(r);
-    } else if (route->flags & (LEADER | STORE_HERE) && !kl_net__is_fresh(r)) {
-        kl_net__when_fresh(r, run_again);
+    } else if (route->flags & (LEADER | STORE_HERE) && !kl_net__is_caught_up(r)) {
+        kl_net__when_caught_up(r, run_again);
     } else {
         route->run(r);
     }
@@ -136,7 +136,7 @@ int kl_net__route(h2o_handler_t *handler, h2o_req_t *req) {
         kl_net__respond_error(r, 400, "BAD_REQUEST", "the request declares its body length more than once");
         return 0;
     }
-    if (r->headers.passed_on.len && !kl_net__take_claim(r)) {
+    if (r->headers.kalam_forwarded.len && !kl_net__verify_forwarded(r)) {
         kl_net__respond_error(r, 403, "forbidden",
             "X-Kalam-Forwarded is not signed by a node of this cluster; check that auth.jwt_secret and the clocks "
             "match");
@@ -151,7 +151,7 @@ int kl_net__route(h2o_handler_t *handler, h2o_req_t *req) {
         return 0;
     }
     if (!route) {
-        unknown(r);
+        respond_not_found(r);
     } else if (!(method_of(req) & route->methods)) {
         struct kl_slice allowed = KL_S("GET, OPTIONS");
         if (route->methods & PUT) {
@@ -161,9 +161,9 @@ int kl_net__route(h2o_handler_t *handler, h2o_req_t *req) {
         }
         kl_net__add_header(r, "allow", allowed);
         kl_net__respond_error(r, 405, "method_not_allowed", "method is not allowed for this path");
-    } else if (!kl_net__refuse_if_outdated(r)) {
+    } else if (!kl_net__reject_if_outdated(r)) {
         r->auth_envelope = route->flags & AUTH_ENVELOPE;
-        if (!(route->flags & OF_NODE && kl_net__forward_if_named(r))) {
+        if (!(route->flags & NODE_HEADER && kl_net__forward_if_named(r))) {
             run_route(route, r);
         }
     }

@@ -45,7 +45,7 @@ const char *__lsan_default_suppressions(void) {
  * counters, so two addresses may share one limit. *ret receives the counter, or NULL for this machine and for trusted
  * proxies, which have no limit. */
 static bool count_address(struct kl_net *n, const struct kl_ip *ip, _Atomic uint32_t **ret) {
-    struct kl_slice site = kl_ip_site(ip);
+    struct kl_slice site = kl_ip_limit_key(ip);
     uint64_t seed;
     *ret = NULL;
     if (kl_ip_is_loopback(ip) || kl_net__trusted_proxy(n, ip)) {
@@ -68,7 +68,7 @@ static void on_conn_closed(void *data) {
         kl_net__linger(c->loop, c->linger);
     }
     kl_net__uncount_address(c->same_address);
-    kl_net__list_del(&c->answered);
+    kl_net__list_del(&c->responded);
     kl_net__list_del(&c->link);
     atomic_fetch_sub_explicit(&c->loop->net->connections, 1, memory_order_relaxed);
     free(c);
@@ -112,7 +112,7 @@ static void on_connection(uv_stream_t *listener, int status) {
     _Atomic uint32_t *same_address;
     uv_tcp_init(l->uv, tcp);
     if (uv_accept(listener, (uv_stream_t *)tcp) != 0 || !peer_of(tcp, &ip) || uv_fileno((uv_handle_t *)tcp, &fd) != 0 ||
-        kl_process_needs_file(fd) ||
+        kl_process_fd_is_reserved(fd) ||
         atomic_load_explicit(&n->connections, memory_order_relaxed) >= n->o.max_connections ||
         !count_address(n, &ip, &same_address)) {
         kl_count(&l->counts.refused, 1);
@@ -128,7 +128,7 @@ static void on_connection(uv_stream_t *listener, int status) {
         .loopback = kl_ip_is_loopback(&ip),
         .linger = -1,
         .same_address = same_address};
-    kl_net__list_init(&c->answered);
+    kl_net__list_init(&c->responded);
     kl_ip_format(&ip, c->ip_text);
     sock->on_close.cb = on_conn_closed;
     sock->on_close.data = c;
@@ -222,8 +222,8 @@ void kl_net_keep_listeners(struct kl_net *n, struct kl_buf *out) {
 
 /* Stores in `fds` the sockets inherited from before an exec that still match the configuration, and closes the others.
  * Returns the number of sockets stored. */
-static unsigned take_listeners(struct kl_net *n, const struct addrinfo *ai, int *fds) {
-    unsigned taken = 0;
+static unsigned inherit_listeners(struct kl_net *n, const struct addrinfo *ai, int *fds) {
+    unsigned count = 0;
     char *end;
     for (const char *at = n->o.listeners; at && *at; at = end) {
         struct sockaddr_storage sa;
@@ -233,15 +233,15 @@ static unsigned take_listeners(struct kl_net *n, const struct addrinfo *ai, int 
             break;
         }
         set_port(ai->ai_addr, n->o.port ? n->o.port : port_of(fd));
-        if (taken < n->n_loops && len == ai->ai_addrlen && memcmp(&sa, ai->ai_addr, len) == 0 &&
+        if (count < n->n_loops && len == ai->ai_addrlen && memcmp(&sa, ai->ai_addr, len) == 0 &&
             fcntl(fd, F_SETFD, FD_CLOEXEC) == 0) {
-            fds[taken++] = fd;
+            fds[count++] = fd;
             n->port = port_of(fd);
         } else {
             close(fd);
         }
     }
-    return taken;
+    return count;
 }
 
 /* Gives each loop a listening socket, reusing inherited sockets first, and sets n->port. */
@@ -252,7 +252,7 @@ static enum kl_rc open_listeners(struct kl_net *n, struct kl_err *err) {
     if (rc != KL_OK) {
         return rc;
     }
-    unsigned opened = take_listeners(n, ai, fds);
+    unsigned opened = inherit_listeners(n, ai, fds);
     for (; rc == KL_OK && opened < n->n_loops; opened += rc == KL_OK) {
         int fd = open_listener(ai, opened ? n->port : n->o.port, opened == 0, err);
         if (fd < 0) {
@@ -393,8 +393,8 @@ void kl_net_set_root_token(struct kl_net *n, struct kl_slice token) {
 
 bool kl_net_has_ui(const struct kl_net *n) { return n->o.ui && n->ui.n_files > 0; }
 
-/* No loop runs on the caller's thread, because the main thread's stack is smaller than the size that kl_thread_stacks
- * sets. */
+/* No loop runs on the caller's thread, because the main thread's stack is smaller than the size that
+ * kl_thread_set_stack_size sets. */
 void kl_net_run(struct kl_net *n) {
     kl_net__pg_relay_start(n);
     kl_net__advisory_start(n);
@@ -419,11 +419,11 @@ static void on_stop(struct kl_task *t) {
         l->listening = false;
         uv_close((uv_handle_t *)&l->listener, NULL);
         kl_net__ws_stop_all(l);
-        kl_net__pg_look(l);
+        kl_net__pg_check_all(l);
         kl_net__upstreams_close(l);
     }
     if (l->n_requests == 0) {
-        kl_net__drained(l);
+        kl_net__mark_drained(l);
     }
 }
 
@@ -432,7 +432,7 @@ static void on_move(struct kl_task *t) {
     kl_net__ws_move(l, (struct kl_net__move){.stride = 1, .within_ms = l->net->move_ms});
 }
 
-static bool others_go_on(const struct kl_net *n) {
+static bool has_reachable_peer(const struct kl_net *n) {
     struct kl_cluster *c = kl_engine_cluster(n->o.engine);
     struct kl_cluster_state s = {0};
     unsigned reachable = 0;
@@ -446,7 +446,7 @@ static bool others_go_on(const struct kl_net *n) {
 }
 
 void kl_net_move(struct kl_net *n) {
-    if (!others_go_on(n)) {
+    if (!has_reachable_peer(n)) {
         return;
     }
     n->moved_by_ms = INT64_MAX; /* set before reading the count, so that a client missing from the count is rejected */

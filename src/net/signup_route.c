@@ -46,7 +46,7 @@ static void on_signup_done(struct kl_signup_op *op) {
             .user = op->user,
             .proof = "by sign-up or an email link",
             .done = op->kind == KL_SIGNUP_EMAIL ? respond_session : NULL};
-        if (kl_net__serving(r)) {
+        if (kl_net__check_serving(r)) {
             kl_net__submit_auth(r);
         }
         return;
@@ -70,7 +70,7 @@ static void on_signup_done(struct kl_signup_op *op) {
  * times slower. */
 static bool admit_hourly(struct kl_net__request *r) {
     const struct kl_net *n = r->loop->net;
-    if (r->local || kl_limiter_take(n->signups, kl_ip_site(&r->ip), r->start_ns / 3600)) {
+    if (r->local || kl_limiter_take(n->signups, kl_ip_limit_key(&r->ip), r->start_ns / 3600)) {
         return true;
     }
     struct kl_err err = {0};
@@ -81,8 +81,8 @@ static bool admit_hourly(struct kl_net__request *r) {
 }
 
 /* Submits a copy of the sign-up operation to the engine. Operations without a token count against the hourly limit. */
-static void submit_signup(struct kl_net__request *r, const struct kl_signup_op *given) {
-    if (given->token.ptr == NULL && !admit_hourly(r)) {
+static void submit_signup(struct kl_net__request *r, const struct kl_signup_op *request) {
+    if (request->token.ptr == NULL && !admit_hourly(r)) {
         return;
     }
     struct kl_signup_op *op = KL_ARENA_NEW(&r->arena, struct kl_signup_op);
@@ -90,8 +90,8 @@ static void submit_signup(struct kl_net__request *r, const struct kl_signup_op *
         kl_net__respond_failure(r, kl_fail(&r->exec.err, KL_E_NOMEM, "out of memory"), &r->exec.err);
         return;
     }
-    *op = *given;
-    op->address = kl_ip_site(&r->ip);
+    *op = *request;
+    op->address = kl_ip_limit_key(&r->ip);
     op->client_ip = kl_slice_str(r->ip_text);
     op->cancelled = &r->exec.cancelled;
     op->arena = &r->arena;
@@ -104,17 +104,18 @@ static void submit_signup(struct kl_net__request *r, const struct kl_signup_op *
 /* Sets *ret to the user of the request's bearer token, or to an empty name if it has none. Responds and returns false
  * if the token is invalid, because its user would lose the rows of the old account by getting a new one. */
 static bool identify_caller(struct kl_net__request *r, struct kl_slice *ret) {
-    struct kl_net__identity who = {0};
+    struct kl_net__identity identity = {0};
     if (r->headers.authorization.len > 0) {
         struct kl_slice token = kl_auth_scheme(r->headers.authorization, "Bearer");
-        enum kl_rc rc = token.len > 0 ? kl_net__check_token(r->loop, token, r->local, &r->arena, &who, &r->exec.err)
-                                      : kl_fail(&r->exec.err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
+        enum kl_rc rc = token.len > 0
+                            ? kl_net__check_token(r->loop, token, r->local, &r->arena, &identity, &r->exec.err)
+                            : kl_fail(&r->exec.err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
         if (rc != KL_OK) {
             kl_net__respond_failure(r, rc, &r->exec.err);
             return false;
         }
     }
-    *ret = who.user;
+    *ret = identity.user;
     return true;
 }
 

@@ -18,24 +18,24 @@ static void respond_too_large(struct kl_net__request *r) {
 }
 
 /* Returns the topic messages of an undelivered response to their consumer group. */
-static void give_back(struct kl_net__request *r) { kl_engine_exec_unread(r->loop->engine, &r->exec); }
+static void return_messages(struct kl_net__request *r) { kl_engine_exec_undelivered(r->loop->engine, &r->exec); }
 
 /* Returns true if the request can be forwarded, which requires its original body. Parsing modifies a long body in
  * place, and only a follower keeps a copy. */
-static bool can_be_passed_on(const struct kl_net__request *r) {
-    return !r->passed_on && (r->sql.sql.ptr || r->sql.n_statements > 0) && (r->kept.ptr || !r->whole.data);
+static bool can_forward(const struct kl_net__request *r) {
+    return !r->forwarded && (r->sql.sql.ptr || r->sql.n_statements > 0) && (r->forward_body.ptr || !r->whole.data);
 }
 
 void kl_net__sql_done(struct kl_exec *x) {
     struct kl_net__request *r = x->ctx;
     int64_t now_ns = kl_clock_mono_ns();
     if (!r->req || x->rc != KL_OK) {
-        give_back(r);
+        return_messages(r);
     }
     if (!kl_net__request_release(r)) {
         return;
     }
-    if (x->rc == KL_E_NOT_LEADER && can_be_passed_on(r)) {
+    if (x->rc == KL_E_NOT_LEADER && can_forward(r)) {
         kl_net__forward(r);
         return;
     }
@@ -45,32 +45,32 @@ void kl_net__sql_done(struct kl_exec *x) {
     }
     char digits[24];
     struct kl_buf change = kl_buf_on(digits, sizeof(digits));
-    struct kl_msg_sql_response response = {.took = kl_net__end(r, now_ns), .transaction_id = x->transaction_id};
+    struct kl_msg_sql_response response = {.took = kl_net__stop_clock(r, now_ns), .transaction_id = x->transaction_id};
     if (x->change != 0) {
         kl_buf_i64(&change, x->change);
         response.change_id = kl_buf_view(&change);
     }
     kl_msg_put_sql_response_after_results(&r->out, &response);
     if (r->out.failed) {
-        give_back(r);
+        return_messages(r);
         respond_too_large(r);
         return;
     }
-    kl_net__ended(r, 200, "", "");
+    kl_net__log_request(r, 200, "", "");
     if (x->repeated) {
         kl_net__add_header(r, "idempotent-replayed", KL_S("true"));
     }
     if (r->out.cap - r->out.len > SPARE_BYTES) {
         kl_buf_fit(&r->out);
     }
-    if (x->lent) {
-        kl_net__respond_watched(r, give_back);
+    if (x->deliveries) {
+        kl_net__respond_watched(r, return_messages);
     } else {
         kl_net__respond_json(r, 200);
     }
 }
 
-static void refuse_rate(struct kl_net__request *r) {
+static void respond_rate_limited(struct kl_net__request *r) {
     struct kl_err err = {0};
     kl_fail(&err, KL_E_RATE_LIMIT, "Too many queries per second. Please slow down.");
     kl_net__respond_failure(r, KL_E_RATE_LIMIT, &err);
@@ -78,18 +78,18 @@ static void refuse_rate(struct kl_net__request *r) {
 
 /* A user's agents share one rate limit that is separate from the user's own, so that the user can always run DROP
  * TOKEN. */
-bool kl_net__allowed_rate(struct kl_net__request *r) {
+bool kl_net__check_query_rate(struct kl_net__request *r) {
     char agents[KL_USER_ID_MAX + 1];
-    struct kl_slice who = r->session.actor;
+    struct kl_slice key = r->session.actor;
     if (r->session.agent) {
-        memcpy(agents, who.ptr, who.len);
-        agents[who.len] = '\0'; /* user ids contain no NUL, so this key cannot collide with one */
-        who = kl_slice(agents, who.len + 1);
+        memcpy(agents, key.ptr, key.len);
+        agents[key.len] = '\0'; /* user ids contain no NUL, so this key cannot collide with one */
+        key = kl_slice(agents, key.len + 1);
     }
-    if (kl_limiter_take(r->loop->net->queries, who, r->start_ns)) {
+    if (kl_limiter_take(r->loop->net->queries, key, r->start_ns)) {
         return true;
     }
-    refuse_rate(r);
+    respond_rate_limited(r);
     return false;
 }
 
@@ -112,7 +112,7 @@ enum kl_rc kl_net__use_namespace(struct kl_net__request *r, struct kl_slice ns, 
     return KL_OK;
 }
 
-static enum kl_rc take_text(struct kl_net__request *r, struct kl_slice body, struct kl_err *err) {
+static enum kl_rc set_sql_text(struct kl_net__request *r, struct kl_slice body, struct kl_err *err) {
     if (!kl_media_type_is(r->headers.content_type, "application/json")) {
         return kl_fail(err, KL_E_INVALID_INPUT, "Invalid JSON payload: Content-Type must be application/json");
     }
@@ -120,7 +120,7 @@ static enum kl_rc take_text(struct kl_net__request *r, struct kl_slice body, str
     return r->sql_text.ptr ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
 }
 
-static void read_text(struct kl_net__request *r) {
+static void parse_body(struct kl_net__request *r) {
     struct kl_slice text = r->sql_text;
     r->exec.rc = kl_msg_read_sql_request((char *)text.ptr, text.len, &r->arena, &r->sql, &r->exec.err);
 }
@@ -146,8 +146,8 @@ static enum kl_rc set_statements(struct kl_net__request *r, const struct kl_msg_
     return KL_OK;
 }
 
-static enum kl_rc set_staleness(struct kl_exec *x, struct kl_slice given, struct kl_err *err) {
-    if (given.len == 0 || (kl_parse_i64(given, &x->max_staleness_ms) && x->max_staleness_ms >= -1)) {
+static enum kl_rc set_staleness(struct kl_exec *x, struct kl_slice text, struct kl_err *err) {
+    if (text.len == 0 || (kl_parse_i64(text, &x->max_staleness_ms) && x->max_staleness_ms >= -1)) {
         return KL_OK;
     }
     return kl_fail(
@@ -164,10 +164,10 @@ static enum kl_rc set_key(struct kl_net__request *r, struct kl_err *err) {
     if (!key.len || key.len > KEY_MAX) {
         return kl_fail(err, KL_E_INVALID_INPUT, "Idempotency-Key must have 1 to %d bytes", KEY_MAX);
     }
-    r->exec.once_key = kl_arena_dup(&r->arena, key);
-    r->exec.answered = kl_net__answered;
-    r->exec.answer = kl_net__answer_again;
-    return r->exec.once_key.ptr ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+    r->exec.idempotency_key = kl_arena_dup(&r->arena, key);
+    r->exec.get_response = kl_net__written_results;
+    r->exec.set_response = kl_net__replay_results;
+    return r->exec.idempotency_key.ptr ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
 }
 
 enum kl_rc kl_net__sql_prepare(struct kl_net__request *r, const struct kl_msg_sql_request *body, struct kl_err *err) {
@@ -182,7 +182,7 @@ enum kl_rc kl_net__sql_prepare(struct kl_net__request *r, const struct kl_msg_sq
     kl_net__charge(r);
     x->session = r->session;
     x->session.reason = body->reason;
-    x->passed_on = kl_net__is_for_leader(r);
+    x->forwarded = kl_net__is_for_leader(r);
     x->charge = &r->charge;
     x->sink = &r->sink;
     x->arena = &r->arena;
@@ -198,12 +198,12 @@ static bool is_for_leader(const struct kl_msg_sql_request *body) {
     static const char *const words[] = {
         "insert", "update", "delete", "create", "drop", "alter", "truncate", "begin", "start", "grant", "revoke"};
     struct kl_slice sql = kl_slice_trim(body->n_statements > 0 ? body->statements[0].sql : body->sql);
-    bool is = body->transaction_id.len > 0;
-    for (size_t i = 0; i < KL_LEN(words) && !is; i++) {
+    bool found = body->transaction_id.len > 0;
+    for (size_t i = 0; i < KL_LEN(words) && !found; i++) {
         size_t n = strlen(words[i]);
-        is = sql.len >= n && kl_slice_ieq_str(kl_slice(sql.ptr, n), words[i]);
+        found = sql.len >= n && kl_slice_ieq_str(kl_slice(sql.ptr, n), words[i]);
     }
-    return is;
+    return found;
 }
 
 /* Runs the parsed request in the engine, or forwards it if this node is a follower and the request needs the leader. */
@@ -229,29 +229,30 @@ static void run(struct kl_net__request *r) {
     struct kl_exec *x = &r->exec;
     struct kl_slice body;
     kl_net__clear_exec(r);
-    if (!kl_net__serving(r) || !kl_net__allowed_rate(r)) {
+    if (!kl_net__check_serving(r) || !kl_net__check_query_rate(r)) {
         return;
     }
     enum kl_rc rc = kl_net__body(r, r->loop->net->o.max_body_bytes, &body, &x->err);
-    bool follows = kl_net__may_forward(r);
+    bool is_follower = kl_net__may_forward(r);
     if (rc == KL_OK && kl_media_type_is(r->headers.content_type, "multipart/form-data")) {
-        if (follows) {
+        if (is_follower) {
             kl_net__forward(r);
         } else {
             kl_net__multipart(r, body);
         }
         return;
     }
-    if (rc == KL_OK && follows && r->whole.data) { /* keep a copy for forwarding, because parsing modifies the body */
-        r->kept = kl_arena_dup(&r->arena, body);
+    if (rc == KL_OK && is_follower &&
+        r->whole.data) { /* keep a copy for forwarding, because parsing modifies the body */
+        r->forward_body = kl_arena_dup(&r->arena, body);
     }
-    rc = rc == KL_OK ? take_text(r, body, &x->err) : rc;
+    rc = rc == KL_OK ? set_sql_text(r, body, &x->err) : rc;
     if (rc != KL_OK) {
         kl_net__respond_failure(r, rc, &x->err);
     } else if (body.len > KL_NET__SHORT_BODY) {
-        kl_net__in_pool(r, read_text, execute);
+        kl_net__in_pool(r, parse_body, execute);
     } else {
-        read_text(r);
+        parse_body(r);
         execute(r);
     }
 }

@@ -1,4 +1,5 @@
-/* Declarations shared by the files that implement the Durable Streams protocol at /v1/streams/ (docs/streams.md).
+/* Declarations shared by the files that implement the Durable Streams protocol at /v1/streams/
+ * (docs/guides/durable-streams.md).
  *
  *   stream_route.c   authentication, path parsing and dispatch by method
  *   stream_write.c   PUT, POST, DELETE
@@ -22,14 +23,14 @@ struct kl_net__stream {
 /* ---- stream_text.c ---- */
 /* Decodes and validates a stream path, which may start with KL_NET__STREAMS. *ret is allocated in the request's arena.
  * Returns KL_E_INVALID_INPUT for an invalid path. */
-enum kl_rc kl_net__stream_path(struct kl_net__request *r, struct kl_slice given, const char **ret, struct kl_err *err);
+enum kl_rc kl_net__stream_path(struct kl_net__request *r, struct kl_slice text, const char **ret, struct kl_err *err);
 /* Adds a response header whose value is a decimal number. */
 void kl_net__add_number(struct kl_net__request *r, const char *lower_name, uint64_t n);
 /* Adds the Stream-Next-Offset header, and Stream-Closed if `at` is the end of a closed stream. */
 void kl_net__stream_position(struct kl_net__request *r, const struct kl_durable_stream *s, struct kl_durable_offset at);
 /* Adds the headers that every stream response needs: they keep browsers from executing the content and shared caches
  * from storing it. `cacheable` permits private caching. */
-void kl_net__stream_guard(struct kl_net__request *r, bool may_keep);
+void kl_net__stream_security_headers(struct kl_net__request *r, bool cacheable);
 /* Fills in the remaining fields of an agent's call, whose callback must be set, and logs the start of the call.
  * `source` is the source path of a fork, or NULL. The caller must hold the request. */
 void kl_net__stream_log(struct kl_net__request *r, const char *action, const char *source, struct kl_agent_call *call);

@@ -23,7 +23,7 @@
 
 struct kl_net__stream_reader {
     struct kl_net__request *r;
-    enum { AT_ONCE, LONG_POLL, EVENTS } mode;
+    enum { IMMEDIATE, LONG_POLL, EVENTS } mode;
     struct kl_durable_read read;
     struct kl_durable_waiter waiter;
     enum kl_rc rc;
@@ -43,7 +43,7 @@ static struct kl_engine *engine_of(const struct kl_net__request *r) { return r->
 
 static bool is_at_tail(const struct kl_durable_read *x) { return kl_durable_offset_eq(x->next, x->stream.tail); }
 
-static bool has_news(const struct kl_durable_read *x) { return x->next.appends > x->from.appends; }
+static bool has_new_data(const struct kl_durable_read *x) { return x->next.appends > x->from.appends; }
 
 /* Returns the cursor for the response. It only needs to differ from the client's previous cursor, so that the next poll
  * is not served from a cache. */
@@ -105,7 +105,7 @@ static void on_woken(struct kl_task *t) {
     }
 }
 
-static void wait_for_news(struct kl_net__stream_reader *d) {
+static void wait_for_data(struct kl_net__stream_reader *d) {
     kl_net__trim_out(d->r);
     d->waiter.task.run = on_woken;
     kl_net__request_hold(d->r);
@@ -118,9 +118,9 @@ static bool must_end(const struct kl_net__request *r) { return r->exec.cancelled
 /* ---- single responses ---- */
 
 static void add_lifetime(struct kl_net__request *r, const struct kl_durable_stream *s) {
-    char room[48];
-    struct kl_buf time = kl_buf_on(room, sizeof room);
-    if (s->ttl_given) {
+    char buffer[48];
+    struct kl_buf time = kl_buf_on(buffer, sizeof buffer);
+    if (s->ttl_is_explicit) {
         kl_net__add_number(r, "stream-ttl", (uint64_t)s->ttl_s);
     } else if (s->expires_us != 0) {
         kl_rfc3339(&time, s->expires_us);
@@ -129,7 +129,7 @@ static void add_lifetime(struct kl_net__request *r, const struct kl_durable_stre
 }
 
 /* Adds the page's ETag header. Returns true if If-None-Match shows that the client already has this page. */
-static bool add_tag(struct kl_net__request *r, const struct kl_durable_read *x) {
+static bool add_etag(struct kl_net__request *r, const struct kl_durable_read *x) {
     char tag[80];
     const char *suffix = "";
     if (is_at_tail(x)) {
@@ -143,17 +143,17 @@ static bool add_tag(struct kl_net__request *r, const struct kl_durable_read *x) 
 
 /* Responds with the page that was read: status 200, 304 if the client already has it, or 204 for a long poll without
  * new data. */
-static void answer_page(struct kl_net__stream_reader *d) {
+static void respond_page(struct kl_net__stream_reader *d) {
     struct kl_net__request *r = d->r;
     const struct kl_durable_read *x = &d->read;
-    bool is_empty = d->mode == LONG_POLL && !has_news(x), may_keep = !x->from_tail && !is_empty;
+    bool is_empty = d->mode == LONG_POLL && !has_new_data(x), cacheable = !x->from_tail && !is_empty;
     int status = 200;
     if (is_empty) {
         status = 204;
-    } else if (may_keep && add_tag(r, x)) {
+    } else if (cacheable && add_etag(r, x)) {
         status = 304;
     }
-    kl_net__stream_guard(r, may_keep);
+    kl_net__stream_security_headers(r, cacheable);
     kl_net__stream_position(r, &x->stream, x->next);
     kl_net__add_header(r, "content-disposition", KL_S("attachment"));
     if (!kl_net__wants_body(r)) {
@@ -165,7 +165,7 @@ static void answer_page(struct kl_net__stream_reader *d) {
     if (d->mode == LONG_POLL) {
         kl_net__add_number(r, "stream-cursor", next_cursor(d));
     }
-    kl_net__ended(r, status, "", "");
+    kl_net__log_request(r, status, "", "");
     kl_net__respond(r, status, status == 200 ? x->stream.content_type : NULL);
 }
 
@@ -192,11 +192,11 @@ static void put_events(struct kl_net__stream_reader *d) {
     char offset[KL_DURABLE_OFFSET_BYTES];
     kl_durable_offset_text(x->next, offset);
     *out = (struct kl_buf){.limit = page.limit, .charge = page.charge};
-    if (has_news(x) && kl_durable_is_text(x->stream.content_type)) {
+    if (has_new_data(x) && kl_durable_is_text(x->stream.content_type)) {
         kl_buf_puts(out, "event: data\n");
         put_lines(out, kl_buf_view(&page));
         kl_buf_printf(out, "id:%s\n\n", offset);
-    } else if (has_news(x)) {
+    } else if (has_new_data(x)) {
         kl_buf_puts(out, "event: data\ndata:");
         kl_base64_encode(out, kl_buf_view(&page), false);
         kl_buf_printf(out, "\nid:%s\n\n", offset);
@@ -216,7 +216,7 @@ static void on_sent(h2o_generator_t *g, h2o_req_t *req) {
     (void)req;
     kl_net__list_del(&d->r->sending);
     if (is_at_tail(&d->read) && !must_end(d->r)) {
-        wait_for_news(d);
+        wait_for_data(d);
     } else {
         read_page(d);
     }
@@ -226,12 +226,12 @@ static void begin_events(struct kl_net__stream_reader *d) {
     struct kl_net__request *r = d->r;
     d->has_begun = true;
     d->generator = (h2o_generator_t){on_sent, NULL};
-    kl_net__stream_guard(r, true);
+    kl_net__stream_security_headers(r, true);
     kl_net__add_header(r, "x-accel-buffering", KL_S("no")); /* disables response buffering in nginx */
     if (!kl_durable_is_text(d->read.stream.content_type)) {
         kl_net__add_header(r, "stream-sse-data-encoding", KL_S("base64"));
     }
-    kl_net__ended(r, 200, "", "");
+    kl_net__log_request(r, 200, "", "");
     kl_net__start_response(r, 200, "text/event-stream", SIZE_MAX, &d->generator);
     kl_net__list_del(&r->sending);
 }
@@ -258,7 +258,8 @@ static void send_events(struct kl_net__stream_reader *d) {
     restart_quiet(d);
     h2o_iovec_t events = h2o_iovec_init(r->out.data, r->out.len);
     bool is_last = is_at_tail(&d->read) && d->read.stream.closed;
-    kl_net__sending(r, SIZE_MAX); /* watch for a stalled client, because even short events can block on a full socket */
+    kl_net__watch_send(
+        r, SIZE_MAX); /* watch for a stalled client, because even short events can block on a full socket */
     h2o_send(r->req, &events, 1, is_last ? H2O_SEND_STATE_FINAL : H2O_SEND_STATE_IN_PROGRESS);
 }
 
@@ -266,7 +267,7 @@ static void send_events(struct kl_net__stream_reader *d) {
 
 /* Returns true if this node has lost contact with its cluster, so that its readers would wait for commits that it does
  * not receive. */
-static bool is_cut_off(const struct kl_net__request *r) {
+static bool is_disconnected(const struct kl_net__request *r) {
     struct kl_cluster *c = kl_engine_cluster(engine_of(r));
     return c && kl_cluster_staleness_ms(c) > r->loop->net->o.leader_timeout_ms;
 }
@@ -289,7 +290,7 @@ static void on_page_logged(struct kl_agent_call *c) {
  * log. */
 static bool log_page(struct kl_net__stream_reader *d, enum kl_rc rc) {
     const struct kl_err *err = &d->r->exec.err;
-    bool has_rows = rc == KL_OK && has_news(&d->read);
+    bool has_rows = rc == KL_OK && has_new_data(&d->read);
     if (!d->call.session || d->is_page_logged || (d->has_logged_end && !has_rows)) {
         return false;
     }
@@ -320,15 +321,15 @@ static void on_page(struct kl_net__request *r) {
         return;
     }
     bool is_late = kl_clock_mono_ns() >= d->quiet_until_ns;
-    bool has_answer = has_news(x) || x->stream.closed || is_late || must_end(r);
-    if (d->has_begun && (must_end(r) || (is_late && is_cut_off(r)))) {
+    bool has_response = has_new_data(x) || x->stream.closed || is_late || must_end(r);
+    if (d->has_begun && (must_end(r) || (is_late && is_disconnected(r)))) {
         end_events(r);
-    } else if (d->mode == EVENTS && (has_answer || !d->has_begun)) {
+    } else if (d->mode == EVENTS && (has_response || !d->has_begun)) {
         send_events(d);
-    } else if (d->mode == AT_ONCE || has_answer) {
-        answer_page(d);
+    } else if (d->mode == IMMEDIATE || has_response) {
+        respond_page(d);
     } else {
-        wait_for_news(d);
+        wait_for_data(d);
     }
 }
 
@@ -356,9 +357,9 @@ static void read_page(struct kl_net__stream_reader *d) {
     if (x->stream.id != 0) {
         x->id = x->stream.id;
         x->from = x->next;
-        x->from_tail = x->from_tail && d->mode == AT_ONCE;
+        x->from_tail = x->from_tail && d->mode == IMMEDIATE;
     }
-    x->is_use = kl_net__wants_body(r) && !has_expired(r);
+    x->refreshes_ttl = kl_net__wants_body(r) && !has_expired(r);
     x->page_appends = d->call.session ? KL_MAX(d->call.reads_left, (uint64_t)1) : 0;
     d->is_page_logged = false;
     kl_buf_clear(&r->out);
@@ -382,10 +383,10 @@ static enum kl_rc read_query(struct kl_net__stream_reader *d, struct kl_slice qu
     } else if (kl_slice_eq_str(live, "long-poll")) {
         d->mode = LONG_POLL;
     } else {
-        d->mode = AT_ONCE;
+        d->mode = IMMEDIATE;
     }
     d->read.from_tail = kl_slice_eq_str(offset, "now");
-    if (live.ptr && d->mode == AT_ONCE) {
+    if (live.ptr && d->mode == IMMEDIATE) {
         return kl_fail(err, KL_E_INVALID_INPUT, "parameter \"live\" must be \"long-poll\" or \"sse\"");
     }
     bool is_known =
@@ -409,14 +410,14 @@ static enum kl_rc read_query(struct kl_net__stream_reader *d, struct kl_slice qu
 }
 
 /* A live reader's entry in its user's reader count. It lasts as long as h2o's request. */
-struct counted {
+struct reader_registration {
     struct kl_engine *engine;
     size_t len;
     char user[KL_USER_ID_MAX];
 };
 
 static void uncount_reader(void *chunk) {
-    const struct counted *c = chunk;
+    const struct reader_registration *c = chunk;
     kl_durable_leave(c->engine, kl_slice(c->user, c->len));
 }
 
@@ -426,8 +427,8 @@ static enum kl_rc count_reader(struct kl_net__request *r, struct kl_err *err) {
             "a user can have at most %u live readers per server (durable_streams.max_user_readers)",
             kl_durable_options(engine_of(r))->max_user_readers);
     }
-    struct counted *c = h2o_mem_alloc_shared(&r->req->pool, sizeof *c, uncount_reader);
-    *c = (struct counted){.engine = engine_of(r), .len = r->session.user.len};
+    struct reader_registration *c = h2o_mem_alloc_shared(&r->req->pool, sizeof *c, uncount_reader);
+    *c = (struct reader_registration){.engine = engine_of(r), .len = r->session.user.len};
     memcpy(c->user, r->session.user.ptr, c->len);
     r->waited = true;
     r->on_cancel = on_cancel;
@@ -459,7 +460,7 @@ void kl_net__stream_read(struct kl_net__request *r) {
     d->waiter.loop = r->loop->loop;
     d->read = (struct kl_durable_read){.session = &r->session, .path = r->stream->path, .from_tail = is_head};
     enum kl_rc rc = is_head ? KL_OK : read_query(d, r->query, &r->exec.err);
-    rc = rc == KL_OK && d->mode != AT_ONCE ? count_reader(r, &r->exec.err) : rc;
+    rc = rc == KL_OK && d->mode != IMMEDIATE ? count_reader(r, &r->exec.err) : rc;
     if (rc != KL_OK) {
         fail_reader(d, rc);
         return;

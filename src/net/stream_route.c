@@ -7,14 +7,14 @@
 
 static void run_method(struct kl_net__request *r) {
     struct kl_err *err = &r->exec.err;
-    if (!kl_net__serving(r) || !kl_net__agent_holds(r) || !kl_net__allowed_rate(r)) {
+    if (!kl_net__check_serving(r) || !kl_net__recheck_agent(r) || !kl_net__check_query_rate(r)) {
         return;
     }
     kl_net__charge(r);
     enum kl_rc rc = kl_net__stream_path(r, r->path, &r->stream->path, err);
     if (rc != KL_OK) {
         kl_net__stream_fail(r, rc, KL_DURABLE_INVALID, err);
-    } else if (kl_net__only_reads(r)) {
+    } else if (kl_net__is_read_method(r)) {
         kl_net__stream_read(r);
     } else {
         kl_net__stream_write(r);
@@ -30,7 +30,7 @@ void kl_net__stream(struct kl_net__request *r) {
     /* read before authenticating, so that a concurrent revocation triggers another check */
     r->stream->generation = kl_tokens_generation(r->loop->net->o.tokens);
     /* EventSource, and other readers that accept only a URL, cannot send headers, so reads may use the login cookie. */
-    bool by_cookie = kl_net__only_reads(r) && !r->headers.authorization.len;
+    bool by_cookie = kl_net__is_read_method(r) && !r->headers.authorization.len;
     if (by_cookie) {
         kl_net__authenticate_link(r, run_method);
     } else {

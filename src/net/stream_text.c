@@ -15,14 +15,14 @@ static bool decode_path(struct kl_slice rest, struct kl_buf *out) {
     return kl_percent_decode(rest, out) && !out->failed;
 }
 
-enum kl_rc kl_net__stream_path(struct kl_net__request *r, struct kl_slice given, const char **ret, struct kl_err *err) {
-    char room[KL_DURABLE_PATH_MAX + 1];
-    struct kl_buf path = kl_buf_on(room, sizeof room);
+enum kl_rc kl_net__stream_path(struct kl_net__request *r, struct kl_slice text, const char **ret, struct kl_err *err) {
+    char buffer[KL_DURABLE_PATH_MAX + 1];
+    struct kl_buf path = kl_buf_on(buffer, sizeof buffer);
     size_t prefix =
-        kl_slice_starts_with(given, KL_NET__STREAMS) ? KL_NET__STREAMS.len : kl_slice_starts_with(given, KL_S("/"));
-    bool ok = decode_path(kl_slice_from(given, prefix), &path) && path.len > 0 && kl_utf8_valid(kl_buf_view(&path));
+        kl_slice_starts_with(text, KL_NET__STREAMS) ? KL_NET__STREAMS.len : kl_slice_starts_with(text, KL_S("/"));
+    bool ok = decode_path(kl_slice_from(text, prefix), &path) && path.len > 0 && kl_utf8_valid(kl_buf_view(&path));
     for (size_t i = 0; ok && i < path.len; i++) {
-        ok = (unsigned char)room[i] >= ' ' && room[i] != 0x7f;
+        ok = (unsigned char)buffer[i] >= ' ' && buffer[i] != 0x7f;
     }
     if (!ok) {
         return kl_fail(err, KL_E_INVALID_INPUT,
@@ -48,8 +48,8 @@ void kl_net__stream_position(
     }
 }
 
-void kl_net__stream_guard(struct kl_net__request *r, bool may_keep) {
-    kl_net__add_header(r, "cache-control", may_keep ? KL_S("private, no-cache") : KL_S("no-store"));
+void kl_net__stream_security_headers(struct kl_net__request *r, bool cacheable) {
+    kl_net__add_header(r, "cache-control", cacheable ? KL_S("private, no-cache") : KL_S("no-store"));
     kl_net__add_header(r, "x-content-type-options", KL_S("nosniff"));
     kl_net__add_header(r, "content-security-policy", KL_S("sandbox; default-src 'none'"));
     kl_net__add_header(r, "cross-origin-resource-policy", KL_S("same-origin"));
@@ -76,7 +76,7 @@ void kl_net__stream_fail(
     static const struct {
         int status;
         const char *code;
-    } answers[] = {
+    } responses[] = {
         [KL_DURABLE_INVALID] = {400, "invalid_input"},
         [KL_DURABLE_MISSING] = {404, "not_found"},
         [KL_DURABLE_GONE] = {410, "gone"},
@@ -88,10 +88,10 @@ void kl_net__stream_fail(
         [KL_DURABLE_QUOTA] = {413, "quota_exceeded"}, /* not 429, which clients retry forever */
         [KL_DURABLE_NEEDS_ROW] = {409, "conflict"},
     };
-    kl_net__stream_guard(r, false);
+    kl_net__stream_security_headers(r, false);
     if (rc == KL_E_DECLINED || rc == KL_E_INVALID_INPUT) {
         refusal = rc == KL_E_DECLINED ? refusal : KL_DURABLE_INVALID;
-        kl_net__respond_error(r, answers[refusal].status, answers[refusal].code, err->msg);
+        kl_net__respond_error(r, responses[refusal].status, responses[refusal].code, err->msg);
     } else {
         kl_net__respond_failure(r, rc, err);
     }

@@ -29,16 +29,16 @@ struct kl_net__stream_write {
 
 static enum kl_rc read_text(
     struct kl_net__request *r, const char *lower_name, size_t max, struct kl_slice *ret, struct kl_err *err) {
-    const struct kl_slice given = kl_net__header(r, lower_name);
-    bool is_plain = given.len <= max;
-    for (size_t i = 0; is_plain && i < given.len; i++) {
-        is_plain = (given.ptr[i] >= ' ' && given.ptr[i] <= '~') || given.ptr[i] == '\t';
+    const struct kl_slice value = kl_net__header(r, lower_name);
+    bool is_plain = value.len <= max;
+    for (size_t i = 0; is_plain && i < value.len; i++) {
+        is_plain = (value.ptr[i] >= ' ' && value.ptr[i] <= '~') || value.ptr[i] == '\t';
     }
     if (!is_plain) {
         return kl_fail(
             err, KL_E_INVALID_INPUT, "header \"%s\" must consist of at most %zu ASCII characters", lower_name, max);
     }
-    *ret = kl_arena_dup(&r->arena, given);
+    *ret = kl_arena_dup(&r->arena, value);
     return ret->ptr ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
 }
 
@@ -108,8 +108,8 @@ static enum kl_rc read_append(struct kl_net__request *r, struct kl_durable_write
     KL_TRY(read_text(r, "producer-id", KL_DURABLE_NAME_MAX, &p->id, err));
     KL_TRY(read_number(r, "producer-epoch", PRODUCER_NUMBER_MAX, &p->epoch, err));
     KL_TRY(read_number(r, "producer-seq", PRODUCER_NUMBER_MAX, &p->seq, err));
-    int given = (p->id.len > 0) + (p->epoch != UINT64_MAX) + (p->seq != UINT64_MAX);
-    if (given != 3 && (given > 0 || kl_net__header(r, "producer-id").ptr)) {
+    int n_present = (p->id.len > 0) + (p->epoch != UINT64_MAX) + (p->seq != UINT64_MAX);
+    if (n_present != 3 && (n_present > 0 || kl_net__header(r, "producer-id").ptr)) {
         return kl_fail(err, KL_E_INVALID_INPUT,
             "headers Producer-Id, Producer-Epoch and Producer-Seq must be sent together and must not be empty");
     }
@@ -125,18 +125,18 @@ static enum kl_rc read_append(struct kl_net__request *r, struct kl_durable_write
 
 /* Reads the body and the headers of a write into `x`, according to x->kind. */
 static enum kl_rc read_request(struct kl_net__request *r, struct kl_durable_write *x, struct kl_err *err) {
-    uint64_t most = kl_durable_options(r->loop->net->o.engine)->max_append_bytes;
+    uint64_t max_bytes = kl_durable_options(r->loop->net->o.engine)->max_append_bytes;
     struct kl_slice type;
     if (x->kind == KL_DURABLE_DELETE) {
         return KL_OK;
     }
     KL_TRY(kl_net__body(r, r->loop->net->o.max_body_bytes, &x->body, err));
-    if (x->body.len > most) {
+    if (x->body.len > max_bytes) {
         x->refusal = KL_DURABLE_TOO_LARGE;
         return kl_fail(err, KL_E_DECLINED, "append exceeds the limit of %llu bytes (durable_streams.max_append_bytes)",
-            (unsigned long long)most);
+            (unsigned long long)max_bytes);
     }
-    r->kept = x->body = kl_net__own_body(r, x->body);
+    r->forward_body = x->body = kl_net__own_body(r, x->body);
     if (!x->body.ptr) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
@@ -153,18 +153,18 @@ static enum kl_rc read_request(struct kl_net__request *r, struct kl_durable_writ
 /* ---- the response ---- */
 
 static void add_location(struct kl_net__request *r) {
-    const struct kl_slice origin = kl_net__own_address(r);
+    const struct kl_slice origin = kl_net__base_url(r);
     const char *url = kl_arena_printf(&r->arena, "%.*s%.*s", KL_FMT(origin), KL_FMT(r->path));
     kl_net__add_header(r, "location", kl_slice_str(url));
 }
 
-static void answer_refusal(struct kl_net__request *r, const struct kl_durable_write *x) {
+static void respond_rejected(struct kl_net__request *r, const struct kl_durable_write *x) {
     if (x->rc == KL_E_DECLINED && x->refusal == KL_DURABLE_CLOSED) {
         kl_net__stream_position(r, &x->stream, x->stream.tail);
     } else if (x->rc == KL_E_DECLINED && x->refusal == KL_DURABLE_STALE_EPOCH) {
-        kl_net__add_number(r, "producer-epoch", x->known.epoch);
+        kl_net__add_number(r, "producer-epoch", x->producer_state.epoch);
     } else if (x->rc == KL_E_DECLINED && x->refusal == KL_DURABLE_SEQ_GAP) {
-        kl_net__add_number(r, "producer-expected-seq", x->known.seq);
+        kl_net__add_number(r, "producer-expected-seq", x->producer_state.seq);
         kl_net__add_number(r, "producer-received-seq", x->producer.seq);
     }
     kl_net__stream_fail(r, x->rc, x->refusal, &x->err);
@@ -172,28 +172,28 @@ static void answer_refusal(struct kl_net__request *r, const struct kl_durable_wr
 
 /* Releases the request and responds with the outcome of the write. Forwards the request instead if this node has lost
  * its leadership. */
-static void answer_write(struct kl_net__stream_write *w) {
+static void respond_write(struct kl_net__stream_write *w) {
     struct kl_net__request *r = w->r;
     const struct kl_durable_write *x = &w->x;
     bool creates = x->kind == KL_DURABLE_CREATE, has_producer = x->producer.id.len > 0;
     if (!kl_net__request_release(r)) {
         return;
     }
-    if (x->rc == KL_E_NOT_LEADER && !r->passed_on && kl_engine_cluster(r->loop->net->o.engine)) {
+    if (x->rc == KL_E_NOT_LEADER && !r->forwarded && kl_engine_cluster(r->loop->net->o.engine)) {
         kl_net__forward(r);
         return;
     }
     if (x->rc != KL_OK) {
-        answer_refusal(r, x);
+        respond_rejected(r, x);
         return;
     }
-    kl_net__stream_guard(r, false);
+    kl_net__stream_security_headers(r, false);
     if (x->kind != KL_DURABLE_DELETE) {
         kl_net__stream_position(r, &x->stream, x->stream.tail);
     }
     if (has_producer) {
-        kl_net__add_number(r, "producer-epoch", x->known.epoch);
-        kl_net__add_number(r, "producer-seq", x->known.seq - 1);
+        kl_net__add_number(r, "producer-epoch", x->producer_state.epoch);
+        kl_net__add_number(r, "producer-seq", x->producer_state.seq - 1);
     }
     if (creates && !x->repeated) {
         add_location(r);
@@ -204,17 +204,17 @@ static void answer_write(struct kl_net__stream_write *w) {
     } else if (has_producer && !x->repeated && x->body.len > 0) {
         status = 200;
     }
-    kl_net__ended(r, status, "", "");
+    kl_net__log_request(r, status, "", "");
     kl_net__respond(r, status, creates ? x->stream.content_type : NULL);
 }
 
 /* Responds with the outcome of the write, even if the end of the agent's call could not be logged. */
-static void on_call_ended(struct kl_agent_call *c) { answer_write(c->ctx); }
+static void on_call_ended(struct kl_agent_call *c) { respond_write(c->ctx); }
 
 static void end_write(struct kl_net__stream_write *w, enum kl_rc rc) {
     w->x.rc = rc;
     if (!w->call.session) {
-        answer_write(w);
+        respond_write(w);
         return;
     }
     if (rc == KL_OK) {
@@ -242,7 +242,7 @@ static struct kl_exec *prepare_exec(
     x->session = r->session;
     x->parts = part;
     x->n_parts = 1;
-    x->passed_on = r->passed_on;
+    x->forwarded = r->forwarded;
     x->charge = &r->charge;
     x->sink = &w->sink;
     x->arena = &r->arena;
@@ -256,7 +256,7 @@ static void on_row_written(struct kl_exec *x);
 static void write_row(struct kl_net__stream_write *w, const struct kl_exec_part *statement) {
     struct kl_exec *x = prepare_exec(w, statement, on_row_written);
     x->transaction = true;
-    x->rider = &w->row.rider;
+    x->commit_hook = &w->row.commit_hook;
     x->session.reason = KL_S("A stream was closed into the row");
     kl_engine_exec(w->r->loop->engine, x);
 }
@@ -296,7 +296,7 @@ static void on_content(struct kl_task *t) {
 static void read_content(struct kl_task *t) {
     struct kl_net__request *r = H2O_STRUCT_FROM_MEMBER(struct kl_net__request, turn.task, t);
     struct kl_net__stream_write *w = r->stream->write;
-    w->x.rc = kl_durable_row_fill(r->loop->net->o.engine, &w->row, &r->arena);
+    w->x.rc = kl_durable_row_load(r->loop->net->o.engine, &w->row, &r->arena);
     t->run = on_content;
     kl_loop_post(r->loop->loop, t);
 }
@@ -317,7 +317,7 @@ static void on_written(struct kl_durable_write *x) {
         end_write(w, rc);
         return;
     }
-    r->turn = (struct kl_turn){.task.run = read_content};
+    r->turn = (struct kl_fair_task){.task.run = read_content};
     kl_engine_pool_post_for(r->loop->net->o.engine, &r->turn, r->session.user);
 }
 
@@ -367,7 +367,7 @@ static void on_call_begun(struct kl_agent_call *c) {
     }
     w->x.rc = c->rc;
     w->x.err = c->err;
-    answer_write(w);
+    respond_write(w);
 }
 
 /* Holds the request and starts the write, first logging the call if an agent creates, closes or deletes a stream. */
@@ -376,12 +376,12 @@ static void begin_write(struct kl_net__request *r) {
         [KL_DURABLE_CREATE] = "create", [KL_DURABLE_APPEND] = "close", [KL_DURABLE_DELETE] = "delete"};
     struct kl_net__stream_write *w = r->stream->write;
     const struct kl_durable_write *x = &w->x;
-    if (!kl_net__serving(r)) {
+    if (!kl_net__check_serving(r)) {
         return;
     }
     kl_net__request_hold(r);
     if (x->rc != KL_OK) {
-        answer_write(w);
+        respond_write(w);
         return;
     }
     if (!r->session.agent || (x->kind == KL_DURABLE_APPEND && !x->close)) {

@@ -18,7 +18,7 @@ static void respond_error(struct kl_net__request *r, enum kl_rc rc, struct kl_er
     } known[] = {{KL_E_PERMISSION_DENIED, 403, "FORBIDDEN"}, {KL_E_NOT_FOUND, 404, "NOT_FOUND"},
         {KL_E_INVALID_INPUT, 400, "INVALID_INPUT"}, {KL_E_EXEC, 409, "CONFLICT"},
         {KL_E_TOO_LARGE, 400, "INVALID_INPUT"}};
-    rc = kl_net__told(r, rc, err);
+    rc = kl_net__client_error(r, rc, err);
     kl_net__hide_internals(r, rc, err);
     int status = kl_rc_http_status(rc);
     const char *code = kl_rc_wire(rc);
@@ -32,7 +32,7 @@ static void respond_error(struct kl_net__request *r, enum kl_rc rc, struct kl_er
         kl_net__add_retry(r);
     }
     kl_net__count_error(r, rc);
-    kl_net__ended(r, status, code, err->msg);
+    kl_net__log_request(r, status, code, err->msg);
     kl_buf_clear(&r->out);
     kl_msg_put_error_response(
         &r->out, &(struct kl_msg_error_response){.error = kl_slice_str(err->msg), .code = kl_slice_str(code)});
@@ -43,22 +43,22 @@ static void respond_error(struct kl_net__request *r, enum kl_rc rc, struct kl_er
 
 static enum kl_rc put_message(void *ctx, const struct kl_message *m, struct kl_err *err) {
     struct kl_net__request *r = ctx;
-    if (r->handed.places != NULL) {
-        r->handed.places[r->handed.n++] = (struct kl_delivery){m->offset, m->partition, m->deliveries};
+    if (r->deliveries.items != NULL) {
+        r->deliveries.items[r->deliveries.n++] = (struct kl_delivery){m->offset, m->partition, m->deliveries};
     }
     return kl_net__put_topic_message(&r->out, r->topic.topic, m, err);
 }
 
-static void give_back(struct kl_net__request *r) {
-    kl_engine_topic_return(r->loop->engine, &r->topic, r->handed.places, r->handed.n);
-    r->handed.n = 0;
+static void return_messages(struct kl_net__request *r) {
+    kl_engine_topic_return(r->loop->engine, &r->topic, r->deliveries.items, r->deliveries.n);
+    r->deliveries.n = 0;
 }
 
 static void respond_renewed(struct kl_net__request *r, const struct kl_topic_request *x) {
     struct kl_msg_held_message *lost = KL_ARENA_ARRAY(&r->arena, struct kl_msg_held_message, x->count + 1);
     for (size_t i = 0; lost && i < x->count; i++) {
-        lost[i] = (struct kl_msg_held_message){.partition_id = {.given = true, .value = x->held[i].partition},
-            .offset = {.given = true, .value = (int64_t)x->held[i].offset}};
+        lost[i] = (struct kl_msg_held_message){.partition_id = {.present = true, .value = x->held[i].partition},
+            .offset = {.present = true, .value = (int64_t)x->held[i].offset}};
     }
     kl_msg_put_topic_renew_response(&r->out, &(struct kl_msg_topic_renew_response){
                                                  .visibility_timeout_seconds = x->lease_s,
@@ -70,14 +70,14 @@ static void respond_renewed(struct kl_net__request *r, const struct kl_topic_req
 
 /* Sends the response of a successful topic request. */
 static void respond(struct kl_net__request *r, const struct kl_topic_request *x) {
-    switch (x->what) {
+    switch (x->action) {
     case KL_TOPIC_DO_CONSUME:
         kl_msg_put_consume_response_after_messages(
             &r->out, &(struct kl_msg_consume_response){.next_offset = (int64_t)x->ret_offset,
                          .partition_id = x->ret_partition,
                          .has_more = x->count == x->limit});
-        if (r->handed.n > 0) { /* delivery needs to be watched only if the response leases messages */
-            kl_net__respond_watched(r, give_back);
+        if (r->deliveries.n > 0) { /* delivery needs to be watched only if the response leases messages */
+            kl_net__respond_watched(r, return_messages);
             return;
         }
         break;
@@ -102,8 +102,8 @@ static void respond(struct kl_net__request *r, const struct kl_topic_request *x)
 /* Completes a topic request. If the client has disconnected, its messages are returned to the group. */
 static void on_done(struct kl_topic_request *x) {
     struct kl_net__request *r = x->ctx;
-    if (r->req == NULL && x->rc == KL_OK && r->handed.n > 0) {
-        give_back(r);
+    if (r->req == NULL && x->rc == KL_OK && r->deliveries.n > 0) {
+        return_messages(r);
     }
     r->waited = x->waited;
     if (!kl_net__request_release(r)) {
@@ -126,7 +126,7 @@ static void on_done(struct kl_topic_request *x) {
  * configuration, and check their own deadline only between requests. A value above the maximum therefore gets the
  * default. */
 static int64_t wait_ms(const struct kl_msg_consume_request *m) {
-    bool chosen = m->timeout_seconds.given && m->timeout_seconds.value <= KL_CONSUME_WAIT_MS / 1000;
+    bool chosen = m->timeout_seconds.present && m->timeout_seconds.value <= KL_CONSUME_WAIT_MS / 1000;
     if (chosen) {
         return m->timeout_seconds.value * 1000;
     }
@@ -140,19 +140,20 @@ static enum kl_rc read_consume(struct kl_net__request *r, struct kl_topic_reques
     x->topic = m.topic_id;
     x->group = m.group_id;
     x->consumer = m.consumer_id;
-    x->partition = m.partition_id.given ? (int)KL_MIN(m.partition_id.value, INT32_MAX) : -1;
-    x->limit = m.limit.given ? (size_t)m.limit.value : DEFAULT_LIMIT;
+    x->partition = m.partition_id.present ? (int)KL_MIN(m.partition_id.value, INT32_MAX) : -1;
+    x->limit = m.limit.present ? (size_t)m.limit.value : DEFAULT_LIMIT;
     x->wait_ms = wait_ms(&m);
-    bool whose = x->group.len > 0 || (x->group.ptr == NULL && x->partition >= 0); /* an empty group name is an error */
-    if (!whose || x->limit == 0 || x->limit > KL_CONSUME_MAX) {
+    bool has_source =
+        x->group.len > 0 || (x->group.ptr == NULL && x->partition >= 0); /* an empty group name is an error */
+    if (!has_source || x->limit == 0 || x->limit > KL_CONSUME_MAX) {
         return kl_fail(err, KL_E_INVALID_INPUT,
-            !whose ? "Invalid JSON payload: specify \"group_id\", or \"partition_id\" to read without a group"
-                   : "Invalid JSON payload: \"limit\" must be a number from 1 to 1000");
+            !has_source ? "Invalid JSON payload: specify \"group_id\", or \"partition_id\" to read without a group"
+                        : "Invalid JSON payload: \"limit\" must be a number from 1 to 1000");
     }
     KL_TRY(kl_net__read_topic_start(m.start, x, err));
     if (x->group.len > 0) {
-        r->handed.places = KL_ARENA_ARRAY(&r->arena, struct kl_delivery, x->limit);
-        if (!r->handed.places) {
+        r->deliveries.items = KL_ARENA_ARRAY(&r->arena, struct kl_delivery, x->limit);
+        if (!r->deliveries.items) {
             return kl_fail(err, KL_E_NOMEM, "out of memory");
         }
     }
@@ -166,11 +167,11 @@ static enum kl_rc read_ack(struct kl_net__request *r, struct kl_topic_request *x
     x->topic = m.topic_id;
     x->group = m.group_id;
     x->consumer = m.consumer_id;
-    x->upto = m.upto_offset.given;
+    x->upto = m.upto_offset.present;
     int default_partition = x->upto ? -1 : 0;
-    x->partition = m.partition_id.given ? (int)KL_MIN(m.partition_id.value, INT32_MAX) : default_partition;
+    x->partition = m.partition_id.present ? (int)KL_MIN(m.partition_id.value, INT32_MAX) : default_partition;
     x->offset = (uint64_t)(x->upto ? m.upto_offset.value : m.offset.value);
-    if (m.upto_offset.given == m.offset.given) {
+    if (m.upto_offset.present == m.offset.present) {
         return kl_fail(err, KL_E_INVALID_INPUT, "Invalid JSON payload: specify either \"upto_offset\" or \"offset\"");
     }
     return KL_OK;
@@ -186,7 +187,7 @@ static enum kl_rc read_nack(struct kl_net__request *r, struct kl_topic_request *
     x->offset = (uint64_t)m.offset.value;
     x->value = m.reason;
     x->delay_ms = KL_MIN(m.delay_seconds.value, 604800) * 1000;
-    return m.offset.given ? KL_OK : kl_fail(err, KL_E_INVALID_INPUT, "Invalid JSON payload: \"offset\" is missing");
+    return m.offset.present ? KL_OK : kl_fail(err, KL_E_INVALID_INPUT, "Invalid JSON payload: \"offset\" is missing");
 }
 
 /* Parses a renew request into `x`, including the list of messages whose leases are to be extended. */
@@ -218,17 +219,17 @@ static enum kl_rc read_publish(struct kl_net__request *r, struct kl_topic_reques
 }
 
 /* Parses the body of an authenticated request with `read`, and submits the topic request to the engine. */
-static void start(struct kl_net__request *r, enum kl_topic_what what,
+static void start(struct kl_net__request *r, enum kl_topic_action operation,
     enum kl_rc (*read)(struct kl_net__request *r, struct kl_topic_request *x, struct kl_err *err)) {
     struct kl_err err = {0};
-    r->topic = (struct kl_topic_request){.what = what,
+    r->topic = (struct kl_topic_request){.action = operation,
         .session = &r->session,
         .cancelled = &r->exec.cancelled,
         .visit = put_message,
         .done = on_done,
         .ctx = r};
-    r->handed = (struct kl_net__handed){0};
-    if (!kl_net__serving(r)) {
+    r->deliveries = (struct kl_net__deliveries){0};
+    if (!kl_net__check_serving(r)) {
         return;
     }
     enum kl_rc rc = read(r, &r->topic, &err);

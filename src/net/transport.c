@@ -25,7 +25,7 @@
 
 #define EVENTS_MAX 64
 #define INPUT_BYTES (16u << 10) /* maximum read from one connection before the others are served */
-#define GONE_S 120              /* a peer that sends no TCP acknowledgment for this long is considered dead */
+#define PEER_TIMEOUT_S 120      /* a peer that sends no TCP acknowledgment for this long is considered dead */
 
 struct kl_net__transports {
     uv_poll_t poll;
@@ -53,7 +53,7 @@ static void read_some(struct kl_net__transport *w) {
     /* while reading is paused, an event means that the peer has disconnected */
     ssize_t n = w->paused ? 0 : recv(w->fd, all->input, sizeof all->input, 0);
     if (n > 0) {
-        if (!w->ops->answers) {
+        if (!w->ops->request_response) {
             acknowledge(w->fd);
         }
         w->ops->input(w, all->input, (size_t)n);
@@ -83,9 +83,9 @@ static void on_events(uv_poll_t *poll, int status, int events) {
     all->at = all->end = NULL;
 }
 
-static bool watch(struct kl_net__transport *w, int how) {
+static bool watch(struct kl_net__transport *w, int op) {
     struct epoll_event e = {.events = (w->paused ? EPOLLRDHUP : EPOLLIN) | (w->waiting ? EPOLLOUT : 0u), .data.ptr = w};
-    return epoll_ctl(w->loop->transports->epoll, how, w->fd, &e) == 0;
+    return epoll_ctl(w->loop->transports->epoll, op, w->fd, &e) == 0;
 }
 
 static bool share(struct kl_net__transport *w, h2o_socket_t *sock) {
@@ -159,8 +159,8 @@ static ssize_t relay(struct kl_net__relay *r, const struct iovec *iov, size_t n)
 /* Enables TCP keepalive and a user timeout, so that the kernel probes a silent peer and drops one that acknowledges
  * nothing. The probes also keep routers from expiring the connection. */
 static void watch_peer(int fd) {
-    int on = 1, idle = GONE_S / 2, every = GONE_S / 12, count = 6;
-    unsigned gone_ms = GONE_S * 1000;
+    int on = 1, idle = PEER_TIMEOUT_S / 2, every = PEER_TIMEOUT_S / 12, count = 6;
+    unsigned gone_ms = PEER_TIMEOUT_S * 1000;
     setsockopt(fd, SOL_SOCKET, SO_KEEPALIVE, &on, sizeof on);
     setsockopt(fd, IPPROTO_TCP, TCP_KEEPIDLE, &idle, sizeof idle);
     setsockopt(fd, IPPROTO_TCP, TCP_KEEPINTVL, &every, sizeof every);

@@ -56,7 +56,7 @@ static const struct kl_net__ui_file *find_file(const struct kl_net__ui *ui, stru
 }
 
 /* Returns true if Accept-Encoding lists gzip with a nonzero quality. "gzip;q=0" and "gzip; q=0.000" both decline it. */
-static bool takes_gzip(const struct kl_net__request *r) {
+static bool accepts_gzip(const struct kl_net__request *r) {
     struct kl_slice accept = kl_net__header(r, "accept-encoding");
     const char *at = accept.len ? memmem(accept.ptr, accept.len, "gzip", 4) : NULL;
     if (!at) {
@@ -64,11 +64,11 @@ static bool takes_gzip(const struct kl_net__request *r) {
     }
     const char *all = accept.ptr + accept.len, *comma = memchr(at, ',', (size_t)(all - at)), *end = comma ? comma : all;
     const char *q = memmem(at, (size_t)(end - at), "q=", 2);
-    bool takes = !q;
+    bool accepts = !q;
     for (; q && q < end; q++) {
-        takes |= *q >= '1' && *q <= '9';
+        accepts |= *q >= '1' && *q <= '9';
     }
-    return takes;
+    return accepts;
 }
 
 static bool inflate_file(const struct kl_net__ui_file *file, struct kl_buf *out) {
@@ -89,17 +89,18 @@ static bool inflate_file(const struct kl_net__ui_file *file, struct kl_buf *out)
  * is current. */
 static void send_file(struct kl_net__request *r, const struct kl_net__ui_file *file) {
     static h2o_generator_t generator = {NULL, NULL};
-    struct kl_slice known = kl_net__header(r, "if-none-match");
+    struct kl_slice if_none_match = kl_net__header(r, "if-none-match");
     /* asset names contain a hash of their content */
-    bool lasts = kl_slice_starts_with(kl_slice_str(file->path), KL_S("assets/"));
+    bool is_immutable = kl_slice_starts_with(kl_slice_str(file->path), KL_S("assets/"));
     kl_net__add_header(r, "etag", kl_slice_str(file->tag));
     kl_net__add_header(r, "vary", KL_S("Accept-Encoding"));
-    kl_net__add_header(r, "cache-control", lasts ? KL_S("public, max-age=31536000, immutable") : KL_S("no-cache"));
-    if (known.len && memmem(known.ptr, known.len, file->tag, strlen(file->tag))) {
+    kl_net__add_header(
+        r, "cache-control", is_immutable ? KL_S("public, max-age=31536000, immutable") : KL_S("no-cache"));
+    if (if_none_match.len && memmem(if_none_match.ptr, if_none_match.len, file->tag, strlen(file->tag))) {
         kl_net__respond(r, 304, NULL);
         return;
     }
-    if (!takes_gzip(r)) {
+    if (!accepts_gzip(r)) {
         if (!inflate_file(file, &r->out)) {
             kl_net__respond_error(r, 500, "internal_error", "out of memory");
             return;

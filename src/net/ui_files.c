@@ -63,14 +63,14 @@ static enum kl_rc add_file(struct kl_net__ui *ui, const char *root, const char *
     rc = rc == KL_OK ? compress_file(path.data, kl_buf_view(&bytes), &gzip, err) : rc;
     if (rc == KL_OK) {
         kl_buf_printf(&tag, "W/\"%08lx-%zx\"", crc32(0, (const Bytef *)bytes.data, (uInt)bytes.len), size);
-        ui->own = kl_xrealloc(ui->own, (ui->n_files + 1) * sizeof *ui->own);
-        ui->own[ui->n_files++] = (struct kl_net__ui_file){.path = kl_xstrdup(name),
+        ui->owned = kl_xrealloc(ui->owned, (ui->n_files + 1) * sizeof *ui->owned);
+        ui->owned[ui->n_files++] = (struct kl_net__ui_file){.path = kl_xstrdup(name),
             .type = type_of(name),
             .tag = kl_xstrdup(tag.data),
             .gzip = gzip.data,
             .gzip_len = gzip.len,
             .len = size};
-        ui->files = ui->own;
+        ui->files = ui->owned;
     } else {
         kl_buf_deinit(&gzip);
     }
@@ -82,10 +82,10 @@ static enum kl_rc add_file(struct kl_net__ui *ui, const char *root, const char *
 
 /* Recursively adds the files of the subdirectory `subdir`, which is empty or ends with '/'. Names that start with '.'
  * are skipped. */
-static enum kl_rc read_folder(
-    struct kl_net__ui *ui, const char *root, const char *below, int depth, struct kl_err *err) {
+static enum kl_rc read_directory(
+    struct kl_net__ui *ui, const char *root, const char *subdir, int depth, struct kl_err *err) {
     struct kl_buf path = {0};
-    kl_buf_printf(&path, "%s/%s", root, below);
+    kl_buf_printf(&path, "%s/%s", root, subdir);
     DIR *dir = depth < DEPTH_MAX ? opendir(path.data) : NULL;
     enum kl_rc rc = dir ? KL_OK : kl_fail(err, KL_E_IO, "server.ui_path: could not read directory \"%s\"", path.data);
     struct dirent *e;
@@ -95,9 +95,9 @@ static enum kl_rc read_folder(
         if (e->d_name[0] == '.' || fstatat(dirfd(dir), e->d_name, &st, 0) != 0) {
             continue;
         }
-        kl_buf_printf(&name, "%s%s%s", below, e->d_name, S_ISDIR(st.st_mode) ? "/" : "");
+        kl_buf_printf(&name, "%s%s%s", subdir, e->d_name, S_ISDIR(st.st_mode) ? "/" : "");
         if (S_ISDIR(st.st_mode)) {
-            rc = read_folder(ui, root, name.data, depth + 1, err);
+            rc = read_directory(ui, root, name.data, depth + 1, err);
         } else if (S_ISREG(st.st_mode)) {
             rc = add_file(ui, root, name.data, (size_t)st.st_size, err);
         }
@@ -110,21 +110,21 @@ static enum kl_rc read_folder(
     return rc;
 }
 
-enum kl_rc kl_net__ui_init(struct kl_net__ui *ui, const char *folder, struct kl_err *err) {
-    if (!folder) {
+enum kl_rc kl_net__ui_init(struct kl_net__ui *ui, const char *directory, struct kl_err *err) {
+    if (!directory) {
         ui->files = kl_net__ui_built;
         ui->n_files = kl_net__ui_n_built;
         return KL_OK;
     }
-    return read_folder(ui, folder, "", 0, err);
+    return read_directory(ui, directory, "", 0, err);
 }
 
 void kl_net__ui_deinit(struct kl_net__ui *ui) {
-    for (size_t i = 0; ui->own && i < ui->n_files; i++) {
-        free((char *)ui->own[i].path);
-        free((char *)ui->own[i].tag);
-        free((char *)ui->own[i].gzip);
+    for (size_t i = 0; ui->owned && i < ui->n_files; i++) {
+        free((char *)ui->owned[i].path);
+        free((char *)ui->owned[i].tag);
+        free((char *)ui->owned[i].gzip);
     }
-    free(ui->own);
+    free(ui->owned);
     *ui = (struct kl_net__ui){0};
 }

@@ -16,15 +16,15 @@
 #define PIECE_MAX ((size_t)1 << 20)
 
 struct kl_net__upload {
-    struct kl_turn turn;
+    struct kl_fair_task turn;
     struct kl_net__request *r;
     struct kl_buf piece; /* current piece of the body */
     bool last;           /* `piece` is the last piece of the body */
     struct kl_multipart parser;
     /* State of the part that is being parsed. */
     struct kl_slice name;
-    struct kl_staged *file; /* file being staged; NULL if the current part is a text field */
-    struct kl_slice *place; /* field below that receives the current text part; NULL if the part is ignored */
+    struct kl_staged *file;  /* file being staged; NULL if the current part is a text field */
+    struct kl_slice *target; /* field below that receives the current text part; NULL if the part is ignored */
     struct kl_buf text;
     size_t n_parts;
     struct kl_charge staged; /* accounts for the staged files' bytes on disk */
@@ -34,7 +34,7 @@ struct kl_net__upload {
     size_t n_files;
     struct kl_msg_sql_request request;
     struct kl_upload stored;
-    struct kl_buf asked; /* content that identifies an idempotent request: its SQL and the digests of its files */
+    struct kl_buf fingerprint; /* content that identifies an idempotent request: its SQL and the digests of its files */
 };
 
 static struct kl_engine *engine_of(const struct kl_net__upload *u) { return u->r->loop->net->o.engine; }
@@ -60,15 +60,15 @@ static enum kl_rc begin_file(struct kl_net__upload *u, const struct kl_multipart
 /* Selects the field that receives a text part. Fails if a known part is repeated or if there are too many parts. */
 static enum kl_rc begin_text(struct kl_net__upload *u, struct kl_err *err) {
     if (kl_slice_eq_str(u->name, "sql")) {
-        u->place = &u->sql;
+        u->target = &u->sql;
     } else if (kl_slice_eq_str(u->name, "params")) {
-        u->place = &u->params;
+        u->target = &u->params;
     } else if (kl_slice_eq_str(u->name, "namespace_id")) {
-        u->place = &u->namespace_id;
+        u->target = &u->namespace_id;
     } else {
-        u->place = NULL;
+        u->target = NULL;
     }
-    if (u->place && u->place->ptr) {
+    if (u->target && u->target->ptr) {
         return kl_fail(
             err, KL_E_INVALID_INPUT, "invalid multipart payload: two parts are named \"%.*s\"", KL_FMT(u->name));
     }
@@ -99,18 +99,18 @@ static enum kl_rc check_disk(struct kl_net__upload *u, size_t bytes, struct kl_e
             "the files that user \"%.*s\" is uploading exceed the per-user file quota (files.user_bytes)",
             KL_FMT(u->r->session.user));
     }
-    return kl_store_check_files(u->r->loop->net->o.store, err);
+    return kl_store_check_file_space(u->r->loop->net->o.store, err);
 }
 
 /* Appends bytes of the current part to its staged file or to its text. Implements kl_multipart_ops.data. */
 static enum kl_rc add_bytes(void *ctx, struct kl_slice bytes, struct kl_err *err) {
     struct kl_net__upload *u = ctx;
     if (u->file) {
-        KL_TRY(kl_until_over(&(struct kl_until){.cancelled = &u->r->exec.cancelled}));
+        KL_TRY(kl_deadline_status(&(struct kl_deadline){.cancelled = &u->r->exec.cancelled}));
         KL_TRY(check_disk(u, bytes.len, err));
         return kl_staged_write(u->file, bytes, err);
     }
-    if (!u->place) {
+    if (!u->target) {
         return KL_OK;
     }
     kl_buf_slice(&u->text, bytes);
@@ -137,7 +137,7 @@ static enum kl_rc end_part(void *ctx, struct kl_err *err) {
     if (u->file) {
         return end_file(u, err);
     }
-    if (!u->place) {
+    if (!u->target) {
         return KL_OK;
     }
     struct kl_slice copy = kl_arena_dup(&u->r->arena, kl_buf_view(&u->text));
@@ -147,7 +147,7 @@ static enum kl_rc end_part(void *ctx, struct kl_err *err) {
     if (!kl_utf8_valid(copy)) {
         return kl_fail(err, KL_E_INVALID_INPUT, "invalid multipart payload: not valid UTF-8");
     }
-    *u->place = copy;
+    *u->target = copy;
     return KL_OK;
 }
 
@@ -155,13 +155,13 @@ static enum kl_rc end_part(void *ctx, struct kl_err *err) {
 
 /* Records the content that identifies this request for idempotency. It uses the digests of the files, because their
  * references differ on each attempt. */
-static void note_asked(struct kl_net__upload *u) {
+static void set_fingerprint(struct kl_net__upload *u) {
     struct kl_exec *x = &u->r->exec;
-    kl_buf_slice(&u->asked, u->request.sql);
+    kl_buf_slice(&u->fingerprint, u->request.sql);
     for (size_t i = 0; i < u->n_files; i++) {
-        kl_buf_append(&u->asked, kl_staged_file(u->files[i].content)->sha256, KL_FILE_SHA_BYTES);
+        kl_buf_append(&u->fingerprint, kl_staged_file(u->files[i].content)->sha256, KL_FILE_SHA_BYTES);
     }
-    x->once_asked = kl_buf_view(&u->asked);
+    x->idempotency_content = kl_buf_view(&u->fingerprint);
 }
 
 static enum kl_rc store_files(struct kl_net__upload *u, struct kl_err *err) {
@@ -173,10 +173,10 @@ static enum kl_rc store_files(struct kl_net__upload *u, struct kl_err *err) {
         .n_parts = u->n_files,
         .arena = &u->r->arena,
         .cancelled = &u->r->exec.cancelled};
-    note_asked(u);
+    set_fingerprint(u);
     KL_TRY(kl_engine_upload(engine_of(u), &u->stored, err));
     u->request.sql = u->stored.text;
-    u->r->exec.brings_files = u->n_files > 0;
+    u->r->exec.has_uploads = u->n_files > 0;
     return KL_OK;
 }
 
@@ -189,7 +189,7 @@ static enum kl_rc read_texts(struct kl_net__upload *u, struct kl_err *err) {
                : KL_OK;
 }
 
-static enum kl_rc take_piece(struct kl_net__upload *u, struct kl_err *err) {
+static enum kl_rc process_piece(struct kl_net__upload *u, struct kl_err *err) {
     KL_TRY(kl_multipart_feed(&u->parser, kl_buf_view(&u->piece), err));
     if (!u->last) {
         return KL_OK;
@@ -208,18 +208,18 @@ static void to_loop(struct kl_net__upload *u, void (*run)(struct kl_task *t)) {
 /* Runs `run` in the query pool. The pool schedules fairly between users, regardless of how many files each one
  * sends. */
 static void to_pool(struct kl_net__upload *u, void (*run)(struct kl_task *t)) {
-    u->turn = (struct kl_turn){.task.run = run};
+    u->turn = (struct kl_fair_task){.task.run = run};
     kl_engine_pool_post_for(engine_of(u), &u->turn, u->r->session.user);
 }
 
 /* ---- cleanup ---- */
 
-static void on_tidied(struct kl_task *t) {
+static void on_cleaned_up(struct kl_task *t) {
     struct kl_net__upload *u = KL_CONTAINER_OF(t, struct kl_net__upload, turn.task);
     kl_net__sql_done(&u->r->exec);
 }
 
-static void tidy(struct kl_task *t) {
+static void clean_up(struct kl_task *t) {
     struct kl_net__upload *u = KL_CONTAINER_OF(t, struct kl_net__upload, turn.task);
     kl_engine_upload_end(engine_of(u), &u->stored);
     for (size_t i = 0; i < u->n_files; i++) {
@@ -230,11 +230,11 @@ static void tidy(struct kl_task *t) {
     kl_multipart_deinit(&u->parser);
     kl_buf_deinit(&u->piece);
     kl_buf_deinit(&u->text);
-    kl_buf_deinit(&u->asked);
-    to_loop(u, on_tidied);
+    kl_buf_deinit(&u->fingerprint);
+    to_loop(u, on_cleaned_up);
 }
 
-static void end_upload(struct kl_net__upload *u) { to_pool(u, tidy); }
+static void end_upload(struct kl_net__upload *u) { to_pool(u, clean_up); }
 
 static void on_executed(struct kl_exec *x) {
     struct kl_net__request *r = x->ctx;
@@ -256,7 +256,7 @@ static void run_statement(struct kl_net__upload *u) {
 
 static void on_piece(struct kl_net__request *r, enum kl_rc rc);
 
-static void on_taken(struct kl_task *t) {
+static void on_piece_processed(struct kl_task *t) {
     struct kl_net__upload *u = KL_CONTAINER_OF(t, struct kl_net__upload, turn.task);
     struct kl_net__request *r = u->r;
     if (r->exec.rc != KL_OK || !r->req) {
@@ -269,17 +269,17 @@ static void on_taken(struct kl_task *t) {
     }
 }
 
-static void take_apart(struct kl_task *t) {
+static void run_piece(struct kl_task *t) {
     struct kl_net__upload *u = KL_CONTAINER_OF(t, struct kl_net__upload, turn.task);
-    u->r->exec.rc = take_piece(u, &u->r->exec.err);
-    to_loop(u, on_taken);
+    u->r->exec.rc = process_piece(u, &u->r->exec.err);
+    to_loop(u, on_piece_processed);
 }
 
 static void on_piece(struct kl_net__request *r, enum kl_rc rc) {
     struct kl_net__upload *u = r->upload;
-    u->last = !kl_net__conn_of(r)->body.waits;
+    u->last = !kl_net__conn_of(r)->body.has_more;
     if (rc == KL_OK) {
-        to_pool(u, take_apart);
+        to_pool(u, run_piece);
         return;
     }
     r->exec.rc = kl_net__body_error(rc, &r->exec.err);
@@ -292,7 +292,7 @@ static enum kl_rc begin(struct kl_net__upload *u, struct kl_slice body, struct k
     struct kl_slice type = kl_arena_dup(&u->r->arena, u->r->headers.content_type);
     u->text.limit = u->r->loop->net->o.max_body_bytes;
     u->piece.limit = KL_MAX(u->text.limit, PIECE_MAX);
-    u->last = !kl_net__conn_of(u->r)->body.waits;
+    u->last = !kl_net__conn_of(u->r)->body.has_more;
     u->text.charge = u->piece.charge = &u->r->charge;
     if (u->r->whole.data) {
         u->piece = u->r->whole;
@@ -321,7 +321,7 @@ void kl_net__multipart(struct kl_net__request *r, struct kl_slice body) {
     if (x->rc != KL_OK) {
         end_upload(u);
     } else if (u->last) {
-        to_pool(u, take_apart);
+        to_pool(u, run_piece);
     } else {
         kl_net__body_next(r, &u->piece, on_piece);
     }

@@ -27,7 +27,7 @@ struct kl_net__upstream {
     uv_getaddrinfo_t lookup; /* DNS lookup; it cannot be canceled, so a stopping loop waits for it */
     bool looking_up, connecting;
     struct addrinfo *addresses, *next;
-    struct kl_delayed late;
+    struct kl_delayed timer;
     struct kl_http http;
 };
 
@@ -39,7 +39,7 @@ static void end_connecting(struct kl_net__upstream *u) {
 static void destroy(struct kl_net__upstream *u) {
     end_connecting(u);
     kl_net__list_del(&u->link);
-    kl_loop_take_back(u->loop->loop, &u->late);
+    kl_loop_cancel(u->loop->loop, &u->timer);
     u->call = NULL;
     if (u->looking_up) {
         return;
@@ -52,7 +52,7 @@ static void destroy(struct kl_net__upstream *u) {
     free(u);
 }
 
-static void give_connections(struct kl_net__loop *l);
+static void assign_connections(struct kl_net__loop *l);
 
 /* Fails all queued calls to `url`, so that an unreachable node is not tried once for each of them. */
 static void fail_waiting(struct kl_net__loop *l, const struct kl_url *url, enum kl_rc rc, const struct kl_err *err) {
@@ -77,12 +77,14 @@ static void fail(struct kl_net__upstream *u, enum kl_rc rc, const struct kl_err 
     if (unreachable) {
         fail_waiting(l, &url, rc, err);
     }
-    give_connections(l);
+    assign_connections(l);
 }
 
 /* ---- the response ---- */
 
-static void on_idle_late(struct kl_task *t) { destroy(H2O_STRUCT_FROM_MEMBER(struct kl_net__upstream, late.task, t)); }
+static void on_idle_timeout(struct kl_task *t) {
+    destroy(H2O_STRUCT_FROM_MEMBER(struct kl_net__upstream, timer.task, t));
+}
 
 /* Passes the complete response to the call, and then keeps the connection for reuse or closes it. */
 static void finish(struct kl_net__upstream *u) {
@@ -90,17 +92,17 @@ static void finish(struct kl_net__upstream *u) {
     bool keep = u->http.keep_alive && c->body_sent && !h2o_socket_is_writing(u->sock) && u->sock->input->size == 0;
     u->call = NULL;
     c->upstream = NULL;
-    c->answer = &u->http;
+    c->response = &u->http;
     c->done(c, KL_OK, NULL);
     struct kl_net__loop *l = u->loop;
     if (!keep || (l->phase != KL_NET_SERVING && l->calls.next == &l->calls)) {
         destroy(u);
     } else {
         kl_net__list_add(&l->upstreams, &u->link);
-        u->late.task.run = on_idle_late;
-        kl_loop_post_later(l->loop, &u->late, IDLE_MS);
+        u->timer.task.run = on_idle_timeout;
+        kl_loop_post_later(l->loop, &u->timer, IDLE_MS);
     }
-    give_connections(l);
+    assign_connections(l);
 }
 
 /* Feeds received bytes to the response parser. Discards the connection if it has no call. */
@@ -154,8 +156,8 @@ static void begin(struct kl_net__upstream *u) {
 
 /* ---- connecting ---- */
 
-static void on_late(struct kl_task *t) {
-    struct kl_net__upstream *u = H2O_STRUCT_FROM_MEMBER(struct kl_net__upstream, late.task, t);
+static void on_connect_timeout(struct kl_task *t) {
+    struct kl_net__upstream *u = H2O_STRUCT_FROM_MEMBER(struct kl_net__upstream, timer.task, t);
     struct kl_err err = {0};
     kl_fail(&err, KL_E_TIMEOUT, "timed out connecting to %s", u->url.authority);
     fail(u, KL_E_TIMEOUT, &err);
@@ -179,10 +181,10 @@ static void on_ready(h2o_socket_t *sock, const char *problem) {
         fail(u, KL_E_IO, &err);
         return;
     }
-    kl_loop_take_back(u->loop->loop, &u->late);
+    kl_loop_cancel(u->loop->loop, &u->timer);
     end_connecting(u);
     begin(u);
-    give_connections(u->loop);
+    assign_connections(u->loop);
 }
 
 static void connect_next(struct kl_net__upstream *u);
@@ -232,7 +234,7 @@ static void on_looked_up(uv_getaddrinfo_t *lookup, int status, struct addrinfo *
 }
 
 static void on_lookup_failed(struct kl_task *t) {
-    struct kl_net__upstream *u = H2O_STRUCT_FROM_MEMBER(struct kl_net__upstream, late.task, t);
+    struct kl_net__upstream *u = H2O_STRUCT_FROM_MEMBER(struct kl_net__upstream, timer.task, t);
     struct kl_err err = {0};
     kl_fail(&err, KL_E_IO, "cannot resolve the host name of %s", u->url.authority);
     fail(u, KL_E_IO, &err);
@@ -245,32 +247,33 @@ static void open_connection(struct kl_net__call *c) {
     const struct addrinfo hints = {.ai_socktype = SOCK_STREAM, .ai_flags = AI_NUMERICSERV};
     char port[8];
     snprintf(port, sizeof port, "%u", c->url.port);
-    *u = (struct kl_net__upstream){.loop = l, .call = c, .url = c->url, .connecting = true, .late.task.run = on_late};
+    *u = (struct kl_net__upstream){
+        .loop = l, .call = c, .url = c->url, .connecting = true, .timer.task.run = on_connect_timeout};
     kl_net__list_init(&u->link);
     kl_http_init(&u->http, l->net->o.max_result_bytes);
     l->connecting++;
     c->upstream = u;
     if (kl_fault("net.lookup") || uv_getaddrinfo(l->uv, &u->lookup, on_looked_up, u->url.host, port, &hints) != 0) {
-        u->late.task.run = on_lookup_failed;
-        kl_loop_post_later(l->loop, &u->late, 0);
+        u->timer.task.run = on_lookup_failed;
+        kl_loop_post_later(l->loop, &u->timer, 0);
         return;
     }
     u->looking_up = true;
     kl_net__loop_hold(l);
-    kl_loop_post_later(l->loop, &u->late, CONNECT_MS);
+    kl_loop_post_later(l->loop, &u->timer, CONNECT_MS);
 }
 
 /* ---- calls ---- */
 
 /* Starts the call on an idle or a new connection. Returns false if the call has to wait. */
-static bool give_connection(struct kl_net__call *c) {
+static bool assign_connection(struct kl_net__call *c) {
     struct kl_net__loop *l = c->loop;
     for (struct kl_net__link *at = l->upstreams.prev; at != &l->upstreams; at = at->prev) {
         /* most recently used first */
         struct kl_net__upstream *u = H2O_STRUCT_FROM_MEMBER(struct kl_net__upstream, link, at);
         if (strcmp(u->url.authority, c->url.authority) == 0) {
             kl_net__list_del(&u->link);
-            kl_loop_take_back(l->loop, &u->late);
+            kl_loop_cancel(l->loop, &u->timer);
             u->call = c;
             c->upstream = u;
             begin(u);
@@ -284,11 +287,11 @@ static bool give_connection(struct kl_net__call *c) {
     return false;
 }
 
-static void give_connections(struct kl_net__loop *l) {
+static void assign_connections(struct kl_net__loop *l) {
     for (struct kl_net__link *at = l->calls.next, *next; at != &l->calls; at = next) {
         struct kl_net__call *c = H2O_STRUCT_FROM_MEMBER(struct kl_net__call, link, at);
         next = at->next;
-        if (!give_connection(c)) {
+        if (!assign_connection(c)) {
             return;
         }
         kl_net__list_del(&c->link);
@@ -298,7 +301,7 @@ static void give_connections(struct kl_net__loop *l) {
 void kl_net__call(struct kl_net__call *c) {
     c->sent = c->body_sent = false;
     kl_net__list_init(&c->link);
-    if (!give_connection(c)) {
+    if (!assign_connection(c)) {
         kl_net__list_add(&c->loop->calls, &c->link);
     }
 }

@@ -13,7 +13,7 @@
 
 #define WATCH_MS 250
 #define WATCH_BATCH 64
-#define STOP_PATIENCE_NS 10000000000LL /* requests that still run this long after the shutdown began are canceled */
+#define STOP_GRACE_NS 10000000000LL /* requests that still run this long after the shutdown began are canceled */
 #define LARGE_BYTES ((size_t)64 << 10)
 
 /* ---- disconnected clients ---- */
@@ -44,7 +44,7 @@ bool kl_net__is_abandoned(const struct kl_net__request *r) {
 static void watch_held(struct kl_net__loop *l, int64_t now) {
     struct kl_net__request *batch[WATCH_BATCH];
     struct pollfd fds[WATCH_BATCH];
-    bool out_of_time = l->phase != KL_NET_SERVING && now - l->stopping_ns > STOP_PATIENCE_NS;
+    bool out_of_time = l->phase != KL_NET_SERVING && now - l->stopping_ns > STOP_GRACE_NS;
     nfds_t n = 0;
     for (struct kl_net__link *at = l->held.next; at != &l->held; at = at->next) {
         struct kl_net__request *r = H2O_STRUCT_FROM_MEMBER(struct kl_net__request, link, at);
@@ -73,30 +73,30 @@ static void watch_held(struct kl_net__loop *l, int64_t now) {
 /* ---- stalled clients ---- */
 
 /* Resets the connection. Its next write fails, and h2o then releases the request as usual. */
-static void cut_off(struct kl_net__request *r) {
+static void disconnect_client(struct kl_net__request *r) {
     int fd = fd_of(r);
-    const struct linger at_once = {.l_onoff = 1};
+    const struct linger no_linger = {.l_onoff = 1};
     kl_log_info("net", "request %s: disconnecting a client that is not reading the response", r->id);
-    (void)setsockopt(fd, SOL_SOCKET, SO_LINGER, &at_once, sizeof at_once);
+    (void)setsockopt(fd, SOL_SOCKET, SO_LINGER, &no_linger, sizeof no_linger);
     (void)shutdown(fd, SHUT_RDWR);
     kl_net__list_del(&r->sending);
 }
 
 /* Disconnects the clients that have made no progress on a large response within the write timeout, or whose memory the
  * budget evicts. */
-static void cut_stalled(struct kl_net__loop *l, int64_t now) {
-    int64_t patience_ns = l->net->o.write_timeout_s * 1000000000LL;
+static void disconnect_stalled(struct kl_net__loop *l, int64_t now) {
+    int64_t timeout_ns = l->net->o.write_timeout_s * 1000000000LL;
     for (struct kl_net__link *at = l->sending.next, *next; at != &l->sending; at = next) {
         struct kl_net__request *r = H2O_STRUCT_FROM_MEMBER(struct kl_net__request, sending, at);
         next = at->next;
-        uint64_t taken = kl_net__taken(fd_of(r));
+        uint64_t acked = kl_net__tcp_bytes_acked(fd_of(r));
         if (!r->busy && kl_charge_is_evicted(&r->charge)) {
-            cut_off(r);
-        } else if (taken != r->taken) {
-            r->taken = taken;
-            r->taken_ns = now;
-        } else if (patience_ns > 0 && now - r->taken_ns > patience_ns) {
-            cut_off(r);
+            disconnect_client(r);
+        } else if (acked != r->acked) {
+            r->acked = acked;
+            r->acked_ns = now;
+        } else if (timeout_ns > 0 && now - r->acked_ns > timeout_ns) {
+            disconnect_client(r);
         }
     }
 }
@@ -107,7 +107,7 @@ static void on_watch(uv_timer_t *timer) {
     struct kl_net__loop *l = timer->data;
     int64_t now = kl_clock_mono_ns();
     watch_held(l, now);
-    cut_stalled(l, now);
+    disconnect_stalled(l, now);
     if (l->held.next == &l->held && l->sending.next == &l->sending) {
         uv_timer_stop(timer);
         l->watching = false;
@@ -122,10 +122,10 @@ static void start_watch(struct kl_net__loop *l) {
     }
 }
 
-void kl_net__sending(struct kl_net__request *r, size_t bytes) {
+void kl_net__watch_send(struct kl_net__request *r, size_t bytes) {
     if (bytes > LARGE_BYTES) {
-        r->taken = 0;
-        r->taken_ns = kl_clock_mono_ns();
+        r->acked = 0;
+        r->acked_ns = kl_clock_mono_ns();
         kl_net__list_add(&r->loop->sending, &r->sending);
         start_watch(r->loop);
     }
@@ -133,7 +133,7 @@ void kl_net__sending(struct kl_net__request *r, size_t bytes) {
 
 /* ---- holding and releasing ---- */
 
-void kl_net__drained(struct kl_net__loop *l) {
+void kl_net__mark_drained(struct kl_net__loop *l) {
     struct kl_net *n = l->net;
     if (l->drained) {
         return;
@@ -151,7 +151,7 @@ void kl_net__loop_release(struct kl_net__loop *l) {
     KL_ASSERT(l->n_requests > 0 && kl_loop_is_current(l->loop));
     l->n_requests--;
     if (l->phase != KL_NET_SERVING && l->n_requests == 0) {
-        kl_net__drained(l);
+        kl_net__mark_drained(l);
     }
 }
 

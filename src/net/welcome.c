@@ -23,7 +23,7 @@ static void respond_page(struct kl_net__request *r) {
     } else {
         kl_buf_puts(&token, "$TOKEN");
     }
-    const struct kl_net__page_part parts[] = {{"version", KL_S(KL_VERSION)}, {"address", kl_net__own_address(r)},
+    const struct kl_net__page_part parts[] = {{"version", KL_S(KL_VERSION)}, {"address", kl_net__base_url(r)},
         {"token", kl_buf_view(&token)},
         {"who", r->local ? KL_S("On this machine, the CLI connects as root without a password.")
                          : KL_S("The CLI prompts for your user name and password.")},

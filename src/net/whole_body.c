@@ -5,53 +5,53 @@
 
 /* ---- work on long bodies ---- */
 
-static void on_worked(struct kl_task *t) {
+static void on_work_done(struct kl_task *t) {
     struct kl_net__request *r = H2O_STRUCT_FROM_MEMBER(struct kl_net__request, turn.task, t);
     if (kl_net__request_release(r)) {
-        r->worked(r);
+        r->work_done(r);
     }
 }
 
 static void on_turn(struct kl_task *t) {
     struct kl_net__request *r = H2O_STRUCT_FROM_MEMBER(struct kl_net__request, turn.task, t);
     r->work(r);
-    t->run = on_worked;
+    t->run = on_work_done;
     kl_loop_post(r->loop->loop, t);
 }
 
 void kl_net__in_pool(
-    struct kl_net__request *r, void (*work)(struct kl_net__request *r), void (*worked)(struct kl_net__request *r)) {
+    struct kl_net__request *r, void (*work)(struct kl_net__request *r), void (*work_done)(struct kl_net__request *r)) {
     r->work = work;
-    r->worked = worked;
-    r->turn = (struct kl_turn){.task.run = on_turn};
+    r->work_done = work_done;
+    r->turn = (struct kl_fair_task){.task.run = on_turn};
     kl_net__request_hold(r);
     kl_engine_pool_post_for(r->loop->net->o.engine, &r->turn, r->session.user);
 }
 
 /* ---- compressed bodies ---- */
 
-static void unpack(struct kl_net__request *r) {
+static void decompress(struct kl_net__request *r) {
     struct kl_buf plain = {.limit = r->whole.limit, .charge = r->whole.charge};
-    r->unpacked = kl_buf_reserve(&plain, 1) ? kl_gunzip(kl_buf_view(&r->whole), &plain) : KL_E_NOMEM;
+    r->gunzip_rc = kl_buf_reserve(&plain, 1) ? kl_gunzip(kl_buf_view(&r->whole), &plain) : KL_E_NOMEM;
     kl_buf_deinit(&r->whole);
     r->whole = plain;
 }
 
-static void on_unpacked(struct kl_net__request *r) {
+static void on_decompressed(struct kl_net__request *r) {
     struct kl_err err = {0};
-    if (r->unpacked == KL_OK) {
+    if (r->gunzip_rc == KL_OK) {
         r->headers.content_encoding = KL_SLICE_NONE;
         r->whole.data[r->whole.len] = '\0';
         r->authenticated(r);
     } else {
-        kl_net__respond_failure(r, kl_net__unpack_error(r->unpacked, r->whole.limit, &err), &err);
+        kl_net__respond_failure(r, kl_net__gunzip_error(r->gunzip_rc, r->whole.limit, &err), &err);
     }
 }
 
 /* Continues once the body is available: decompresses it in the query pool if necessary, and then calls
  * r->authenticated. */
 static void begin(struct kl_net__request *r) {
-    if (!kl_net__is_packed(r)) {
+    if (!kl_net__is_gzipped(r)) {
         r->authenticated(r);
         return;
     }
@@ -60,13 +60,13 @@ static void begin(struct kl_net__request *r) {
         /* copied, because h2o frees its buffer if the client disconnects */
         kl_buf_slice(&r->whole, kl_net__slice(r->req->entity));
     }
-    kl_net__in_pool(r, unpack, on_unpacked);
+    kl_net__in_pool(r, decompress, on_decompressed);
 }
 
 /* ---- reading the body ---- */
 
 /* Responds with the error that ended the reading of the body: a revoked agent token, the size limit (413), or `rc`. */
-static void refuse_body(struct kl_net__request *r, enum kl_rc rc) {
+static void reject_body(struct kl_net__request *r, enum kl_rc rc) {
     struct kl_err err = {0};
     if (r->session.agent && r->exec.err.rc != KL_OK) {
         /* the agent's token was revoked during the read (see authenticate.c) */
@@ -84,11 +84,11 @@ static void refuse_body(struct kl_net__request *r, enum kl_rc rc) {
 }
 
 static void on_whole(struct kl_net__request *r, enum kl_rc rc) {
-    if (rc == KL_OK && kl_net__conn_of(r)->body.waits) {
+    if (rc == KL_OK && kl_net__conn_of(r)->body.has_more) {
         kl_net__body_next(r, &r->whole, on_whole);
     } else if (kl_net__request_release(r)) {
         if (rc != KL_OK) {
-            refuse_body(r, rc);
+            reject_body(r, rc);
             return;
         }
         r->whole.data[r->whole.len] = '\0'; /* terminated for callers that parse the body as a string */
@@ -98,13 +98,13 @@ static void on_whole(struct kl_net__request *r, enum kl_rc rc) {
 
 void kl_net__body_begin(struct kl_net__request *r) {
     const struct kl_net__body *b = &kl_net__conn_of(r)->body;
-    if (!b->waits || !b->whole) {
+    if (!b->has_more || !b->whole) {
         begin(r);
         return;
     }
     kl_net__charge(r);
     if (!kl_buf_reserve(&r->whole, KL_MAX((size_t)b->left, (size_t)1))) {
-        refuse_body(r, KL_E_NOMEM);
+        reject_body(r, KL_E_NOMEM);
     } else {
         kl_net__request_hold(r);
         kl_net__body_next(r, &r->whole, on_whole);

@@ -22,7 +22,7 @@ _Static_assert(sizeof(struct kl_net__ws) <= 128, "keep struct kl_net__ws small: 
 struct upgrade { /* state kept from the handshake request until its response has been sent */
     struct kl_net__loop *loop;
     struct kl_ip ip;
-    bool local, gzip, no_gzip, relayed;
+    bool local, gzip, no_gzip, proxied;
     bool authenticate; /* the handshake request included credentials */
     size_t token_len;
     char token[];
@@ -35,7 +35,7 @@ uint32_t kl_net__now_s(const struct kl_net__loop *l) {
 /* ---- closing ---- */
 
 /* A partly received message, whose memory is charged to the user who sends it. */
-struct begun {
+struct partial_message {
     struct kl_ws_parser parser;
     struct kl_charge charge;
     char user[KL_USER_ID_MAX]; /* copy of the user id, which the charge borrows */
@@ -43,7 +43,7 @@ struct begun {
 
 static void drop_parser(struct kl_net__ws *ws) {
     if (ws->parser) {
-        struct begun *b = H2O_STRUCT_FROM_MEMBER(struct begun, parser, ws->parser);
+        struct partial_message *b = H2O_STRUCT_FROM_MEMBER(struct partial_message, parser, ws->parser);
         kl_ws_parser_deinit(&b->parser);
         kl_charge_end(&b->charge);
         free(b);
@@ -52,11 +52,12 @@ static void drop_parser(struct kl_net__ws *ws) {
 }
 
 bool kl_net__ws_holds_memory(const struct kl_net__ws *ws) {
-    return ws->parser && H2O_STRUCT_FROM_MEMBER(struct begun, parser, ws->parser)->charge.taken > 0;
+    return ws->parser && H2O_STRUCT_FROM_MEMBER(struct partial_message, parser, ws->parser)->charge.taken > 0;
 }
 
 bool kl_net__ws_is_evicted(struct kl_net__ws *ws) {
-    return ws->parser && kl_charge_is_evicted(&H2O_STRUCT_FROM_MEMBER(struct begun, parser, ws->parser)->charge);
+    return ws->parser &&
+           kl_charge_is_evicted(&H2O_STRUCT_FROM_MEMBER(struct partial_message, parser, ws->parser)->charge);
 }
 
 static void destroy(struct kl_net__ws *ws) {
@@ -74,11 +75,11 @@ static void destroy(struct kl_net__ws *ws) {
     free(ws);
 }
 
-void kl_net__ws_settle(struct kl_net__ws *ws) {
+void kl_net__ws_finish_event(struct kl_net__ws *ws) {
     kl_net__ws_flush(ws);
     kl_net__ws_feed_consumers(ws);
-    bool said = ws->closing && ws->peer_closed && !ws->out && !kl_net__transport_busy(&ws->transport);
-    if (said && !ws->ended && !ws->dead) {
+    bool is_finished = ws->closing && ws->peer_closed && !ws->out && !kl_net__transport_busy(&ws->transport);
+    if (is_finished && !ws->ended && !ws->dead) {
         /* Only shut down the output, because closing the socket could reset the connection and lose the last frame. */
         ws->ended = true;
         ws->dead = !kl_net__transport_end(&ws->transport);
@@ -102,8 +103,8 @@ void kl_net__ws_close(struct kl_net__ws *ws, uint16_t code, const char *reason) 
 
 /* Returns the maximum message size, which is lower before authentication. */
 static size_t message_limit(const struct kl_net__ws *ws) {
-    size_t most = ws->transport.loop->net->o.ws_max_message_bytes;
-    return ws->login ? most : KL_MIN(most, ANONYMOUS_BYTES);
+    size_t max_bytes = ws->transport.loop->net->o.ws_max_message_bytes;
+    return ws->login ? max_bytes : KL_MIN(max_bytes, ANONYMOUS_BYTES);
 }
 
 /* Handles one event of the frame parser: a message, a control frame or a protocol error. */
@@ -111,7 +112,7 @@ static void on_event(struct kl_net__ws *ws, const struct kl_ws_parser *parser, e
     struct kl_slice payload = kl_ws_payload(parser, event);
     switch (event) {
     case KL_WS_ON_TEXT:
-        kl_net__ws_take(ws, payload, message_limit(ws));
+        kl_net__ws_handle_message(ws, payload, message_limit(ws));
         break;
     case KL_WS_ON_BINARY:
         kl_net__ws_error(ws, KL_S("protocol"), "UNSUPPORTED_DATA", "binary messages are not supported; send JSON text");
@@ -137,7 +138,7 @@ static void on_event(struct kl_net__ws *ws, const struct kl_ws_parser *parser, e
 }
 
 static void charge_message(struct kl_net__ws *ws) {
-    struct begun *b = H2O_STRUCT_FROM_MEMBER(struct begun, parser, ws->parser);
+    struct partial_message *b = H2O_STRUCT_FROM_MEMBER(struct partial_message, parser, ws->parser);
     if (!b->charge.budget) {
         struct kl_slice user = kl_net__login_user(ws->login);
         memcpy(b->user, user.ptr, user.len);
@@ -148,7 +149,7 @@ static void charge_message(struct kl_net__ws *ws) {
 
 /* Keeps the parser in ws->parser if a message is incomplete, and frees it otherwise. */
 static void keep_parser(struct kl_net__ws *ws, struct kl_ws_parser *used) {
-    bool idle = kl_ws_settle(used) || ws->peer_closed;
+    bool idle = kl_ws_release_buffers(used) || ws->peer_closed;
     if (used == ws->parser) {
         if (idle) {
             drop_parser(ws);
@@ -156,7 +157,7 @@ static void keep_parser(struct kl_net__ws *ws, struct kl_ws_parser *used) {
     } else if (idle) {
         kl_ws_parser_deinit(used);
     } else {
-        struct begun *b = kl_xcalloc(1, sizeof *b);
+        struct partial_message *b = kl_xcalloc(1, sizeof *b);
         b->parser = *used;
         ws->parser = &b->parser;
     }
@@ -168,11 +169,11 @@ static void keep_parser(struct kl_net__ws *ws, struct kl_ws_parser *used) {
 /* Parses received bytes and handles the resulting events. Uses a parser on the stack unless an earlier message is
  * incomplete. */
 static void consume(struct kl_net__ws *ws, struct kl_slice in) {
-    struct kl_ws_parser fresh, *parser = ws->parser;
+    struct kl_ws_parser new_parser, *parser = ws->parser;
     bool held_memory = kl_net__ws_holds_memory(ws);
-    ws->heard_s = kl_net__now_s(ws->transport.loop);
+    ws->received_s = kl_net__now_s(ws->transport.loop);
     if (!parser) {
-        parser = &fresh;
+        parser = &new_parser;
         kl_ws_parser_init(parser, message_limit(ws));
     }
     while (in.len && !ws->peer_closed && !ws->dead) {
@@ -182,7 +183,7 @@ static void consume(struct kl_net__ws *ws, struct kl_slice in) {
         }
         if (parser->limit < message_limit(ws)) {
             parser->limit = message_limit(ws);
-            kl_ws_settle(parser);
+            kl_ws_release_buffers(parser);
         }
     }
     keep_parser(ws, parser);
@@ -197,12 +198,12 @@ static struct kl_net__ws *ws_of(struct kl_net__transport *w) {
 
 static void on_input(struct kl_net__transport *w, const char *bytes, size_t n) {
     consume(ws_of(w), kl_slice(bytes, n));
-    kl_net__ws_settle(ws_of(w));
+    kl_net__ws_finish_event(ws_of(w));
 }
 
 static void on_writable(struct kl_net__transport *w) {
-    kl_net__ws_send_on(ws_of(w));
-    kl_net__ws_settle(ws_of(w));
+    kl_net__ws_resume_send(ws_of(w));
+    kl_net__ws_finish_event(ws_of(w));
 }
 
 static void on_gone(struct kl_net__transport *w) { destroy(ws_of(w)); }
@@ -214,14 +215,14 @@ static void on_frames_ready(void *ctx) {
     if (ws->client && kl_live_client_overrun(ws->client)) {
         kl_net__ws_close(ws, 1008, "the client is not reading the data that it requested");
     }
-    kl_net__ws_settle(ws);
+    kl_net__ws_finish_event(ws);
 }
 
 const struct kl_live_client_ops kl_net__ws_ops = {.ready = on_frames_ready};
 
 /* ---- moving clients and server shutdown ---- */
 
-static void ask_to_move(struct kl_net__ws *ws) {
+static void send_move_request(struct kl_net__ws *ws) {
     struct kl_net__loop *l = ws->transport.loop;
     if (ws->moves && !ws->closing && l->move_skip-- == 0) {
         struct kl_buf b = {0};
@@ -230,7 +231,7 @@ static void ask_to_move(struct kl_net__ws *ws) {
         kl_msg_put_moving(&b, &(struct kl_msg_moving){.within_ms = l->move.within_ms});
         kl_net__ws_put(ws, KL_WS_TEXT, kl_buf_view(&b));
         kl_buf_deinit(&b);
-        kl_net__ws_settle(ws);
+        kl_net__ws_finish_event(ws);
     }
 }
 
@@ -238,20 +239,20 @@ void kl_net__ws_move(struct kl_net__loop *l, struct kl_net__move move) {
     if (move.stride > 0) {
         l->move = move;
         l->move_skip = (int64_t)kl_random_below((uint64_t)move.stride);
-        kl_net__ws_each(l, ask_to_move);
+        kl_net__ws_each(l, send_move_request);
     }
 }
 
-static void say_goodbye(struct kl_net__ws *ws) {
+static void close_for_shutdown(struct kl_net__ws *ws) {
     kl_net__ws_close(ws, 1001, "Server shutting down");
-    kl_net__ws_settle(ws);
+    kl_net__ws_finish_event(ws);
 }
 
-void kl_net__ws_stop_all(struct kl_net__loop *l) { kl_net__ws_each(l, say_goodbye); }
+void kl_net__ws_stop_all(struct kl_net__loop *l) { kl_net__ws_each(l, close_for_shutdown); }
 
 static void hang_up(struct kl_net__ws *ws) {
     ws->dead = ws->dead || !kl_net__transport_busy(&ws->transport);
-    kl_net__ws_settle(ws);
+    kl_net__ws_finish_event(ws);
 }
 
 void kl_net__ws_hang_up(struct kl_net__loop *l) { kl_net__ws_each(l, hang_up); }
@@ -270,8 +271,8 @@ static struct kl_net__ws *ws_new(const struct upgrade *u, h2o_socket_t *sock) {
     ws->local = u->local;
     ws->gzip = u->gzip;
     ws->no_gzip = u->no_gzip;
-    ws->relayed = u->relayed;
-    ws->since_s = ws->heard_s = ws->pinged_s = kl_net__now_s(l);
+    ws->proxied = u->proxied;
+    ws->since_s = ws->received_s = ws->pinged_s = kl_net__now_s(l);
     l->n_websockets++;
     kl_net__count_up(&l->net->n_websockets, &l->net->websockets_peak);
     kl_net__transport_open(&ws->transport, sock);
@@ -297,7 +298,7 @@ static void on_upgraded(void *data, h2o_socket_t *sock, size_t request_bytes) {
         }
         consume(ws, kl_slice(early->bytes, early->size));
         h2o_buffer_dispose(&early);
-        kl_net__ws_settle(ws);
+        kl_net__ws_finish_event(ws);
     }
     free(u);
 }
@@ -325,7 +326,7 @@ static struct upgrade *upgrade_new(const struct kl_net__request *r) {
     *u = (struct upgrade){.loop = r->loop,
         .ip = r->ip,
         .local = r->local,
-        .relayed = r->headers.forwarded_for.len || r->headers.real_ip.len || r->headers.forwarded.len,
+        .proxied = r->headers.forwarded_for.len || r->headers.real_ip.len || r->headers.forwarded.len,
         .gzip = kl_slice_eq_str(compress, "true") || kl_slice_eq_str(compression, "gzip"),
         .no_gzip = kl_slice_eq_str(compress, "false") || kl_slice_eq_str(compression, "none"),
         .authenticate = authenticate,
@@ -338,7 +339,7 @@ static struct upgrade *upgrade_new(const struct kl_net__request *r) {
 }
 
 /* Returns the trimmed value of a header, or an absent slice if the header is repeated. */
-static struct kl_slice only(const struct kl_net__request *r, const char *name) {
+static struct kl_slice unique_header(const struct kl_net__request *r, const char *name) {
     const h2o_headers_t *all = &r->req->headers;
     ssize_t at = h2o_find_header_by_str(all, name, strlen(name), -1);
     bool again = at >= 0 && h2o_find_header_by_str(all, name, strlen(name), at) >= 0;
@@ -360,11 +361,13 @@ static const char *handshake_problem(const struct kl_net__request *r, char accep
         *status = 426;
         return "this path requires a WebSocket upgrade; send Upgrade: websocket and Connection: Upgrade";
     }
-    if (!kl_slice_eq_str(only(r, "sec-websocket-version"), "13")) {
+    if (!kl_slice_eq_str(unique_header(r, "sec-websocket-version"), "13")) {
         *status = 426;
         return "WebSocket version 13 is required";
     }
-    return kl_ws_accept_key(only(r, "sec-websocket-key"), accept) ? NULL : "Sec-WebSocket-Key is missing or malformed";
+    return kl_ws_accept_key(unique_header(r, "sec-websocket-key"), accept)
+               ? NULL
+               : "Sec-WebSocket-Key is missing or malformed";
 }
 
 static bool origin_ok(const struct kl_net__request *r) {

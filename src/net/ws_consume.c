@@ -29,10 +29,10 @@ struct kl_net__consumer {
     struct kl_session session;
     struct kl_topic_request request; /* the CONSUME request, reused for each batch */
     struct kl_buf out;               /* frame into which the CONSUME request writes its messages */
-    bool asking, begun;
+    bool waiting, begun;
     _Atomic bool cancelled;
-    unsigned n_requests; /* number of requests in progress in the engine, including acknowledgments */
-    unsigned n_unpaid;   /* number of sent messages whose acknowledgment is exempt from the message rate limit */
+    unsigned n_requests;  /* number of requests in progress in the engine, including acknowledgments */
+    unsigned n_free_acks; /* number of sent messages whose acknowledgment is exempt from the message rate limit */
 };
 struct ack {
     struct kl_topic_request request;
@@ -93,7 +93,7 @@ static void end_consumer(struct kl_net__consumer *c) {
     unlink_consumer(c);
     c->ws = NULL;
     c->cancelled = true;
-    if (c->asking) {
+    if (c->waiting) {
         kl_engine_topic_cancelled(&c->request);
     }
     free_if_unused(c);
@@ -150,14 +150,14 @@ static void send_messages(struct kl_net__consumer *c) {
     if (x->count > 0) {
         kl_msg_put_topic_messages_after_messages(&c->out, NULL);
         kl_live_client_send(c->ws->client, kl_buf_view(&c->out));
-        c->n_unpaid += (unsigned)x->count;
+        c->n_free_acks += (unsigned)x->count;
     }
     kl_buf_deinit(&c->out);
 }
 
 /* Sends the queued output and starts new CONSUME requests. The live client's `ready` callback runs later and calls
  * kl_net__ws_finish_event. */
-static void go_on(struct kl_net__ws *ws) {
+static void flush_and_feed(struct kl_net__ws *ws) {
     kl_net__ws_flush(ws);
     kl_net__ws_feed_consumers(ws);
 }
@@ -167,8 +167,8 @@ static void go_on(struct kl_net__ws *ws) {
 static void on_messages(struct kl_topic_request *x) {
     struct kl_net__consumer *c = x->ctx;
     struct kl_net__ws *ws = c->ws;
-    c->asking = false;
-    if (ws != NULL && x->count > 0 && kl_net__login_check(c->loop, ws->login) != KL_GRANT_HOLDS) {
+    c->waiting = false;
+    if (ws != NULL && x->count > 0 && kl_net__login_check(c->loop, ws->login) != KL_GRANT_VALID) {
         end_consumer(c); /* ws_timer.c sends the reason to the client */
     }
     if (c->ws != NULL && x->rc == KL_OK) {
@@ -182,7 +182,7 @@ static void on_messages(struct kl_topic_request *x) {
     }
     end_request(c);
     if (ws != NULL) {
-        go_on(ws);
+        flush_and_feed(ws);
     }
 }
 
@@ -191,8 +191,8 @@ static enum kl_rc put_message(void *ctx, const struct kl_message *m, struct kl_e
     return kl_net__put_topic_message(&c->out, c->request.topic, m, err);
 }
 
-static void ask(struct kl_net__consumer *c) {
-    c->asking = true;
+static void request_messages(struct kl_net__consumer *c) {
+    c->waiting = true;
     c->request.wait_ms = c->begun ? KL_CONSUME_WAIT_MS : 0;
     kl_buf_init(&c->out, FRAME_MAX);
     kl_msg_put_topic_messages(&c->out, &(struct kl_msg_topic_messages){.id = c->id});
@@ -202,8 +202,8 @@ static void ask(struct kl_net__consumer *c) {
 void kl_net__ws_feed_consumers(struct kl_net__ws *ws) {
     for (struct kl_net__consumer *c = first_consumer(ws), *next; c != NULL; c = next) {
         next = c->next;
-        if (!c->asking && kl_live_client_has_room(ws->client)) {
-            ask(c);
+        if (!c->waiting && kl_live_client_has_space(ws->client)) {
+            request_messages(c);
         }
     }
 }
@@ -229,15 +229,15 @@ static void on_ack_done(struct kl_topic_request *x) {
     free(a);
     end_request(c);
     if (ws != NULL) {
-        go_on(ws);
+        flush_and_feed(ws);
     }
 }
 
 /* Exempts one acknowledgment per delivered message from the message rate limit, so that a consumer can acknowledge
  * messages individually. */
-static void pay_for_message(struct kl_net__consumer *c) {
-    if (c->n_unpaid > 0 && c->ws->rate_n > 0) {
-        c->n_unpaid--;
+static void exempt_ack(struct kl_net__consumer *c) {
+    if (c->n_free_acks > 0 && c->ws->rate_n > 0) {
+        c->n_free_acks--;
         c->ws->rate_n--;
     }
 }
@@ -261,13 +261,13 @@ void kl_net__ws_ack(struct kl_net__ws *ws, struct kl_slice id, const struct kl_t
     a->request.group = c->request.group;
     a->request.consumer = c->request.consumer;
     a->request.done = on_ack_done;
-    pay_for_message(c);
+    exempt_ack(c);
     start_request(c, &a->request);
 }
 
 /* ---- starting consumers ---- */
 
-static bool has_room_for_one(struct kl_net__ws *ws) {
+static bool can_add_consumer(struct kl_net__ws *ws) {
     size_t n = 0;
     for (const struct kl_net__consumer *c = first_consumer(ws); c != NULL; c = c->next) {
         n++;
@@ -277,7 +277,7 @@ static bool has_room_for_one(struct kl_net__ws *ws) {
 
 void kl_net__ws_consume(struct kl_net__ws *ws, struct kl_slice id, const struct kl_topic_request *request) {
     kl_net__ws_end_consumer(ws, id);
-    if (!has_room_for_one(ws)) {
+    if (!can_add_consumer(ws)) {
         kl_live_client_error(
             ws->client, id, "SUBSCRIPTION_LIMIT_EXCEEDED", KL_S("too many consumers on this connection"));
         return;

@@ -11,7 +11,7 @@
 #include <stdlib.h>
 
 #define ID_MAX 512
-#define ASK_AGAIN_MS 200
+#define BARRIER_RETRY_MS 200
 #define QUEUED_MESSAGES 4             /* queue limit per connection, in multiples of the maximum message size */
 #define READ_BYTES ((size_t)16 << 20) /* memory limit for the parsed form of one message */
 
@@ -22,10 +22,10 @@ struct incoming {
 };
 
 static enum kl_rc read_message(
-    const struct incoming *in, const struct kl_msg_shape *shape, void *ret, struct kl_err *err) {
+    const struct incoming *in, const struct kl_msg_shape *format, void *ret, struct kl_err *err) {
     struct kl_slice copy = kl_arena_dup(in->arena, in->text);
     KL_ASSERT(copy.ptr); /* the arena's limit leaves space for a copy of the message */
-    return kl_msg_read(shape, (char *)copy.ptr, copy.len, in->arena, ret, err);
+    return kl_msg_read(format, (char *)copy.ptr, copy.len, in->arena, ret, err);
 }
 
 void kl_net__ws_error(struct kl_net__ws *ws, struct kl_slice id, const char *code, const char *message) {
@@ -44,7 +44,7 @@ void kl_net__ws_error(struct kl_net__ws *ws, struct kl_slice id, const char *cod
 
 /* ---- authentication ---- */
 
-void kl_net__ws_refuse(struct kl_net__ws *ws, struct kl_slice message, const char *reason) {
+void kl_net__ws_reject_auth(struct kl_net__ws *ws, struct kl_slice message, const char *reason) {
     struct kl_buf b = {0};
     kl_msg_put_auth_error(&b, &(struct kl_msg_auth_error){.message = message});
     kl_net__ws_put(ws, KL_WS_TEXT, kl_buf_view(&b));
@@ -52,12 +52,12 @@ void kl_net__ws_refuse(struct kl_net__ws *ws, struct kl_slice message, const cha
     kl_net__ws_close(ws, 1008, reason);
 }
 
-static void refuse(struct kl_net__ws *ws, const char *message) {
-    kl_net__ws_refuse(ws, kl_slice_str(message), "Authentication failed");
+static void reject_auth(struct kl_net__ws *ws, const char *message) {
+    kl_net__ws_reject_auth(ws, kl_slice_str(message), "Authentication failed");
 }
 
 /* Sends auth_success with the user, the role, the negotiated protocol and the cluster description. */
-static void welcome(struct kl_net__ws *ws) {
+static void send_auth_success(struct kl_net__ws *ws) {
     struct kl_buf b = {0};
     const struct kl_msg_protocol protocol = {
         .serialization = KL_S("json"), .compression = ws->gzip ? KL_S("gzip") : KL_S("none")};
@@ -69,7 +69,7 @@ static void welcome(struct kl_net__ws *ws) {
     kl_msg_put_auth_success(&b, &(struct kl_msg_auth_success){.user = kl_net__login_user(ws->login),
                                     .role = kl_role_name((enum kl_role)ws->login->grant.role),
                                     .protocol = &protocol,
-                                    .cluster = clustered ? &cluster.said : NULL});
+                                    .cluster = clustered ? &cluster.message : NULL});
     kl_net__ws_put(ws, KL_WS_TEXT, kl_buf_view(&b));
     kl_buf_deinit(&b);
 }
@@ -86,7 +86,7 @@ static struct kl_live_client *client_new(struct kl_net__ws *ws) {
 
 /* Takes ownership of a login and sends auth_success. It is either the first login, or a newer one of the same user that
  * extends the session. */
-static void take_login(struct kl_net__ws *ws, struct kl_net__login *login) {
+static void set_login(struct kl_net__ws *ws, struct kl_net__login *login) {
     if (ws->client &&
         (ws->login->grant.role != login->grant.role || ws->login->grant.acts_for_all != login->grant.acts_for_all)) {
         kl_net__ws_drop_client(ws); /* a change of the role or of FOR ends the user's queries */
@@ -98,54 +98,54 @@ static void take_login(struct kl_net__ws *ws, struct kl_net__login *login) {
     }
     kl_live_client_set_session(ws->client, login->grant.session, kl_net__login_claims(login));
     kl_net__ws_schedule(ws); /* schedules a check for when the token expires */
-    welcome(ws);
+    send_auth_success(ws);
 }
 
-static void await_introduction(struct kl_net__ws *ws, struct kl_slice token);
+static void await_resolution(struct kl_net__ws *ws, struct kl_slice token);
 
 /* Rejects a token. For a provider's token, the client is given the reason. A temporary failure does not mean that the
  * token is invalid, so it closes with 1013 and the client reconnects. */
-static void refuse_token(struct kl_net__ws *ws, struct kl_slice token, enum kl_rc rc, const struct kl_err *err) {
+static void reject_token(struct kl_net__ws *ws, struct kl_slice token, enum kl_rc rc, const struct kl_err *err) {
     if (rc == KL_E_TOKEN_EXPIRED) {
-        refuse(ws, "the token has expired");
+        reject_auth(ws, "the token has expired");
     } else if (rc == KL_E_SCOPE) { /* the token belongs to an agent */
-        refuse(ws, err->msg);
-    } else if (!kl_oidc_is_foreign(ws->transport.loop->net->o.oidc, token)) {
-        refuse(ws, "Invalid credentials");
+        reject_auth(ws, err->msg);
+    } else if (!kl_oidc_is_provider_token(ws->transport.loop->net->o.oidc, token)) {
+        reject_auth(ws, "Invalid credentials");
     } else if (rc == KL_E_INVALID_CREDENTIALS) {
-        refuse(ws, err->msg);
+        reject_auth(ws, err->msg);
     } else {
         kl_net__ws_close(ws, 1013, "could not verify the token; try again");
     }
 }
 
-static void take_token(struct kl_net__ws *ws, struct kl_slice token, bool introduced) {
+static void log_in_with_token(struct kl_net__ws *ws, struct kl_slice token, bool resolved) {
     struct kl_net__login *login;
     struct kl_err err = {0};
     enum kl_rc rc = kl_net__login_new(ws->transport.loop, token, ws->local, &login, &err);
-    if (rc != KL_OK && !introduced && kl_oidc_is_foreign(ws->transport.loop->net->o.oidc, token)) {
-        await_introduction(ws, token);
+    if (rc != KL_OK && !resolved && kl_oidc_is_provider_token(ws->transport.loop->net->o.oidc, token)) {
+        await_resolution(ws, token);
     } else if (rc != KL_OK) {
-        refuse_token(ws, token, rc, &err);
+        reject_token(ws, token, rc, &err);
     } else if (ws->login && !kl_slice_eq(kl_net__login_user(ws->login), kl_net__login_user(login))) {
         free(login);
-        refuse(ws, "Invalid credentials");
+        reject_auth(ws, "Invalid credentials");
     } else {
-        take_login(ws, login);
+        set_login(ws, login);
     }
 }
 
 void kl_net__ws_authenticate(struct kl_net__ws *ws, struct kl_slice token) {
     if (kl_net__admit_auth(ws->transport.loop, &ws->ip, ws->local)) {
-        take_token(ws, token, false);
+        log_in_with_token(ws, token, false);
     } else {
-        refuse(ws, "too many authentication attempts from this address");
+        reject_auth(ws, "too many authentication attempts from this address");
     }
 }
 
 /* Refreshes the claims of a local account from its user record, which can change without revoking the account's
  * tokens. */
-static void follow_record(struct kl_net__ws *ws) {
+static void refresh_claims(struct kl_net__ws *ws) {
     struct kl_arena arena;
     struct kl_user user;
     struct kl_slice claims;
@@ -168,10 +168,10 @@ void kl_net__ws_recheck(struct kl_net__ws *ws) {
         return;
     }
     switch (kl_net__login_check(ws->transport.loop, ws->login)) {
-    case KL_GRANT_HOLDS:
+    case KL_GRANT_VALID:
         if (ws->login->claims_generation != ws->login->generation) {
             ws->login->claims_generation = ws->login->generation;
-            follow_record(ws);
+            refresh_claims(ws);
         }
         break;
     case KL_GRANT_STALE:
@@ -195,7 +195,7 @@ static void on_authenticate(struct kl_net__ws *ws, const struct incoming *in) {
     struct kl_err err;
     read_message(in, kl_msg_shape_authenticate(), &m, &err);
     if (m.method.ptr && !kl_slice_eq(m.method, KL_S("jwt"))) {
-        refuse(ws, "only the authentication method \"jwt\" is supported");
+        reject_auth(ws, "only the authentication method \"jwt\" is supported");
         return;
     }
     if (!ws->login && m.protocol && m.protocol->compression.len > 0) {
@@ -215,7 +215,7 @@ static void on_authenticate(struct kl_net__ws *ws, const struct incoming *in) {
 
 /* ---- subscriptions ---- */
 
-static int64_t value_of(const struct kl_msg_whole *number) { return number->given ? number->value : -1; }
+static int64_t value_of(const struct kl_msg_whole *number) { return number->present ? number->value : -1; }
 
 /* Returns true if the connection is authenticated. Otherwise sends an error for the subscription `id`. */
 static bool is_authenticated(struct kl_net__ws *ws, struct kl_slice id) {
@@ -229,7 +229,7 @@ static const char *options_problem(const struct kl_msg_subscribe_options *o) {
     if (o->last_rows.value > UINT32_MAX) {
         return "options.last_rows is too large";
     }
-    if (o->batch_size.value > UINT32_MAX || (o->batch_size.given && o->batch_size.value < 1)) {
+    if (o->batch_size.value > UINT32_MAX || (o->batch_size.present && o->batch_size.value < 1)) {
         return "options.batch_size must be a positive number";
     }
     return NULL;
@@ -259,28 +259,28 @@ static void subscribe_one(struct kl_net__ws *ws, const struct kl_msg_subscriptio
                                       .params = {.vals = m->params.vals, .n = m->params.n},
                                       .snapshot = m->options,
                                       .from = value_of(&o->from),
-                                      .from_number = o->from.given && !o->from.from_text,
+                                      .from_number = o->from.present && !o->from.from_text,
                                       .last_rows = value_of(&o->last_rows),
                                       .batch_size = value_of(&o->batch_size),
                                       .flushes = o->flush_events,
                                       .client_ip = kl_slice_str(ip)});
 }
 
-static void follow_table(struct kl_net__ws *ws, const struct kl_table *t, const struct kl_msg_whole *from) {
+static void subscribe_table(struct kl_net__ws *ws, const struct kl_table *t, const struct kl_msg_whole *from) {
     struct kl_buf sql = {0};
     kl_buf_printf(&sql, "SELECT * FROM \"%s\".\"%s\"", t->ns, t->name);
     kl_live_subscribe(ws->client, &(struct kl_live_subscribe){.id = t->qualified,
                                       .sql = kl_buf_view(&sql),
                                       .snapshot = true,
                                       .from = value_of(from),
-                                      .from_number = from->given && !from->from_text,
+                                      .from_number = from->present && !from->from_text,
                                       .last_rows = -1,
                                       .batch_size = -1});
     kl_buf_deinit(&sql);
 }
 
 /* Subscribes to the caller's rows in every USER table. */
-static void follow_all(struct kl_net__ws *ws, const struct kl_msg_subscribe *m) {
+static void subscribe_all(struct kl_net__ws *ws, const struct kl_msg_subscribe *m) {
     struct kl_slice id = KL_S("all");
     if (!is_authenticated(ws, id)) {
         return;
@@ -293,7 +293,7 @@ static void follow_all(struct kl_net__ws *ws, const struct kl_msg_subscribe *m) 
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
         if (t->type == KL_TABLE_USER && kl_temporary_number(kl_slice_str(t->ns)) == 0) {
-            follow_table(ws, t, &m->lastMsgId);
+            subscribe_table(ws, t, &m->lastMsgId);
         }
     }
     kl_cat_release(cat);
@@ -313,8 +313,8 @@ static void on_subscribe(struct kl_net__ws *ws, const struct incoming *in) {
         }
     } else if (problem) {
         kl_net__ws_error(ws, KL_S("protocol"), "PROTOCOL", problem);
-    } else if (m.userId.ptr || m.lastMsgId.given) {
-        follow_all(ws, &m);
+    } else if (m.userId.ptr || m.lastMsgId.present) {
+        subscribe_all(ws, &m);
     } else {
         kl_net__ws_error(ws, KL_S("invalid_subscription"), "INVALID_SUBSCRIPTION_ID", "subscription is missing");
     }
@@ -334,7 +334,7 @@ static void on_sync(struct kl_net__ws *ws, const struct incoming *in) {
     struct kl_msg_sync m = {0};
     struct kl_err err = {0};
     enum kl_rc rc = read_message(in, kl_msg_shape_sync(), &m, &err);
-    if (rc != KL_OK || !m.id.given) {
+    if (rc != KL_OK || !m.id.present) {
         kl_net__ws_error(ws, KL_S("protocol"), "PROTOCOL", rc != KL_OK ? err.msg : "sync: \"id\" is missing");
     } else if (is_authenticated(ws, KL_S("protocol"))) {
         kl_live_client_sync(ws->client, m.id.value);
@@ -346,7 +346,7 @@ static void on_sync(struct kl_net__ws *ws, const struct incoming *in) {
 #define DEFAULT_IN_FLIGHT 100
 
 static int partition_of(const struct kl_msg_whole *number, int otherwise) {
-    return number->given ? (int)KL_MIN(number->value, INT32_MAX) : otherwise;
+    return number->present ? (int)KL_MIN(number->value, INT32_MAX) : otherwise;
 }
 
 /* Parses and validates a `consume` message into `x`. *ret_c is set even on an error, so that the caller can report the
@@ -361,14 +361,14 @@ static enum kl_rc read_consumer(
     if (c->group_id.len == 0 || kl_slice_trim(c->id).len == 0) {
         return kl_fail(err, KL_E_INVALID_INPUT, "a consumer requires an id and a group_id");
     }
-    if (c->max_in_flight.given && (c->max_in_flight.value < 1 || c->max_in_flight.value > KL_CONSUME_MAX)) {
+    if (c->max_in_flight.present && (c->max_in_flight.value < 1 || c->max_in_flight.value > KL_CONSUME_MAX)) {
         return kl_fail(err, KL_E_INVALID_INPUT, "max_in_flight must be a number from 1 to %d", KL_CONSUME_MAX);
     }
-    *x = (struct kl_topic_request){.what = KL_TOPIC_DO_CONSUME,
+    *x = (struct kl_topic_request){.action = KL_TOPIC_DO_CONSUME,
         .topic = c->topic_id,
         .group = c->group_id,
         .partition = partition_of(&c->partition_id, -1),
-        .max_held = c->max_in_flight.given ? (size_t)c->max_in_flight.value : DEFAULT_IN_FLIGHT};
+        .max_held = c->max_in_flight.present ? (size_t)c->max_in_flight.value : DEFAULT_IN_FLIGHT};
     return kl_net__read_topic_start(c->start, x, err);
 }
 
@@ -387,11 +387,12 @@ static void on_consume(struct kl_net__ws *ws, const struct incoming *in) {
     kl_net__ws_consume(ws, c->id, &x);
 }
 
+/* Handles an `ack` message for one of the connection's topic consumers. */
 static void on_ack(struct kl_net__ws *ws, const struct incoming *in) {
     struct kl_msg_ack m = {0};
     struct kl_err err = {0};
     enum kl_rc rc = read_message(in, kl_msg_shape_ack(), &m, &err);
-    if (rc != KL_OK || m.upto_offset.given == m.offset.given) {
+    if (rc != KL_OK || m.upto_offset.present == m.offset.present) {
         kl_net__ws_error(ws, KL_S("protocol"), "PROTOCOL",
             rc != KL_OK ? err.msg : "ack: specify either \"upto_offset\" or \"offset\"");
         return;
@@ -400,17 +401,18 @@ static void on_ack(struct kl_net__ws *ws, const struct incoming *in) {
         return;
     }
     kl_net__ws_ack(ws, m.id,
-        &(struct kl_topic_request){.what = KL_TOPIC_DO_ACK,
-            .partition = partition_of(&m.partition_id, m.upto_offset.given ? -1 : 0),
-            .upto = m.upto_offset.given,
-            .offset = (uint64_t)(m.upto_offset.given ? m.upto_offset.value : m.offset.value)});
+        &(struct kl_topic_request){.action = KL_TOPIC_DO_ACK,
+            .partition = partition_of(&m.partition_id, m.upto_offset.present ? -1 : 0),
+            .upto = m.upto_offset.present,
+            .offset = (uint64_t)(m.upto_offset.present ? m.upto_offset.value : m.offset.value)});
 }
 
+/* Handles a `nack` message, which releases a topic message for redelivery. */
 static void on_nack(struct kl_net__ws *ws, const struct incoming *in) {
     struct kl_msg_nack m = {0};
     struct kl_err err = {0};
     enum kl_rc rc = read_message(in, kl_msg_shape_nack(), &m, &err);
-    if (rc != KL_OK || !m.offset.given) {
+    if (rc != KL_OK || !m.offset.present) {
         kl_net__ws_error(ws, KL_S("protocol"), "PROTOCOL", rc != KL_OK ? err.msg : "nack: \"offset\" is missing");
         return;
     }
@@ -418,7 +420,7 @@ static void on_nack(struct kl_net__ws *ws, const struct incoming *in) {
         return;
     }
     kl_net__ws_ack(ws, m.id,
-        &(struct kl_topic_request){.what = KL_TOPIC_DO_NACK,
+        &(struct kl_topic_request){.action = KL_TOPIC_DO_NACK,
             .partition = partition_of(&m.partition_id, 0),
             .offset = (uint64_t)m.offset.value,
             .value = m.reason,
@@ -476,7 +478,7 @@ static bool over_rate(struct kl_net__ws *ws) {
     return limit && ++ws->rate_n > limit;
 }
 
-static void take_message(struct kl_net__ws *ws, struct kl_slice text) {
+static void handle_message(struct kl_net__ws *ws, struct kl_slice text) {
     if (over_rate(ws)) {
         kl_net__ws_error(ws, KL_S("rate_limit"), "RATE_LIMIT_EXCEEDED", "too many messages per second");
         return;
@@ -500,37 +502,37 @@ static void take_message(struct kl_net__ws *ws, struct kl_slice text) {
  * On any server, messages also wait while the token of an `authenticate` message is in OIDC resolution. */
 
 struct kl_net__ws_queue {
-    struct kl_task answer;
-    struct kl_delayed again;
+    struct kl_task barrier;
+    struct kl_delayed retry;
     struct kl_net__ws *ws; /* NULL once the connection has been destroyed */
-    bool fresh;
-    bool introduces;     /* an OIDC task holds the queue, and no read barrier is in progress */
-    bool rests;          /* the retry timer is pending, and no read barrier is in progress */
+    bool caught_up;
+    bool resolving;      /* an OIDC task holds the queue, and no read barrier is in progress */
+    bool retry_pending;  /* the retry timer is pending, and no read barrier is in progress */
     struct kl_buf texts; /* queued messages, each prefixed with its length */
-    size_t asked;        /* length of the messages that were queued before the current barrier started */
+    size_t covered_len;  /* length of the messages that were queued before the current barrier started */
 };
 
-static void take_answer(struct kl_task *t);
+static void on_barrier_done(struct kl_task *t);
 
-static void ask(struct kl_net__ws_queue *q) {
+static void start_barrier(struct kl_net__ws_queue *q) {
     struct kl_net__loop *l = q->ws->transport.loop;
-    q->asked = q->texts.len;
-    q->answer.run = take_answer;
-    kl_cluster_when_read(kl_engine_cluster(l->net->o.engine), l->loop, &q->answer, false, &q->fresh);
+    q->covered_len = q->texts.len;
+    q->barrier.run = on_barrier_done;
+    kl_cluster_read_barrier(kl_engine_cluster(l->net->o.engine), l->loop, &q->barrier, false, &q->caught_up);
 }
 
-static void ask_again(struct kl_task *t) {
-    struct kl_net__ws_queue *q = H2O_STRUCT_FROM_MEMBER(struct kl_net__ws_queue, again.task, t);
-    q->rests = false;
-    ask(q);
+static void retry_barrier(struct kl_task *t) {
+    struct kl_net__ws_queue *q = H2O_STRUCT_FROM_MEMBER(struct kl_net__ws_queue, retry.task, t);
+    q->retry_pending = false;
+    start_barrier(q);
 }
 
 /* Retries the barrier after a delay, because it fails immediately on a node that awaits a snapshot transfer or has a
  * full disk. */
-static void rest(struct kl_net__ws_queue *q) {
-    q->rests = true;
-    q->again.task.run = ask_again;
-    kl_loop_post_later(q->ws->transport.loop->loop, &q->again, ASK_AGAIN_MS);
+static void schedule_retry(struct kl_net__ws_queue *q) {
+    q->retry_pending = true;
+    q->retry.task.run = retry_barrier;
+    kl_loop_post_later(q->ws->transport.loop->loop, &q->retry, BARRIER_RETRY_MS);
 }
 
 static void free_queue(struct kl_net__ws_queue *q) {
@@ -538,77 +540,77 @@ static void free_queue(struct kl_net__ws_queue *q) {
     free(q);
 }
 
-static void take_asked(struct kl_net__ws_queue *q) {
+static void handle_covered(struct kl_net__ws_queue *q) {
     struct kl_reader r;
-    kl_reader_init(&r, kl_slice(q->texts.data, q->asked));
-    while (r.ptr < r.end && !q->ws->closing && !q->ws->dead && !q->introduces) {
-        take_message(q->ws, kl_read_lstr(&r));
+    kl_reader_init(&r, kl_slice(q->texts.data, q->covered_len));
+    while (r.ptr < r.end && !q->ws->closing && !q->ws->dead && !q->resolving) {
+        handle_message(q->ws, kl_read_lstr(&r));
     }
-    size_t taken = q->introduces ? (size_t)(r.ptr - q->texts.data) : q->asked;
+    size_t taken = q->resolving ? (size_t)(r.ptr - q->texts.data) : q->covered_len;
     q->texts.len -= taken;
     memmove(q->texts.data, q->texts.data + taken, q->texts.len);
 }
 
 /* Handles the messages that a completed read barrier covers. Then starts another barrier for the remaining ones,
  * schedules a retry, or frees the queue. */
-static void take_answer(struct kl_task *t) {
-    struct kl_net__ws_queue *q = H2O_STRUCT_FROM_MEMBER(struct kl_net__ws_queue, answer, t);
+static void on_barrier_done(struct kl_task *t) {
+    struct kl_net__ws_queue *q = H2O_STRUCT_FROM_MEMBER(struct kl_net__ws_queue, barrier, t);
     struct kl_net__ws *ws = q->ws;
-    if (ws && q->fresh && !ws->closing && q->asked > 0) {
-        take_asked(q);
+    if (ws && q->caught_up && !ws->closing && q->covered_len > 0) {
+        handle_covered(q);
     }
-    if (q->introduces) { /* on_resolved continues with the remaining messages */
-        kl_net__ws_settle(ws);
+    if (q->resolving) { /* on_resolved continues with the remaining messages */
+        kl_net__ws_finish_event(ws);
         return;
     }
     if (!ws || q->texts.len == 0 || ws->closing) {
         free_queue(q);
         q = NULL;
-    } else if (q->fresh) {
-        ask(q);
+    } else if (q->caught_up) {
+        start_barrier(q);
     } else {
-        rest(q);
+        schedule_retry(q);
     }
     if (ws) {
         ws->queue = q;
-        kl_net__ws_settle(ws);
+        kl_net__ws_finish_event(ws);
     }
 }
 
-static void take_introduced(struct kl_net__introduction *in) {
+static void on_resolved(struct kl_net__oidc_task *in) {
     struct kl_net__ws_queue *q = in->ctx;
     bool is_open = q->ws && !q->ws->closing && !q->ws->dead;
     if (is_open && in->job.rc == KL_OK) {
-        take_token(q->ws, in->job.token, true);
+        log_in_with_token(q->ws, in->job.token, true);
     } else if (is_open) {
-        refuse_token(q->ws, in->job.token, in->job.rc, &in->job.err);
+        reject_token(q->ws, in->job.token, in->job.rc, &in->job.err);
     }
-    q->introduces = false;
-    q->fresh = true;
-    q->asked = kl_net__loop_is_fresh(in->loop) ? q->texts.len : 0;
-    take_answer(&q->answer);
+    q->resolving = false;
+    q->caught_up = true;
+    q->covered_len = kl_net__loop_is_caught_up(in->loop) ? q->texts.len : 0;
+    on_barrier_done(&q->barrier);
 }
 
 /* Starts OIDC resolution for a token, and queues later messages until it completes. If a queue already exists, the
  * caller is processing it, so no other operation holds it. */
-static void await_introduction(struct kl_net__ws *ws, struct kl_slice token) {
+static void await_resolution(struct kl_net__ws *ws, struct kl_slice token) {
     if (!ws->queue) {
         ws->queue = kl_xcalloc(1, sizeof *ws->queue);
         ws->queue->ws = ws;
     }
-    ws->queue->introduces = true;
-    kl_net__introduce(ws->transport.loop, token, take_introduced, ws->queue);
+    ws->queue->resolving = true;
+    kl_net__oidc_resolve(ws->transport.loop, token, on_resolved, ws->queue);
 }
 
-void kl_net__ws_take(struct kl_net__ws *ws, struct kl_slice text, size_t limit) {
+void kl_net__ws_handle_message(struct kl_net__ws *ws, struct kl_slice text, size_t limit) {
     struct kl_net__ws_queue *q = ws->queue;
-    if (!q && kl_net__loop_is_fresh(ws->transport.loop)) {
-        take_message(ws, text);
+    if (!q && kl_net__loop_is_caught_up(ws->transport.loop)) {
+        handle_message(ws, text);
     } else if (!q) {
         q = ws->queue = kl_xcalloc(1, sizeof *q);
         q->ws = ws;
         kl_buf_lstr(&q->texts, text);
-        ask(q);
+        start_barrier(q);
     } else if (q->texts.len + text.len <= QUEUED_MESSAGES * limit) {
         kl_buf_lstr(&q->texts, text);
     } else {
@@ -621,8 +623,8 @@ void kl_net__ws_take(struct kl_net__ws *ws, struct kl_slice text, size_t limit) 
 
 void kl_net__ws_drop_queue(struct kl_net__ws *ws) {
     struct kl_net__ws_queue *q = ws->queue;
-    if (q && q->rests) {
-        kl_loop_take_back(ws->transport.loop->loop, &q->again);
+    if (q && q->retry_pending) {
+        kl_loop_cancel(ws->transport.loop->loop, &q->retry);
         free_queue(q);
     } else if (q) {
         q->ws = NULL; /* the pending callback frees the queue */

@@ -75,10 +75,10 @@ void kl_net__ws_put_close(struct kl_net__ws *ws, uint16_t code, const char *reas
 
 /* ---- writing one batch ---- */
 
-static size_t describe(const struct kl_net__ws *ws, struct kl_frame *f, uint8_t head[10], struct iovec iov[2]) {
-    struct kl_slice packed = ws->gzip ? kl_frame_gzip(f) : KL_SLICE_NONE;
-    struct kl_slice payload = packed.len ? packed : kl_frame_json(f);
-    size_t n = kl_ws_header(head, packed.len ? KL_WS_BINARY : KL_WS_TEXT, payload.len);
+static size_t frame_to_iov(const struct kl_net__ws *ws, struct kl_frame *f, uint8_t head[10], struct iovec iov[2]) {
+    struct kl_slice compressed = ws->gzip ? kl_frame_gzip(f) : KL_SLICE_NONE;
+    struct kl_slice payload = compressed.len ? compressed : kl_frame_json(f);
+    size_t n = kl_ws_header(head, compressed.len ? KL_WS_BINARY : KL_WS_TEXT, payload.len);
     iov[0] = (struct iovec){head, n};
     iov[1] = (struct iovec){(char *)payload.ptr, payload.len};
     return n + payload.len;
@@ -94,7 +94,7 @@ static ssize_t send_from(struct kl_net__ws *ws, size_t skip, struct iovec *iov, 
 }
 
 /* Releases the frames that have been sent completely, and frees the same amount of space in the live client's queue. */
-static void account(struct kl_net__ws *ws, struct kl_net__ws_out *o, const size_t *sizes) {
+static void release_sent(struct kl_net__ws *ws, struct kl_net__ws_out *o, const size_t *sizes) {
     size_t json = 0;
     unsigned done = 0;
     for (; done < o->n && o->sent >= sizes[done]; done++) {
@@ -115,7 +115,7 @@ static bool transmit(struct kl_net__ws *ws, struct kl_net__ws_out *o) {
     size_t sizes[BATCH_FRAMES], n = 0;
     struct iovec iov[2 * BATCH_FRAMES + 1];
     for (unsigned i = 0; i < o->n; i++, n += 2) {
-        sizes[i] = describe(ws, o->frames[i], heads[i], iov + n);
+        sizes[i] = frame_to_iov(ws, o->frames[i], heads[i], iov + n);
     }
     if (o->own.len) {
         iov[n++] = (struct iovec){o->own.data, o->own.len};
@@ -126,7 +126,7 @@ static bool transmit(struct kl_net__ws *ws, struct kl_net__ws_out *o) {
         return false;
     }
     o->sent += (size_t)sent;
-    account(ws, o, sizes);
+    release_sent(ws, o, sizes);
     return o->n == 0 && o->sent == o->own.len;
 }
 
@@ -166,7 +166,7 @@ static bool send_new(struct kl_net__ws *ws) {
     return !full;
 }
 
-void kl_net__ws_send_on(struct kl_net__ws *ws) {
+void kl_net__ws_resume_send(struct kl_net__ws *ws) {
     bool done = send_waiting(ws) && send_new(ws);
     if (!ws->dead) {
         kl_net__transport_wait(&ws->transport, !done);
@@ -175,6 +175,6 @@ void kl_net__ws_send_on(struct kl_net__ws *ws) {
 
 void kl_net__ws_flush(struct kl_net__ws *ws) {
     if (!ws->transport.waiting && !ws->dead) {
-        kl_net__ws_send_on(ws);
+        kl_net__ws_resume_send(ws);
     }
 }

@@ -12,13 +12,13 @@
 #include <stdlib.h>
 
 #define CLOSE_WAIT_S 5
-#define RELAYED_PING_S 50 /* proxies close connections that are idle for a minute */
+#define PROXIED_PING_S 50 /* proxies close connections that are idle for a minute */
 #define TICK_MS 100
 #define TICKS_PER_S (1000 / TICK_MS)
 #define WHEEL_S 64
-#define REST_MS 500
+#define IDLE_MS 500
 #define BUSY_MS 50
-#define LOOKED_AT_MAX 256 /* connections checked per timer run before yielding to other work */
+#define CHECKS_MAX 256 /* connections checked per timer run before yielding to other work */
 
 struct kl_net__wheel {
     struct kl_net__link at[WHEEL_S * TICKS_PER_S];
@@ -43,8 +43,8 @@ static uint32_t now_tick(const struct kl_net__loop *l) {
 
 /* Returns the number of idle seconds after which a ping is sent, or 0 if pings are disabled. */
 static uint32_t heartbeat_s(const struct kl_net__ws *ws) {
-    uint32_t given = ws->transport.loop->net->o.ws_heartbeat_s;
-    return given || !ws->relayed ? given : RELAYED_PING_S;
+    uint32_t configured = ws->transport.loop->net->o.ws_heartbeat_s;
+    return configured || !ws->proxied ? configured : PROXIED_PING_S;
 }
 
 static uint32_t due_s(const struct kl_net__ws *ws) {
@@ -57,7 +57,7 @@ static uint32_t due_s(const struct kl_net__ws *ws) {
         return 0;
     }
     if (heartbeat) {
-        due = KL_MIN(ws->heard_s + o->ws_client_timeout_s, KL_MAX(ws->heard_s, ws->pinged_s) + heartbeat);
+        due = KL_MIN(ws->received_s + o->ws_client_timeout_s, KL_MAX(ws->received_s, ws->pinged_s) + heartbeat);
     }
     return ws->client ? due : KL_MIN(due, ws->since_s + o->ws_auth_timeout_s + 1);
 }
@@ -87,10 +87,10 @@ static void check_open(struct kl_net__ws *ws, uint32_t now) {
         return;
     }
     if (!ws->client && now - ws->since_s > o->ws_auth_timeout_s) {
-        kl_net__ws_refuse(ws, KL_S("Authentication timeout"), "Authentication timeout");
-    } else if (heartbeat && now - ws->heard_s >= o->ws_client_timeout_s) {
+        kl_net__ws_reject_auth(ws, KL_S("Authentication timeout"), "Authentication timeout");
+    } else if (heartbeat && now - ws->received_s >= o->ws_client_timeout_s) {
         kl_net__ws_close(ws, 1000, "Heartbeat timeout");
-    } else if (heartbeat && now - KL_MAX(ws->heard_s, ws->pinged_s) >= heartbeat) {
+    } else if (heartbeat && now - KL_MAX(ws->received_s, ws->pinged_s) >= heartbeat) {
         ws->pinged_s = now;
         kl_net__ws_put(ws, KL_WS_PING, KL_SLICE_NONE);
     }
@@ -98,7 +98,7 @@ static void check_open(struct kl_net__ws *ws, uint32_t now) {
 
 /* ---- the wheel ---- */
 
-static void look_at(struct kl_net__ws *ws) {
+static void check_connection(struct kl_net__ws *ws) {
     uint32_t now = kl_net__now_s(ws->transport.loop);
     if (kl_net__ws_is_evicted(ws)) {
         kl_net__ws_close(ws, 1013, KL_BUDGET_EVICTED);
@@ -109,7 +109,7 @@ static void look_at(struct kl_net__ws *ws) {
         ws->dead = true;
     }
     kl_net__ws_schedule(ws);
-    kl_net__ws_settle(ws);
+    kl_net__ws_finish_event(ws);
 }
 
 /* Calls `visit` for each connection in the list, and returns their number. `visit` may destroy the connection or move
@@ -144,21 +144,21 @@ static void on_tick(uv_timer_t *timer) {
     struct kl_net__wheel *w = l->wheel;
     uint64_t generation = kl_tokens_generation(l->net->o.tokens);
     uint32_t now = now_tick(l);
-    size_t size = KL_LEN(w->at), looked_at = 0;
-    while (w->tick <= now && looked_at < LOOKED_AT_MAX) {
-        looked_at += each_of(&w->at[w->tick++ % size], look_at);
+    size_t size = KL_LEN(w->at), n_checked = 0;
+    while (w->tick <= now && n_checked < CHECKS_MAX) {
+        n_checked += each_of(&w->at[w->tick++ % size], check_connection);
     }
     if (w->generation != generation) {
         w->generation = generation;
         w->unswept = (uint32_t)size;
     }
     for (size_t i = 0; i < size / TICKS_PER_S && w->unswept; i++) {
-        each_of(&w->at[--w->unswept], look_at);
+        each_of(&w->at[--w->unswept], check_connection);
     }
     kl_net__ws_move(l, kl_net__due_move(l));
     l->ticking = l->n_websockets > 0;
     if (l->ticking) {
-        uv_timer_start(timer, on_tick, w->tick <= now || w->unswept ? BUSY_MS : REST_MS, 0);
+        uv_timer_start(timer, on_tick, w->tick <= now || w->unswept ? BUSY_MS : IDLE_MS, 0);
     }
 }
 
@@ -167,6 +167,6 @@ void kl_net__ws_start_timer(struct kl_net__loop *l) {
         l->tick.data = l;
         l->wheel->tick = now_tick(l);
         l->ticking = true;
-        uv_timer_start(&l->tick, on_tick, REST_MS, 0);
+        uv_timer_start(&l->tick, on_tick, IDLE_MS, 0);
     }
 }

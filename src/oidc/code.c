@@ -11,8 +11,8 @@
 #include <openssl/crypto.h>
 #include <openssl/sha.h>
 
-#define CHALLENGE_TEXT 43 /* length of a SHA-256 digest in base64url; also the minimum length of a verifier */
-#define SAID_MAX 160      /* maximum bytes of a provider's error text that are forwarded to the client */
+#define CHALLENGE_TEXT 43  /* length of a SHA-256 digest in base64url; also the minimum length of a verifier */
+#define ERROR_TEXT_MAX 160 /* maximum bytes of a provider's error text that are forwarded to the client */
 
 static void put_field(struct kl_buf *out, const char *name, struct kl_slice value) {
     kl_buf_printf(out, "&%s=", name);
@@ -32,7 +32,7 @@ static enum kl_rc find_endpoints(struct kl_oidc_job *job, struct kl_oidc__discov
 /* ---- login URL ---- */
 
 /* Builds the URL of the authorization request, and stores it in job->url. */
-static enum kl_rc write_address(struct kl_oidc_job *job) {
+static enum kl_rc build_login_url(struct kl_oidc_job *job) {
     struct kl_oidc__discovery d;
     struct kl_buf url = {0};
     if (job->challenge.len != CHALLENGE_TEXT) {
@@ -72,7 +72,7 @@ static void put_basic(struct kl_buf *out, const struct kl_oidc_provider *c) {
 /* Sends the code to the provider's token endpoint. Returns KL_OK for a response with status 200 or 4xx. Otherwise, logs
  * the failure and returns KL_E_OVERLOADED. */
 static enum kl_rc post_code(
-    struct kl_oidc_job *job, const struct kl_oidc__discovery *d, int *ret_status, struct kl_buf *answer) {
+    struct kl_oidc_job *job, const struct kl_oidc__discovery *d, int *ret_status, struct kl_buf *response) {
     const struct kl_oidc__provider *p = job->provider_;
     struct kl_buf form = {0}, basic = {0};
     kl_buf_puts(&form, "grant_type=authorization_code");
@@ -90,7 +90,7 @@ static enum kl_rc post_code(
         .authorization = basic.data,
         .until = {kl_clock_mono_ns() + KL_OIDC__TIMEOUT_NS, &p->oidc->stopping}};
     enum kl_rc rc = form.failed || basic.failed ? kl_fail(&job->err, KL_E_NOMEM, "out of memory")
-                                                : kl_web_fetch(p->oidc->web, &request, ret_status, answer, &job->err);
+                                                : kl_web_fetch(p->oidc->web, &request, ret_status, response, &job->err);
     OPENSSL_cleanse(form.data, form.len);
     OPENSSL_cleanse(basic.data, basic.len);
     kl_buf_deinit(&form);
@@ -105,22 +105,22 @@ static enum kl_rc post_code(
     return rc == KL_OK ? KL_OK : kl_oidc__unavailable(p, &job->err);
 }
 
-static enum kl_rc take_id_token(struct kl_oidc_job *job, int status, struct kl_slice answer) {
-    answer = kl_json_is_document(answer) ? answer : KL_S("{}");
-    job->token = status == 200 ? kl_json_text(answer, "id_token", job->arena) : KL_SLICE_NONE;
+static enum kl_rc extract_id_token(struct kl_oidc_job *job, int status, struct kl_slice response) {
+    response = kl_json_is_document(response) ? response : KL_S("{}");
+    job->token = status == 200 ? kl_json_text(response, "id_token", job->arena) : KL_SLICE_NONE;
     if (job->token.len > 0) {
         return KL_OK;
     }
-    struct kl_slice code = kl_utf8_cut(kl_json_text(answer, "error", job->arena), SAID_MAX);
-    struct kl_slice text = kl_utf8_cut(kl_json_text(answer, "error_description", job->arena), SAID_MAX);
+    struct kl_slice code = kl_utf8_cut(kl_json_text(response, "error", job->arena), ERROR_TEXT_MAX);
+    struct kl_slice text = kl_utf8_cut(kl_json_text(response, "error_description", job->arena), ERROR_TEXT_MAX);
     return kl_fail(&job->err, KL_E_INVALID_CREDENTIALS, "provider %s returned no ID token for the code%s%.*s%s%.*s",
         job->provider_->c.name, code.len ? ": " : "", KL_FMT(code), text.len ? ", " : "", KL_FMT(text));
 }
 
 static bool is_nonce_of(struct kl_slice quoted_nonce, struct kl_slice verifier) {
     unsigned char digest[SHA256_DIGEST_LENGTH];
-    char room[CHALLENGE_TEXT + 8];
-    struct kl_buf challenge = kl_buf_on(room, sizeof room);
+    char buffer[CHALLENGE_TEXT + 8];
+    struct kl_buf challenge = kl_buf_on(buffer, sizeof buffer);
     SHA256((const unsigned char *)verifier.ptr, verifier.len, digest);
     kl_base64_encode(&challenge, kl_slice(digest, sizeof digest), true);
     return !challenge.failed && kl_json_string_is(quoted_nonce, kl_buf_view(&challenge));
@@ -134,7 +134,7 @@ static enum kl_rc check_id_token(struct kl_oidc_job *job) {
     const struct kl_oidc__expected expected = {.audience = {&p->c.client_id, 1},
         .parties = {&p->c.client_id, kl_json_member(jwt.claims, KL_S("azp")).ptr != NULL}};
     kl_oidc__await_key(p, &jwt);
-    KL_TRY(kl_oidc__verify(p, &jwt, &expected, job->arena, &job->who, &job->err));
+    KL_TRY(kl_oidc__verify(p, &jwt, &expected, job->arena, &job->identity, &job->err));
     if (!is_nonce_of(kl_json_member(jwt.claims, KL_S("nonce")), job->verifier)) {
         return kl_fail(&job->err, KL_E_INVALID_CREDENTIALS, "the code belongs to another login attempt; log in again");
     }
@@ -144,7 +144,7 @@ static enum kl_rc check_id_token(struct kl_oidc_job *job) {
 /* Exchanges the authorization code for an ID token, verifies the token, and sets job->identity. */
 static enum kl_rc exchange_code(struct kl_oidc_job *job) {
     struct kl_oidc__discovery d;
-    struct kl_buf answer;
+    struct kl_buf response;
     int status = 0;
     if (job->verifier.len < CHALLENGE_TEXT) {
         return kl_fail(&job->err, KL_E_INVALID_INPUT, "code_verifier must have at least %d characters", CHALLENGE_TEXT);
@@ -156,11 +156,11 @@ static enum kl_rc exchange_code(struct kl_oidc_job *job) {
             "the code did not come from provider %s: \"iss\" in the redirect must match the provider's issuer",
             job->provider_->c.name);
     }
-    kl_buf_init(&answer, KL_OIDC__DOCUMENT_MAX);
-    enum kl_rc rc = post_code(job, &d, &status, &answer);
-    rc = rc == KL_OK ? take_id_token(job, status, kl_buf_view(&answer)) : rc;
-    OPENSSL_cleanse(answer.data, answer.len);
-    kl_buf_deinit(&answer);
+    kl_buf_init(&response, KL_OIDC__DOCUMENT_MAX);
+    enum kl_rc rc = post_code(job, &d, &status, &response);
+    rc = rc == KL_OK ? extract_id_token(job, status, kl_buf_view(&response)) : rc;
+    OPENSSL_cleanse(response.data, response.len);
+    kl_buf_deinit(&response);
     return rc == KL_OK ? check_id_token(job) : rc;
 }
 
@@ -168,7 +168,7 @@ static enum kl_rc exchange_code(struct kl_oidc_job *job) {
 
 static void run_authorize(struct kl_task *t) {
     struct kl_oidc_job *job = KL_CONTAINER_OF(t, struct kl_oidc_job, task_);
-    kl_oidc__finish(job, write_address(job));
+    kl_oidc__finish(job, build_login_url(job));
 }
 
 static void run_exchange(struct kl_task *t) {
@@ -182,7 +182,7 @@ static void post_job(struct kl_oidc *o, struct kl_oidc_job *job, void (*run)(str
         if (kl_slice_eq_str(job->provider, p->c.name) && p->c.client_id[0]) {
             job->provider_ = p;
             job->task_.run = run;
-            kl_oidc__finish_if_refused(job, kl_pool_post(p->logins, &job->task_));
+            kl_oidc__finish_if_rejected(job, kl_pool_post(p->logins, &job->task_));
             return;
         }
     }

@@ -10,9 +10,9 @@ struct kl_slice kl_oidc__trim_issuer(struct kl_slice issuer) {
 }
 
 /* Google omits the scheme from the issuer in some of its tokens. */
-bool kl_oidc__is_issuer(struct kl_slice given, struct kl_slice issuer) {
-    return kl_slice_eq(kl_oidc__trim_issuer(given), issuer) ||
-           (kl_slice_eq_str(given, GOOGLE) && kl_slice_eq_str(issuer, "https://" GOOGLE));
+bool kl_oidc__is_issuer(struct kl_slice candidate, struct kl_slice issuer) {
+    return kl_slice_eq(kl_oidc__trim_issuer(candidate), issuer) ||
+           (kl_slice_eq_str(candidate, GOOGLE) && kl_slice_eq_str(issuer, "https://" GOOGLE));
 }
 
 bool kl_oidc__is_safe_url(struct kl_slice url, struct kl_slice issuer) {

@@ -39,7 +39,7 @@ bool kl_oidc__keys_include(const struct kl_oidc__keys *all, const struct kl_oidc
  * the algorithm, returns that key. The result is borrowed from `keys`. */
 EVP_PKEY *kl_oidc__keys_find(const struct kl_oidc__keys *keys, struct kl_slice kid, const struct kl_oidc__algorithm *a);
 /* Returns true if `signature` is a valid JWS signature of `text` for this key and algorithm. */
-bool kl_oidc__is_signed(
+bool kl_oidc__verify_signature(
     EVP_PKEY *key, const struct kl_oidc__algorithm *a, struct kl_slice text, struct kl_slice signature);
 
 /* ---- discovery.c: a provider's endpoints (no I/O) ---- */
@@ -52,7 +52,7 @@ struct kl_oidc__discovery {
 /* Returns the issuer without its trailing slash, which providers and users write inconsistently. */
 struct kl_slice kl_oidc__trim_issuer(struct kl_slice issuer);
 /* Returns true if `candidate` identifies `issuer`, which must already be trimmed. */
-bool kl_oidc__is_issuer(struct kl_slice given, struct kl_slice issuer);
+bool kl_oidc__is_issuer(struct kl_slice candidate, struct kl_slice issuer);
 /* Returns true if the server may send requests to `url`. It must use HTTPS, or be a loopback URL when the issuer is one
  * too. A remote provider must not be able to direct requests at this machine. */
 bool kl_oidc__is_safe_url(struct kl_slice url, struct kl_slice issuer);
@@ -85,7 +85,7 @@ struct kl_oidc__provider {
     pthread_mutex_t fetching; /* held during a fetch; must be acquired before `lock` */
     int64_t fetched_ns;       /* time of the last successful fetch; protected by `fetching` */
     int64_t tried_ns;         /* time at which the last fetch ended; protected by `fetching` */
-    int64_t paid_until_ns;    /* rate limiter state of fetch_on_demand; protected by `fetching` */
+    int64_t rate_limit_ns;    /* rate limiter state of fetch_on_demand; protected by `fetching` */
 
     pthread_mutex_t lock; /* leaf lock; the following fields are modified only under both locks */
     struct kl_oidc__keys keys;
@@ -114,7 +114,7 @@ enum kl_rc kl_oidc__await_discovery(struct kl_oidc__provider *p, struct kl_oidc_
 /* Completes a job with result `rc`, and posts its callback to its event loop. Any error message must be in job->err. */
 void kl_oidc__finish(struct kl_oidc_job *job, enum kl_rc rc);
 /* Completes a job with an error if `posted`, the result of enqueuing it, is not KL_OK. */
-void kl_oidc__finish_if_refused(struct kl_oidc_job *job, enum kl_rc posted);
+void kl_oidc__finish_if_rejected(struct kl_oidc_job *job, enum kl_rc posted);
 
 /* ---- account.c ---- */
 /* Derives the account ID of a provider's subject, and allocates it from `arena`. */

@@ -4,22 +4,22 @@
 
 #define HS256_TEXT 43 /* length of an encoded HS256 signature; all public-key signatures are longer */
 
-bool kl_oidc_is_foreign(const struct kl_oidc *o, struct kl_slice jwt) {
+bool kl_oidc_is_provider_token(const struct kl_oidc *o, struct kl_slice jwt) {
     const char *dot = o && jwt.len > 0 ? memrchr(jwt.ptr, '.', jwt.len) : NULL;
     return dot && jwt.ptr + jwt.len - (dot + 1) > HS256_TEXT;
 }
 
 /* Decodes one base64url part of a token into the arena. The result's `ptr` is NULL on failure. */
 static struct kl_slice decode_part(const char *from, const char *to, struct kl_arena *arena) {
-    char room[KL_OIDC__TOKEN_MAX];
-    struct kl_buf bytes = kl_buf_on(room, sizeof room);
+    char buffer[KL_OIDC__TOKEN_MAX];
+    struct kl_buf bytes = kl_buf_on(buffer, sizeof buffer);
     bool ok = kl_base64_decode(&bytes, kl_slice(from, (size_t)(to - from)), true) && !bytes.failed;
     return ok ? kl_arena_dup(arena, kl_buf_view(&bytes)) : KL_SLICE_NONE;
 }
 
 /* Returns true if the token is an ID token or an access token. Providers also sign logout tokens and security events
  * with the same keys. */
-static bool is_for_logins(struct kl_slice header, struct kl_slice claims, struct kl_arena *arena) {
+static bool is_login_token(struct kl_slice header, struct kl_slice claims, struct kl_arena *arena) {
     struct kl_slice type = kl_json_text(header, "typ", arena);
     return !kl_json_member(claims, KL_S("events")).ptr &&
            (!type.ptr || kl_slice_ieq_str(type, "JWT") || kl_slice_ieq_str(type, "at+jwt") ||
@@ -47,7 +47,7 @@ enum kl_rc kl_oidc__jwt_parse(
             "a provider's token must be signed with RS256, PS256, ES256, one of their longer variants, or EdDSA, "
             "and must not have a \"crit\" header");
     }
-    if (!is_for_logins(header, claims, arena)) {
+    if (!is_login_token(header, claims, arena)) {
         return kl_fail(err, KL_E_INVALID_CREDENTIALS, "the token is neither an ID token nor an access token");
     }
     *ret = (struct kl_oidc__jwt){.algorithm = algorithm,

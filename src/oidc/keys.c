@@ -51,7 +51,7 @@ static bool member_is(struct kl_slice jwk, const char *name, const char *value) 
     return kl_json_string_is(kl_json_member(jwk, kl_slice_str(name)), kl_slice_str(value));
 }
 
-static bool fits(struct kl_slice jwk, const struct kl_oidc__algorithm *a) {
+static bool supports_algorithm(struct kl_slice jwk, const struct kl_oidc__algorithm *a) {
     struct kl_slice operations = kl_json_member(jwk, KL_S("key_ops"));
     return member_is(jwk, "kty", a->type) && (!a->curve || member_is(jwk, "crv", a->curve)) &&
            (!kl_json_member(jwk, KL_S("alg")).ptr || member_is(jwk, "alg", a->name)) &&
@@ -77,18 +77,18 @@ static EVP_PKEY *key_from(const char *type, OSSL_PARAM *params) {
 }
 
 static BIGNUM *decode_number(struct kl_slice jwk, const char *name, struct kl_arena *arena) {
-    char room[RSA_BITS_MAX / 8 + 8];
-    struct kl_buf bytes = kl_buf_on(room, sizeof room);
-    return decode_member(jwk, name, arena, &bytes) ? BN_bin2bn((unsigned char *)room, (int)bytes.len, NULL) : NULL;
+    char buffer[RSA_BITS_MAX / 8 + 8];
+    struct kl_buf bytes = kl_buf_on(buffer, sizeof buffer);
+    return decode_member(jwk, name, arena, &bytes) ? BN_bin2bn((unsigned char *)buffer, (int)bytes.len, NULL) : NULL;
 }
 
 /* Builds an RSA public key from a JWK. Returns NULL if the modulus or the exponent is invalid or outside the limits. */
 static EVP_PKEY *rsa_key(struct kl_slice jwk, struct kl_arena *arena) {
     BIGNUM *n = decode_number(jwk, "n", arena), *e = decode_number(jwk, "e", arena);
     OSSL_PARAM_BLD *builder = OSSL_PARAM_BLD_new();
-    bool sound = n && e && BN_num_bits(n) >= RSA_BITS_MIN && BN_num_bits(n) <= RSA_BITS_MAX && BN_is_odd(e) &&
+    bool valid = n && e && BN_num_bits(n) >= RSA_BITS_MIN && BN_num_bits(n) <= RSA_BITS_MAX && BN_is_odd(e) &&
                  !BN_is_one(e) && BN_num_bytes(e) <= EXPONENT_BYTES_MAX;
-    OSSL_PARAM *params = sound && builder && OSSL_PARAM_BLD_push_BN(builder, OSSL_PKEY_PARAM_RSA_N, n) &&
+    OSSL_PARAM *params = valid && builder && OSSL_PARAM_BLD_push_BN(builder, OSSL_PKEY_PARAM_RSA_N, n) &&
                                  OSSL_PARAM_BLD_push_BN(builder, OSSL_PKEY_PARAM_RSA_E, e)
                              ? OSSL_PARAM_BLD_to_param(builder)
                              : NULL;
@@ -102,20 +102,20 @@ static EVP_PKEY *rsa_key(struct kl_slice jwk, struct kl_arena *arena) {
 
 /* Builds an EC or Ed25519 public key from a JWK, or returns NULL. OpenSSL rejects a point that is not on its curve. */
 static EVP_PKEY *curve_key(struct kl_slice jwk, const struct kl_oidc__algorithm *a, struct kl_arena *arena) {
-    char room[128];
-    struct kl_buf point = kl_buf_on(room, sizeof room);
+    char buffer[128];
+    struct kl_buf point = kl_buf_on(buffer, sizeof buffer);
     kl_buf_u8(&point, POINT_CONVERSION_UNCOMPRESSED);
     if (decode_member(jwk, "x", arena, &point) != a->coordinate_bytes) {
         return NULL;
     }
     if (!a->digest) {
-        return EVP_PKEY_new_raw_public_key(EVP_PKEY_ED25519, NULL, (unsigned char *)room + 1, a->coordinate_bytes);
+        return EVP_PKEY_new_raw_public_key(EVP_PKEY_ED25519, NULL, (unsigned char *)buffer + 1, a->coordinate_bytes);
     }
     if (decode_member(jwk, "y", arena, &point) != a->coordinate_bytes) {
         return NULL;
     }
     OSSL_PARAM params[] = {OSSL_PARAM_construct_utf8_string(OSSL_PKEY_PARAM_GROUP_NAME, (char *)a->curve, 0),
-        OSSL_PARAM_construct_octet_string(OSSL_PKEY_PARAM_PUB_KEY, room, point.len), OSSL_PARAM_construct_end()};
+        OSSL_PARAM_construct_octet_string(OSSL_PKEY_PARAM_PUB_KEY, buffer, point.len), OSSL_PARAM_construct_end()};
     return key_from("EC", params);
 }
 
@@ -127,7 +127,7 @@ static bool read_key(struct kl_slice jwk, struct kl_arena *arena, struct kl_oidc
     const struct kl_oidc__algorithm *any = NULL;
     *ret = (struct kl_oidc__key){0};
     for (size_t i = 0; i < KL_LEN(algorithms); i++) {
-        if (fits(jwk, &algorithms[i])) {
+        if (supports_algorithm(jwk, &algorithms[i])) {
             any = &algorithms[i];
             ret->algorithms |= bit_of(any);
         }
@@ -187,8 +187,8 @@ bool kl_oidc__keys_include(const struct kl_oidc__keys *all, const struct kl_oidc
 EVP_PKEY *kl_oidc__keys_find(
     const struct kl_oidc__keys *keys, struct kl_slice kid, const struct kl_oidc__algorithm *a) {
     uint8_t id[32];
-    EVP_PKEY *fitting = NULL;
-    size_t n_fitting = 0;
+    EVP_PKEY *candidate = NULL;
+    size_t n_candidates = 0;
     digest_id(kid, id);
     for (size_t i = 0; i < keys->n; i++) {
         const struct kl_oidc__key *k = &keys->at[i];
@@ -198,10 +198,10 @@ EVP_PKEY *kl_oidc__keys_find(
         if (memcmp(k->id, id, sizeof id) == 0) {
             return k->key;
         }
-        fitting = k->key;
-        n_fitting++;
+        candidate = k->key;
+        n_candidates++;
     }
-    return kid.len == 0 && n_fitting == 1 ? fitting : NULL;
+    return kid.len == 0 && n_candidates == 1 ? candidate : NULL;
 }
 
 /* ---- signatures ---- */
@@ -226,7 +226,7 @@ static size_t encode_der(struct kl_slice pair, size_t half, unsigned char **ret)
     return len > 0 ? (size_t)len : 0;
 }
 
-bool kl_oidc__is_signed(
+bool kl_oidc__verify_signature(
     EVP_PKEY *key, const struct kl_oidc__algorithm *a, struct kl_slice text, struct kl_slice signature) {
     unsigned char *der = NULL;
     if (a->curve && a->digest) {

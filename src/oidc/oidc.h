@@ -45,7 +45,7 @@ const struct kl_oidc_provider *kl_oidc_provider_at(const struct kl_oidc *o, size
 /* ---- tokens (token.c) ---- */
 /* Returns true if the token's signature is long enough to come from a provider, which is never the case for tokens that
  * kl_tokens issues. Returns false if `o` is NULL. */
-bool kl_oidc_is_foreign(const struct kl_oidc *o, struct kl_slice jwt);
+bool kl_oidc_is_provider_token(const struct kl_oidc *o, struct kl_slice jwt);
 
 /* An identity that a provider has authenticated. Its strings are allocated from the caller's arena. */
 struct kl_oidc_identity {
@@ -63,12 +63,12 @@ enum kl_rc kl_oidc_verify(
 /* ---- accounts (account.c) ---- */
 /* Looks up the identity's account, and adds its role and epoch to the identity. Returns KL_E_INVALID_CREDENTIALS if the
  * account is missing, was dropped or belongs to another issuer, or if the token was logged out. */
-enum kl_rc kl_oidc_account(
-    struct kl_tokens *t, struct kl_store *s, struct kl_oidc_identity *who, struct kl_arena *arena, struct kl_err *err);
+enum kl_rc kl_oidc_account(struct kl_tokens *t, struct kl_store *s, struct kl_oidc_identity *identity,
+    struct kl_arena *arena, struct kl_err *err);
 /* Builds the record of an account that is created on first login. The only timestamp that it sets is updated_us, which
  * is the token's issue time. */
 enum kl_rc kl_oidc_new_account(
-    const struct kl_oidc_identity *who, struct kl_arena *arena, struct kl_user *ret, struct kl_err *err);
+    const struct kl_oidc_identity *identity, struct kl_arena *arena, struct kl_user *ret, struct kl_err *err);
 
 /* ---- asynchronous jobs, which may wait for a provider (provider.c, code.c) ---- */
 struct kl_oidc_job {
@@ -82,7 +82,7 @@ struct kl_oidc_job {
     /* Results, valid when `done` runs. */
     enum kl_rc rc;
     struct kl_err err;
-    struct kl_oidc_identity who;
+    struct kl_oidc_identity identity;
     struct kl_slice url;
     /* private */
     struct kl_task task_;
@@ -90,7 +90,7 @@ struct kl_oidc_job {
 };
 /* Verifies job->token like kl_oidc_verify, and sets job->identity. If the token's key is unknown, fetches the
  * provider's keys first, subject to a rate limit. */
-void kl_oidc_verify_later(struct kl_oidc *o, struct kl_oidc_job *job);
+void kl_oidc_verify_async(struct kl_oidc *o, struct kl_oidc_job *job);
 /* Sets job->url to the provider's login URL. Reads the job's provider, redirect_uri, state and challenge. */
 void kl_oidc_authorize(struct kl_oidc *o, struct kl_oidc_job *job);
 /* Exchanges an authorization code for an ID token, verifies it, and sets job->identity. Reads the job's provider,

@@ -13,7 +13,7 @@
 #define TARGET "oidc"
 #define SECOND_NS INT64_C(1000000000)
 #define RETRY_S 10
-#define KEYS_LAST_S 86400
+#define KEYS_MAX_AGE_S 86400
 #define DEMAND_EVERY_S 10 /* on-demand fetches are limited to one per this interval, after an initial burst */
 #define DEMAND_BURST 3
 #define JOBS_MAX 4096
@@ -88,7 +88,7 @@ static void fetch(struct kl_oidc__provider *p) {
     struct kl_err err = {0};
     enum kl_rc rc = fetch_documents(p, &discovery, &keys, &err);
     int64_t now = p->tried_ns = kl_clock_mono_ns();
-    bool replaces = rc == KL_OK || now - p->fetched_ns > KEYS_LAST_S * SECOND_NS;
+    bool replaces = rc == KL_OK || now - p->fetched_ns > KEYS_MAX_AGE_S * SECOND_NS;
     bool withdraws = replaces && !kl_oidc__keys_include(&keys, &p->keys);
     log_outcome(p, rc, &keys, &err);
     pthread_mutex_lock(&p->lock);
@@ -112,11 +112,11 @@ static void fetch(struct kl_oidc__provider *p) {
  * for the failed fetch do not wait for another. The caller must hold p->fetching. */
 static void fetch_on_demand(struct kl_oidc__provider *p) {
     const int64_t every_ns = DEMAND_EVERY_S * SECOND_NS, now = kl_clock_mono_ns();
-    if (p->paid_until_ns - now > (DEMAND_BURST - 1) * every_ns || (p->failed && now - p->tried_ns < SECOND_NS)) {
+    if (p->rate_limit_ns - now > (DEMAND_BURST - 1) * every_ns || (p->failed && now - p->tried_ns < SECOND_NS)) {
         return;
     }
     fetch(p);
-    p->paid_until_ns = KL_MAX(p->paid_until_ns, p->tried_ns) + every_ns;
+    p->rate_limit_ns = KL_MAX(p->rate_limit_ns, p->tried_ns) + every_ns;
 }
 
 /* ---- access to cached data ---- */
@@ -176,7 +176,7 @@ void kl_oidc__finish(struct kl_oidc_job *job, enum kl_rc rc) {
     kl_loop_post(job->loop, &job->done);
 }
 
-void kl_oidc__finish_if_refused(struct kl_oidc_job *job, enum kl_rc posted) {
+void kl_oidc__finish_if_rejected(struct kl_oidc_job *job, enum kl_rc posted) {
     if (posted == KL_E_SHUTTING_DOWN) {
         kl_oidc__finish(job, kl_fail(&job->err, posted, "the server is shutting down"));
     } else if (posted != KL_OK) {
@@ -217,9 +217,9 @@ static void *run_provider(void *arg) {
 
 /* ---- startup and shutdown ---- */
 
-static enum kl_rc refuse_setting(
-    const struct kl_oidc_provider *c, const char *key, const char *why, struct kl_err *err) {
-    return kl_fail(err, KL_E_INVALID_INPUT, "oauth.providers.%s.%s %s", c->name, key, why);
+static enum kl_rc reject_setting(
+    const struct kl_oidc_provider *c, const char *key, const char *reason, struct kl_err *err) {
+    return kl_fail(err, KL_E_INVALID_INPUT, "oauth.providers.%s.%s %s", c->name, key, reason);
 }
 
 /* Validates the settings of the provider at `index`, and checks that no earlier provider has the same issuer. */
@@ -228,22 +228,22 @@ static enum kl_rc check_provider(const struct kl_oidc_options *o, size_t index, 
     const struct kl_oidc_provider *c = &o->providers[index];
     struct kl_slice issuer = kl_oidc__trim_issuer(kl_slice_str(c->issuer));
     if (!kl_oidc__is_safe_url(issuer, issuer) || strchr(c->issuer, '?')) {
-        return refuse_setting(c, "issuer", not_safe, err);
+        return reject_setting(c, "issuer", not_safe, err);
     }
     /* A configured jwks_uri may be a loopback URL, even if the issuer is remote. */
     if (c->jwks_uri[0] && !kl_oidc__is_safe_url(kl_slice_str(c->jwks_uri), kl_slice_str(c->jwks_uri))) {
-        return refuse_setting(c, "jwks_uri", not_safe, err);
+        return reject_setting(c, "jwks_uri", not_safe, err);
     }
     if (c->audience.count == 0 && !c->client_id[0]) {
-        return refuse_setting(c, "audience",
+        return reject_setting(c, "audience",
             "or client_id is required; otherwise, tokens issued for any other application would be accepted", err);
     }
     if (c->client_secret[0] && !c->client_id[0]) {
-        return refuse_setting(c, "client_secret", "requires a client_id", err);
+        return reject_setting(c, "client_secret", "requires a client_id", err);
     }
     for (size_t i = 0; i < index; i++) {
         if (kl_oidc__is_issuer(kl_slice_str(o->providers[i].issuer), issuer)) {
-            return refuse_setting(
+            return reject_setting(
                 c, "issuer", "is already used by another provider; list all audiences under one provider", err);
         }
     }

@@ -14,7 +14,7 @@
 static enum kl_rc check_signature(struct kl_oidc__provider *p, const struct kl_oidc__jwt *jwt, struct kl_err *err) {
     EVP_PKEY *key;
     KL_TRY(kl_oidc__key_for(p, jwt, &key, err));
-    bool is_signed = kl_oidc__is_signed(key, jwt->algorithm, jwt->text, jwt->signature);
+    bool is_signed = kl_oidc__verify_signature(key, jwt->algorithm, jwt->text, jwt->signature);
     EVP_PKEY_free(key);
     return is_signed ? KL_OK : kl_fail(err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
 }
@@ -88,67 +88,67 @@ static struct kl_slice email_of(struct kl_slice claims, struct kl_arena *arena) 
 /* Replaces the value of the claim `email`, or removes the claim if `email` is empty. */
 static enum kl_rc replace_email(
     struct kl_slice *claims, struct kl_slice email, struct kl_arena *arena, struct kl_err *err) {
-    struct kl_buf kept = {0};
+    struct kl_buf rewritten = {0};
     struct kl_json_walk w;
     struct kl_slice name, value;
-    kl_buf_putc(&kept, '{');
+    kl_buf_putc(&rewritten, '{');
     for (bool is_object = kl_json_walk(&w, *claims, true); is_object && kl_json_next(&w, &name, &value);) {
         if (!kl_json_string_is(name, KL_S("email"))) {
-            kl_buf_printf(&kept, "%s%.*s:%.*s", kept.len > 1 ? "," : "", KL_FMT(name), KL_FMT(value));
+            kl_buf_printf(&rewritten, "%s%.*s:%.*s", rewritten.len > 1 ? "," : "", KL_FMT(name), KL_FMT(value));
         }
     }
     if (email.len > 0) {
-        kl_buf_puts(&kept, ",\"email\":"); /* the comma is safe, because `sub` is always present */
-        kl_json_str(&kept, email);
+        kl_buf_puts(&rewritten, ",\"email\":"); /* the comma is safe, because `sub` is always present */
+        kl_json_str(&rewritten, email);
     }
-    kl_buf_putc(&kept, '}');
-    *claims = kept.failed ? KL_SLICE_NONE : kl_arena_dup(arena, kl_buf_view(&kept));
-    kl_buf_deinit(&kept);
+    kl_buf_putc(&rewritten, '}');
+    *claims = rewritten.failed ? KL_SLICE_NONE : kl_arena_dup(arena, kl_buf_view(&rewritten));
+    kl_buf_deinit(&rewritten);
     return claims->ptr ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
 }
 
 /* Sets the identity's address, in lower case, and makes its claims agree. An unverified address is removed, because
  * some providers let a user enter any address, and a policy would trust it. */
-static enum kl_rc normalize_email(struct kl_oidc_identity *who, struct kl_arena *arena, struct kl_err *err) {
-    if (!kl_json_member(who->claims, KL_S("email")).ptr) {
+static enum kl_rc normalize_email(struct kl_oidc_identity *identity, struct kl_arena *arena, struct kl_err *err) {
+    if (!kl_json_member(identity->claims, KL_S("email")).ptr) {
         return KL_OK;
     }
-    struct kl_slice given = email_of(who->claims, arena);
-    if (given.len > 0) {
-        who->token.email = kl_email_lower(given, arena);
-        if (!who->token.email.ptr) {
+    struct kl_slice claimed = email_of(identity->claims, arena);
+    if (claimed.len > 0) {
+        identity->token.email = kl_email_lower(claimed, arena);
+        if (!identity->token.email.ptr) {
             return kl_fail(err, KL_E_NOMEM, "out of memory");
         }
-        if (kl_slice_eq(who->token.email, given)) {
+        if (kl_slice_eq(identity->token.email, claimed)) {
             return KL_OK;
         }
     }
-    return replace_email(&who->claims, who->token.email, arena, err);
+    return replace_email(&identity->claims, identity->token.email, arena, err);
 }
 
 enum kl_rc kl_oidc__verify(struct kl_oidc__provider *p, const struct kl_oidc__jwt *jwt,
     const struct kl_oidc__expected *expected, struct kl_arena *arena, struct kl_oidc_identity *ret,
     struct kl_err *err) {
-    struct kl_oidc_identity who = {.issuer = p->issuer, .claims = jwt->claims};
+    struct kl_oidc_identity identity = {.issuer = p->issuer, .claims = jwt->claims};
     if (!kl_oidc__is_issuer(jwt->issuer, p->issuer)) {
         return kl_fail(err, KL_E_INVALID_CREDENTIALS, "the token comes from another issuer");
     }
     KL_TRY(check_signature(p, jwt, err));
     KL_TRY(check_audience(p, jwt->claims, expected, err));
-    KL_TRY(check_times(jwt->claims, &who.token, err));
-    who.subject = kl_json_text(jwt->claims, "sub", arena);
-    if (who.subject.len == 0 || who.subject.len > SUBJECT_MAX) {
+    KL_TRY(check_times(jwt->claims, &identity.token, err));
+    identity.subject = kl_json_text(jwt->claims, "sub", arena);
+    if (identity.subject.len == 0 || identity.subject.len > SUBJECT_MAX) {
         return kl_fail(
             err, KL_E_INVALID_CREDENTIALS, "the token must have a \"sub\" claim of 1 to %d bytes", SUBJECT_MAX);
     }
-    KL_TRY(kl_oidc__account_id(p->c.name, who.subject, arena, &who.token.subject, err));
-    KL_TRY(normalize_email(&who, arena, err));
+    KL_TRY(kl_oidc__account_id(p->c.name, identity.subject, arena, &identity.token.subject, err));
+    KL_TRY(normalize_email(&identity, arena, err));
     unsigned char digest[SHA256_DIGEST_LENGTH];
-    struct kl_buf session = kl_buf_on(who.token.session, sizeof who.token.session);
+    struct kl_buf session = kl_buf_on(identity.token.session, sizeof identity.token.session);
     SHA256((const unsigned char *)jwt->text.ptr, jwt->text.len, digest);
-    kl_hex_encode(&session, kl_slice(digest, sizeof who.token.session / 2));
+    kl_hex_encode(&session, kl_slice(digest, sizeof identity.token.session / 2));
     KL_ASSERT(!session.failed);
-    *ret = who;
+    *ret = identity;
     return KL_OK;
 }
 
@@ -190,13 +190,13 @@ static void verify_with_new_keys(struct kl_task *t) {
     enum kl_rc rc = kl_oidc__jwt_parse(job->token, job->arena, &jwt, &job->err);
     if (rc == KL_OK) {
         kl_oidc__await_key(job->provider_, &jwt);
-        rc = verify_bearer(job->provider_, &jwt, job->arena, &job->who, &job->err);
+        rc = verify_bearer(job->provider_, &jwt, job->arena, &job->identity, &job->err);
     }
     kl_oidc__finish(job, rc);
 }
 
 /* A token with a known key is verified immediately, so that it does not queue behind a fetch. */
-void kl_oidc_verify_later(struct kl_oidc *o, struct kl_oidc_job *job) {
+void kl_oidc_verify_async(struct kl_oidc *o, struct kl_oidc_job *job) {
     struct kl_oidc__jwt jwt;
     EVP_PKEY *key;
     enum kl_rc rc = read_token(o, job->token, job->arena, &jwt, &job->provider_, &job->err);
@@ -204,9 +204,9 @@ void kl_oidc_verify_later(struct kl_oidc *o, struct kl_oidc_job *job) {
         kl_oidc__finish(job, rc);
     } else if (kl_oidc__key_for(job->provider_, &jwt, &key, NULL) == KL_OK) {
         EVP_PKEY_free(key);
-        kl_oidc__finish(job, verify_bearer(job->provider_, &jwt, job->arena, &job->who, &job->err));
+        kl_oidc__finish(job, verify_bearer(job->provider_, &jwt, job->arena, &job->identity, &job->err));
     } else {
         job->task_.run = verify_with_new_keys;
-        kl_oidc__finish_if_refused(job, kl_mailbox_post(&job->provider_->jobs, &job->task_));
+        kl_oidc__finish_if_rejected(job, kl_mailbox_post(&job->provider_->jobs, &job->task_));
     }
 }

@@ -13,12 +13,12 @@
 #include <unistd.h>
 
 #define READ_STEP ((size_t)64 << 10)
-#define OPEN_FOLDERS 16 /* maximum number of descriptors that a recursive removal keeps open */
+#define MAX_OPEN_DIRS 16 /* maximum number of descriptors that a recursive removal keeps open */
 
-static enum kl_rc io_failed(struct kl_err *err, const char *doing, const char *path) {
+static enum kl_rc io_failed(struct kl_err *err, const char *action, const char *path) {
     int code = errno;
     enum kl_rc rc = code == ENOENT ? KL_E_NOT_FOUND : KL_E_IO;
-    return kl_fail(err, rc, "cannot %s \"%s\": %s", doing, path, strerror(code));
+    return kl_fail(err, rc, "cannot %s \"%s\": %s", action, path, strerror(code));
 }
 
 /* ---- reading ---- */
@@ -79,7 +79,7 @@ static char *parent_of(const char *path) {
     return len ? kl_xprintf("%.*s", (int)len, path) : kl_xstrdup(".");
 }
 
-enum kl_rc kl_file_sync_name(const char *path, struct kl_err *err) {
+enum kl_rc kl_file_sync_parent(const char *path, struct kl_err *err) {
     kl_autofree char *parent = parent_of(path);
     int fd = open(parent, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (fd < 0) {
@@ -139,14 +139,14 @@ enum kl_rc kl_file_write_atomic(const char *path, struct kl_slice content, unsig
         unlink(temporary);
         return rc;
     }
-    return kl_file_sync_name(path, err);
+    return kl_file_sync_parent(path, err);
 }
 
 /* ---- directories ---- */
 
-static enum kl_rc make_one(const char *path, unsigned mode, struct kl_err *err) {
+static enum kl_rc create_one(const char *path, unsigned mode, struct kl_err *err) {
     if (mkdir(path, mode) == 0) {
-        return kl_file_sync_name(path, err);
+        return kl_file_sync_parent(path, err);
     }
     struct stat st;
     int code = errno;
@@ -160,7 +160,7 @@ static enum kl_rc make_one(const char *path, unsigned mode, struct kl_err *err) 
     return io_failed(err, "create directory", path);
 }
 
-enum kl_rc kl_dir_make(const char *path, unsigned mode, struct kl_err *err) {
+enum kl_rc kl_dir_create(const char *path, unsigned mode, struct kl_err *err) {
     struct stat st;
     if (stat(path, &st) == 0 && S_ISDIR(st.st_mode)) {
         return KL_OK;
@@ -169,14 +169,14 @@ enum kl_rc kl_dir_make(const char *path, unsigned mode, struct kl_err *err) {
     for (char *p = part + 1; *part && *p; p++) {
         if (*p == '/' && p[-1] != '/') {
             *p = '\0';
-            enum kl_rc rc = make_one(part, mode, err);
+            enum kl_rc rc = create_one(part, mode, err);
             *p = '/';
             if (rc != KL_OK) {
                 return rc;
             }
         }
     }
-    return make_one(part, mode, err);
+    return create_one(part, mode, err);
 }
 
 static int remove_one(const char *path, const struct stat *st, int type, struct FTW *where) { return remove(path); }
@@ -185,7 +185,7 @@ enum kl_rc kl_dir_remove(const char *path) {
     if (!*path || strspn(path, "/") == strlen(path)) {
         return KL_E_INVALID_INPUT; /* never remove the root directory */
     }
-    if (nftw(path, remove_one, OPEN_FOLDERS, FTW_DEPTH | FTW_PHYS) != 0 && errno != ENOENT) {
+    if (nftw(path, remove_one, MAX_OPEN_DIRS, FTW_DEPTH | FTW_PHYS) != 0 && errno != ENOENT) {
         return KL_E_IO;
     }
     return KL_OK;

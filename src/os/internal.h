@@ -17,37 +17,38 @@ uint64_t kl_os__stack_bytes(void);
 /* Returns the kernel's ID of the calling thread, for use with kl_os__thread_lower_priority. */
 pid_t kl_os__thread_id(void);
 /* Lowers the priority of the thread `id` of this process by `levels` nice levels. Returns false on failure. */
-bool kl_os__thread_lower(pid_t id, int levels);
+bool kl_os__thread_lower_priority(pid_t id, int levels);
 
 /* ---- fair_queue.c ---- */
 
 /* A fair queue schedules tasks round-robin among their owners, regardless of how many tasks each owner has queued. The
  * tasks of an owner wait in a lane, which is chosen by a hash. Two owners may share a lane, which only halves the
  * throughput that each of them gets. The queue has no threads or locks; the pool provides those. */
-struct kl_os__line {
+struct kl_os__lane {
     struct kl_task *head, *tail;
-    struct kl_os__line *next; /* next lane that has queued tasks */
+    struct kl_os__lane *next; /* next lane that has queued tasks */
     unsigned running;         /* number of tasks that were dequeued and have not finished */
 };
-struct kl_os__turns {
-    struct kl_os__line *lines; /* array of all lanes; the first holds the tasks that have no owner */
-    struct kl_os__line *first, *last;
+struct kl_os__fair_queue {
+    struct kl_os__lane *lanes; /* array of all lanes; the first holds the tasks that have no owner */
+    struct kl_os__lane *first, *last;
     size_t count;
     unsigned share; /* maximum number of tasks of one owner that run concurrently; 0 means no limit */
 };
 /* Initializes an empty queue that runs at most `share` tasks per owner concurrently (0 means no limit). */
-void kl_os__turns_init(struct kl_os__turns *q, unsigned share);
+void kl_os__fair_queue_init(struct kl_os__fair_queue *q, unsigned share);
 /* Frees the lanes of the queue. Queued tasks are not run. */
-void kl_os__turns_deinit(struct kl_os__turns *q);
+void kl_os__fair_queue_deinit(struct kl_os__fair_queue *q);
 /* Enqueues a task. `fair` is the struct that contains `t`, or NULL if the task has no owner. */
-void kl_os__turns_put(struct kl_os__turns *q, struct kl_task *t, const struct kl_turn *turn);
+void kl_os__fair_queue_put(struct kl_os__fair_queue *q, struct kl_task *t, const struct kl_fair_task *fair);
 /* Dequeues the next task of an owner that is below its concurrency limit, or returns NULL. When the task has finished,
  * pass *ret_lane to kl_os__fair_queue_done. */
-struct kl_task *kl_os__turns_take(struct kl_os__turns *q, struct kl_os__line **ret_line);
+struct kl_task *kl_os__fair_queue_take(struct kl_os__fair_queue *q, struct kl_os__lane **ret_lane);
 /* Dequeues a task that is first in its lane and past its deadline, ignoring the concurrency limit. Returns NULL if
  * there is none. */
-struct kl_task *kl_os__turns_take_late(struct kl_os__turns *q, int64_t now_ns, struct kl_os__line **ret_line);
+struct kl_task *kl_os__fair_queue_take_expired(
+    struct kl_os__fair_queue *q, int64_t now_ns, struct kl_os__lane **ret_lane);
 /* Records that a task that was dequeued from this lane has finished. */
-static inline void kl_os__turns_end(struct kl_os__line *l) { l->running--; }
+static inline void kl_os__fair_queue_done(struct kl_os__lane *l) { l->running--; }
 
 #endif

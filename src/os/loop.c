@@ -96,7 +96,7 @@ void kl_loop_post_later(struct kl_loop *l, struct kl_delayed *d, int64_t delay_m
     }
 }
 
-void kl_loop_take_back(struct kl_loop *l, struct kl_delayed *d) {
+void kl_loop_cancel(struct kl_loop *l, struct kl_delayed *d) {
     struct kl_task **at = &l->delayed;
     while (*at && *at != &d->task) {
         at = &(*at)->next;

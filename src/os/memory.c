@@ -12,7 +12,7 @@
 
 #define LARGE_BYTES (2 << 20) /* mmap threshold; larger than arena chunks, which are reused constantly */
 #define TOP_BYTES (16 << 20)  /* free space at the top of a heap above which the heap is trimmed */
-#define LOOK_S 10
+#define CHECK_INTERVAL_S 10
 #define GROWN_BYTES ((uint64_t)32 << 20) /* growth since the last trim that justifies the few milliseconds of another */
 
 struct kl_memory_trimmer {
@@ -44,7 +44,7 @@ static void *trimmer_main(void *arg) {
     uint64_t least = kl_process_rss_bytes();
     kl_thread_name("memory");
     KL_ASSERT(clock_gettime(CLOCK_MONOTONIC, &at) == 0);
-    at.tv_sec += LOOK_S;
+    at.tv_sec += CHECK_INTERVAL_S;
     pthread_mutex_lock(&t->lock);
     while (wait_until(t, &at)) {
         uint64_t now = kl_process_rss_bytes();
@@ -53,7 +53,7 @@ static void *trimmer_main(void *arg) {
             least = kl_process_rss_bytes();
         }
         least = KL_MIN(least, now);
-        at.tv_sec += LOOK_S;
+        at.tv_sec += CHECK_INTERVAL_S;
     }
     pthread_mutex_unlock(&t->lock);
     return NULL;

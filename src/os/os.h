@@ -59,7 +59,7 @@ struct kl_pool_options {
     unsigned spare;   /* number of extra threads that are used while tasks block or run for long */
     /* Maximum number of tasks of one owner that run concurrently, or 0 for no limit. See kl_pool_post_fair. */
     unsigned share;
-    int lowered;     /* nice levels by which to lower the threads' priority; see kl_thread_lower_priority */
+    int nice;        /* nice levels by which to lower the threads' priority; see kl_thread_lower_priority */
     bool background; /* run the threads only when the CPU is otherwise idle */
     size_t capacity; /* maximum number of queued tasks */
     void *(*thread_init)(unsigned index, void *ctx); /* optional; creates and returns the per-thread state */
@@ -75,15 +75,15 @@ enum kl_rc kl_pool_post(struct kl_pool *p, struct kl_task *t) KL_MUST_CHECK;
 void kl_pool_post_always(struct kl_pool *p, struct kl_task *t);
 /* A task that has an owner. Owners are served round-robin, regardless of how many tasks each has queued. A task that is
  * past its deadline runs soon even if others are waiting, so it must check the deadline first and return quickly. */
-struct kl_turn {
+struct kl_fair_task {
     struct kl_task task;
     uint64_t owner;      /* hash that identifies the owner */
     int64_t deadline_ns; /* deadline on the kl_clock_mono_ns clock, or 0 for none */
 };
 /* Queues a task with fair scheduling among owners. Fails in the same cases as kl_pool_post. */
-enum kl_rc kl_pool_post_turn(struct kl_pool *p, struct kl_turn *t) KL_MUST_CHECK;
+enum kl_rc kl_pool_post_fair(struct kl_pool *p, struct kl_fair_task *t) KL_MUST_CHECK;
 /* Queues a task with fair scheduling among owners. Like kl_pool_post_always, it never fails. */
-void kl_pool_post_turn_always(struct kl_pool *p, struct kl_turn *t);
+void kl_pool_post_fair_always(struct kl_pool *p, struct kl_fair_task *t);
 size_t kl_pool_queued(struct kl_pool *p); /* Returns the number of tasks that no thread has started yet. */
 /* Returns the state that thread_init created for the calling pool thread. */
 void *kl_pool_thread_state(void);
@@ -121,7 +121,7 @@ struct kl_delayed {
  * loop's thread. */
 void kl_loop_post_later(struct kl_loop *l, struct kl_delayed *d, int64_t delay_ms);
 /* Cancels a delayed task. Has no effect if the task has already run or was never posted. */
-void kl_loop_take_back(struct kl_loop *l, struct kl_delayed *d);
+void kl_loop_cancel(struct kl_loop *l, struct kl_delayed *d);
 /* Runs the loop on a new thread. Returns KL_E_NOMEM if the thread cannot be started. */
 enum kl_rc kl_loop_start(struct kl_loop *l);
 void kl_loop_run_here(struct kl_loop *l); /* Runs the loop on the calling thread until it is stopped. */
@@ -140,9 +140,9 @@ enum kl_rc kl_file_read(const char *path, size_t max_bytes, struct kl_buf *out, 
  * directory. After a crash, the file has either the complete old or the complete new contents. */
 enum kl_rc kl_file_write_atomic(const char *path, struct kl_slice content, unsigned mode, struct kl_err *err);
 /* Syncs the parent directory of `path`, so that a newly created file survives a crash. */
-enum kl_rc kl_file_sync_name(const char *path, struct kl_err *err);
+enum kl_rc kl_file_sync_parent(const char *path, struct kl_err *err);
 /* Creates a directory and any missing parents. Succeeds if it already exists. */
-enum kl_rc kl_dir_make(const char *path, unsigned mode, struct kl_err *err);
+enum kl_rc kl_dir_create(const char *path, unsigned mode, struct kl_err *err);
 /* Removes a directory recursively. Intended for tests and temporary directories. */
 enum kl_rc kl_dir_remove(const char *path);
 /* Returns true if the path exists. A symbolic link counts even if its target is missing. */
@@ -181,12 +181,12 @@ int kl_thread_start(pthread_t *ret_thread, void *(*main)(void *), void *arg);
 /* Sets the stack size for threads that run statements and are started later. A stack uses physical memory only as
  * needed, but counts in full toward limits on allocations (RLIMIT_DATA, vm.overcommit_memory=2), so other threads keep
  * the system's default size. */
-void kl_thread_stacks(size_t bytes);
+void kl_thread_set_stack_size(size_t bytes);
 /* Sets the name of the calling thread, truncated to 15 bytes. */
 void kl_thread_name(const char *name);
 /* Lowers the CPU priority of the calling thread and of the threads that it starts later. If CPUs are contended, 1 level
  * gives it a fifth less time than the other threads of the process, and 19 levels give it almost none. */
-void kl_thread_lower(int levels);
+void kl_thread_lower_priority(int levels);
 /* Returns the number of CPUs that the calling thread may run on, at least 1. */
 unsigned kl_cpu_count(void);
 
@@ -199,13 +199,13 @@ struct kl_memory_trimmer *kl_memory_trimmer_new(void);
 void kl_memory_trimmer_free(struct kl_memory_trimmer *t); /* Stops the trimmer thread and frees it. Accepts NULL. */
 
 /* ---- resource usage of this process, for monitoring; unknown values are 0; any thread ---- */
-struct kl_process_figures {
+struct kl_process_stats {
     uint64_t rss_bytes, virtual_bytes, machine_bytes, machine_used_bytes;
     uint64_t code_bytes;     /* the part of rss_bytes that maps executables, libraries and other files */
     uint64_t threads, files; /* number of threads and of open file descriptors */
 };
 /* Reads the memory usage of the process and the machine, and the numbers of threads and open files. */
-void kl_process_figures(struct kl_process_figures *ret);
+void kl_process_stats(struct kl_process_stats *ret);
 /* The number of open file descriptors of each kind. */
 struct kl_process_files {
     uint64_t regular, directories, unix_sockets, ipv4_sockets, ipv6_sockets, others;
@@ -219,7 +219,7 @@ uint64_t kl_process_file_limit(void); /* Returns the maximum number of open file
 /* Returns true if a descriptor that was just opened for a client is in the range reserved for the server's own data.
  * That range is the upper half of the limit, but at most 1,024 descriptors. The reserve exists because RocksDB stops
  * writing after it has failed to open a file. */
-bool kl_process_needs_file(int fd);
+bool kl_process_fd_is_reserved(int fd);
 /* Returns the memory limit of the process in bytes, or 0 if it is unknown. This is the smallest of the machine's
  * memory, the cgroup limits, RLIMIT_DATA and RLIMIT_AS. */
 uint64_t kl_process_memory_limit(void);

@@ -25,22 +25,22 @@
 #include <time.h>
 #include <unistd.h>
 
-#define LOOK_NS 5000000
-#define LOOKS_IDLE 50 /* number of idle checks after which the monitor sleeps until it is woken */
+#define CHECK_INTERVAL_NS 5000000
+#define IDLE_CHECKS 50 /* number of idle checks after which the monitor sleeps until it is woken */
 #define SLICE_NS 10000000
 #define LONG_NS 100000000 /* CPU time after which a task's thread gets a lower priority */
-#define LONG_LOWERED 5
+#define LONG_NICE 5
 
 struct worker {
     struct kl_pool *pool;
     unsigned index;
     pthread_t thread;
     void *stack;
-    pthread_cond_t called;
+    pthread_cond_t wakeup;
     pid_t id;     /* kernel thread ID; this and the following fields are protected by pool->lock */
     bool idle;    /* the worker is waiting and has not been signaled */
     bool running; /* the worker is running a task, which started at since_ns */
-    bool has_turn;
+    bool has_slot;
     bool lowered;                        /* the thread's priority was lowered, so it exits after its task */
     enum { ABSENT, ALIVE, ENDED } state; /* ENDED: the thread has exited but has not been joined */
     int64_t since_ns;
@@ -51,13 +51,13 @@ struct kl_pool {
     struct kl_pool_options options; /* constant */
     char name[11];                  /* constant */
     pthread_mutex_t lock;           /* protects the following fields */
-    struct kl_os__turns tasks;
+    struct kl_os__fair_queue tasks;
     struct worker *workers; /* array of max_threads() workers */
-    unsigned started, busy, turns;
+    unsigned started, busy, slots_used;
     bool closed;
-    pthread_t keeper;
-    pthread_cond_t wanted; /* wakes the monitor */
-    bool has_keeper, sleeping;
+    pthread_t monitor;
+    pthread_cond_t monitor_wakeup; /* wakes the monitor */
+    bool has_monitor, sleeping;
 };
 
 static _Thread_local void *thread_state;
@@ -66,7 +66,7 @@ static _Thread_local unsigned thread_waits; /* nesting depth of kl_pool_wait_beg
 
 /* ---- scheduling (the caller holds the lock) ---- */
 
-static unsigned most_threads(const struct kl_pool_options *o) { return o->threads + (o->spare ? o->spare + 1 : 0); }
+static unsigned max_threads(const struct kl_pool_options *o) { return o->threads + (o->spare ? o->spare + 1 : 0); }
 
 static int64_t now_ns(void) { /* uses the system clock, because timed waits are based on it */
     struct timespec ts;
@@ -74,96 +74,96 @@ static int64_t now_ns(void) { /* uses the system clock, because timed waits are 
     return ts.tv_sec * 1000000000LL + ts.tv_nsec;
 }
 
-static void take_turn(struct worker *w) {
-    w->has_turn = true;
+static void acquire_slot(struct worker *w) {
+    w->has_slot = true;
     w->since_ns = now_ns();
-    w->pool->turns++;
+    w->pool->slots_used++;
 }
 
-static void leave_turn(struct worker *w) {
-    w->pool->turns -= w->has_turn;
-    w->has_turn = false;
+static void release_slot(struct worker *w) {
+    w->pool->slots_used -= w->has_slot;
+    w->has_slot = false;
 }
 
-static struct kl_task *next_task(struct worker *w, struct kl_os__line **ret_line) {
+static struct kl_task *next_task(struct worker *w, struct kl_os__lane **ret_lane) {
     struct kl_pool *p = w->pool;
     const struct kl_pool_options *o = &p->options;
     struct kl_task *t = NULL;
-    if (p->tasks.count > 0 && p->turns < o->threads && p->busy < o->threads + o->spare) {
-        t = kl_os__turns_take(&p->tasks, ret_line);
+    if (p->tasks.count > 0 && p->slots_used < o->threads && p->busy < o->threads + o->spare) {
+        t = kl_os__fair_queue_take(&p->tasks, ret_lane);
     }
     if (t) {
-        take_turn(w);
+        acquire_slot(w);
     } else if (p->tasks.count > 0 && o->spare > 0) {
-        t = kl_os__turns_take_late(&p->tasks, kl_clock_mono_ns(), ret_line);
+        t = kl_os__fair_queue_take_expired(&p->tasks, kl_clock_mono_ns(), ret_lane);
     }
     return t;
 }
 
-static void wake_keeper(struct kl_pool *p) {
+static void wake_monitor(struct kl_pool *p) {
     if (p->sleeping) {
         p->sleeping = false;
-        pthread_cond_signal(&p->wanted);
+        pthread_cond_signal(&p->monitor_wakeup);
     }
 }
 
 /* Wakes the first idle worker to look for a task. Returns false if no worker is idle. */
-static bool call_another(struct kl_pool *p) {
+static bool wake_worker(struct kl_pool *p) {
     for (unsigned i = 0; i < p->started; i++) {
         if (p->workers[i].idle) {
             p->workers[i].idle = false;
-            pthread_cond_signal(&p->workers[i].called);
+            pthread_cond_signal(&p->workers[i].wakeup);
             return true;
         }
     }
     return false;
 }
 
-static void call_all(struct kl_pool *p) {
-    while (call_another(p)) {
+static void wake_all_workers(struct kl_pool *p) {
+    while (wake_worker(p)) {
     }
 }
 
 /* ---- worker threads ---- */
 
 /* Runs a task with the lock released, and then releases the worker's slot. The caller holds the lock. */
-static void run_task(struct worker *w, struct kl_task *t, struct kl_os__line *line) {
+static void run_task(struct worker *w, struct kl_task *t, struct kl_os__lane *lane) {
     struct kl_pool *p = w->pool;
     p->busy++;
     w->running = true;
     w->since_ns = now_ns();
     w->cpu_ns = 0;
-    wake_keeper(p);
-    if (p->tasks.count > 0 && p->turns < p->options.threads) {
-        call_another(p);
+    wake_monitor(p);
+    if (p->tasks.count > 0 && p->slots_used < p->options.threads) {
+        wake_worker(p);
     }
     pthread_mutex_unlock(&p->lock);
     t->run(t);
     pthread_mutex_lock(&p->lock);
     p->busy--;
     w->running = false;
-    leave_turn(w);
-    kl_os__turns_end(line);
+    release_slot(w);
+    kl_os__fair_queue_done(lane);
 }
 
 /* Runs tasks until the pool is closed and empty, or until this thread's priority has been lowered. */
 static void work(struct worker *w) {
     struct kl_pool *p = w->pool;
-    struct kl_os__line *line;
+    struct kl_os__lane *lane;
     pthread_mutex_lock(&p->lock);
     w->id = kl_os__thread_id();
     while (!w->lowered && (!p->closed || p->tasks.count > 0)) {
-        struct kl_task *t = next_task(w, &line);
+        struct kl_task *t = next_task(w, &lane);
         if (t) {
-            run_task(w, t, line);
+            run_task(w, t, lane);
         } else {
             w->idle = true;
-            pthread_cond_wait(&w->called, &p->lock);
+            pthread_cond_wait(&w->wakeup, &p->lock);
             w->idle = false;
         }
     }
     if (p->closed) {
-        call_all(p); /* let the idle workers exit too */
+        wake_all_workers(p); /* let the idle workers exit too */
     }
     pthread_mutex_unlock(&p->lock);
 }
@@ -176,7 +176,7 @@ static void *worker_main(void *arg) {
     char name[32];
     snprintf(name, sizeof name, "%s-%u", p->name, w->index);
     kl_thread_name(name);
-    kl_thread_lower(o->lowered);
+    kl_thread_lower_priority(o->nice);
     if (o->background) { /* on failure, the thread merely uses more CPU than intended */
         (void)sched_setscheduler(0, SCHED_IDLE, &(struct sched_param){0});
     }
@@ -191,7 +191,7 @@ static void *worker_main(void *arg) {
     }
     pthread_mutex_lock(&p->lock);
     w->state = ENDED;
-    wake_keeper(p); /* the monitor may have gone to sleep while the thread's state was destroyed */
+    wake_monitor(p); /* the monitor may have gone to sleep while the thread's state was destroyed */
     pthread_mutex_unlock(&p->lock);
     return NULL;
 }
@@ -223,18 +223,18 @@ static int64_t cpu_ns(const struct worker *w) {
 }
 
 /* Lowers a worker's priority if its task has used more than LONG_NS of CPU time. The caller holds the lock. */
-static void lower_long(struct worker *w) {
+static void lower_if_long_running(struct worker *w) {
     int64_t now = cpu_ns(w);
     if (w->cpu_ns == 0) {
         w->cpu_ns = now;
     } else if (now - w->cpu_ns > LONG_NS) {
-        w->lowered = kl_os__thread_lower(w->id, LONG_LOWERED);
+        w->lowered = kl_os__thread_lower_priority(w->id, LONG_NICE);
     }
 }
 
 /* Checks one worker: replaces an exited thread, lowers the priority of a long task, and ends an expired time slice. The
  * caller holds the lock. */
-static void look_at(struct worker *w, int64_t now) {
+static void check_worker(struct worker *w, int64_t now) {
     struct kl_pool *p = w->pool;
     if (w->state == ENDED) {
         /* does not block for long, because setting ENDED is the thread's last step */
@@ -245,42 +245,42 @@ static void look_at(struct worker *w, int64_t now) {
         start_worker(w); /* on failure, the next check tries again */
     }
     if (w->running && !w->lowered) {
-        lower_long(w);
+        lower_if_long_running(w);
     }
-    if (w->has_turn && p->tasks.count > 0 && now - w->since_ns > SLICE_NS) {
-        leave_turn(w);
+    if (w->has_slot && p->tasks.count > 0 && now - w->since_ns > SLICE_NS) {
+        release_slot(w);
     }
 }
 
 /* Checks all workers, and wakes or starts one if tasks are waiting. The caller holds the lock. */
-static void look_at_all(struct kl_pool *p) {
+static void check_workers(struct kl_pool *p) {
     int64_t now = now_ns();
     for (unsigned i = 0; i < p->started; i++) {
-        look_at(&p->workers[i], now);
+        check_worker(&p->workers[i], now);
     }
-    if (p->tasks.count > 0 && !call_another(p) && p->started > 0 && p->started < most_threads(&p->options)) {
+    if (p->tasks.count > 0 && !wake_worker(p) && p->started > 0 && p->started < max_threads(&p->options)) {
         add_worker(p);
     }
 }
 
 /* Runs the monitor thread until the pool is closed and has finished all tasks. */
-static void *keeper_main(void *arg) {
+static void *monitor_main(void *arg) {
     struct kl_pool *p = arg;
-    int looks = 0;
+    int checks_left = 0;
     kl_thread_name(p->name);
     pthread_mutex_lock(&p->lock);
     while (!p->closed || p->tasks.count > 0 || p->busy > 0) {
-        looks = p->busy > 0 || p->tasks.count > 0 ? LOOKS_IDLE : looks - 1;
-        if (looks > 0) {
-            int64_t at = now_ns() + LOOK_NS;
+        checks_left = p->busy > 0 || p->tasks.count > 0 ? IDLE_CHECKS : checks_left - 1;
+        if (checks_left > 0) {
+            int64_t at = now_ns() + CHECK_INTERVAL_NS;
             struct timespec until = {.tv_sec = at / 1000000000, .tv_nsec = at % 1000000000};
-            pthread_cond_timedwait(&p->wanted, &p->lock, &until);
+            pthread_cond_timedwait(&p->monitor_wakeup, &p->lock, &until);
         } else {
             p->sleeping = true;
-            pthread_cond_wait(&p->wanted, &p->lock);
+            pthread_cond_wait(&p->monitor_wakeup, &p->lock);
             p->sleeping = false;
         }
-        look_at_all(p);
+        check_workers(p);
     }
     pthread_mutex_unlock(&p->lock);
     return NULL;
@@ -294,28 +294,28 @@ struct kl_pool *kl_pool_new(const struct kl_pool_options *options) {
     p->options = *options;
     snprintf(p->name, sizeof p->name, "%s", options->name);
     p->options.name = p->name;
-    p->workers = kl_xcalloc(most_threads(options), sizeof *p->workers);
-    kl_os__turns_init(&p->tasks, options->share);
+    p->workers = kl_xcalloc(max_threads(options), sizeof *p->workers);
+    kl_os__fair_queue_init(&p->tasks, options->share);
     KL_ASSERT(pthread_mutex_init(&p->lock, NULL) == 0);
     pthread_condattr_t attr;
     KL_ASSERT(pthread_condattr_init(&attr) == 0);
     KL_ASSERT(pthread_condattr_setclock(&attr, CLOCK_MONOTONIC) == 0);
-    KL_ASSERT(pthread_cond_init(&p->wanted, &attr) == 0);
+    KL_ASSERT(pthread_cond_init(&p->monitor_wakeup, &attr) == 0);
     pthread_condattr_destroy(&attr);
-    for (unsigned i = 0; i < most_threads(options); i++) {
+    for (unsigned i = 0; i < max_threads(options); i++) {
         p->workers[i] = (struct worker){.pool = p, .index = i};
-        KL_ASSERT(pthread_cond_init(&p->workers[i].called, NULL) == 0);
+        KL_ASSERT(pthread_cond_init(&p->workers[i].wakeup, NULL) == 0);
     }
     /* If the monitor cannot be started, the pool works without spare threads. */
-    p->has_keeper = options->spare > 0 && kl_os__thread_start(&p->keeper, keeper_main, p) == 0;
+    p->has_monitor = options->spare > 0 && kl_os__thread_start(&p->monitor, monitor_main, p) == 0;
     return p;
 }
 
 static void join_worker(struct worker *w) {
     pthread_mutex_lock(&w->pool->lock);
-    bool there = w->state != ABSENT;
+    bool exists = w->state != ABSENT;
     pthread_mutex_unlock(&w->pool->lock);
-    if (there) {
+    if (exists) {
         kl_os__thread_join(w->thread, w->stack);
         w->state = ABSENT;
     }
@@ -327,14 +327,14 @@ void kl_pool_stop(struct kl_pool *p) {
     }
     pthread_mutex_lock(&p->lock);
     p->closed = true;
-    call_all(p);
-    pthread_cond_signal(&p->wanted);
+    wake_all_workers(p);
+    pthread_cond_signal(&p->monitor_wakeup);
     pthread_mutex_unlock(&p->lock);
-    if (p->has_keeper) {
-        KL_ASSERT(pthread_join(p->keeper, NULL) == 0);
-        p->has_keeper = false;
+    if (p->has_monitor) {
+        KL_ASSERT(pthread_join(p->monitor, NULL) == 0);
+        p->has_monitor = false;
     }
-    for (unsigned i = 0; i < most_threads(&p->options); i++) { /* no more workers are started at this point */
+    for (unsigned i = 0; i < max_threads(&p->options); i++) { /* no more workers are started at this point */
         join_worker(&p->workers[i]);
     }
 }
@@ -344,11 +344,11 @@ void kl_pool_free(struct kl_pool *p) {
         return;
     }
     kl_pool_stop(p);
-    kl_os__turns_deinit(&p->tasks);
-    for (unsigned i = 0; i < most_threads(&p->options); i++) {
-        pthread_cond_destroy(&p->workers[i].called);
+    kl_os__fair_queue_deinit(&p->tasks);
+    for (unsigned i = 0; i < max_threads(&p->options); i++) {
+        pthread_cond_destroy(&p->workers[i].wakeup);
     }
-    pthread_cond_destroy(&p->wanted);
+    pthread_cond_destroy(&p->monitor_wakeup);
     pthread_mutex_destroy(&p->lock);
     free(p->workers);
     free(p);
@@ -357,7 +357,7 @@ void kl_pool_free(struct kl_pool *p) {
 /* ---- posting ---- */
 
 /* Starts the workers if there are none yet. Returns true if at least one exists. The caller holds the lock. */
-static bool has_threads(struct kl_pool *p) {
+static bool ensure_threads(struct kl_pool *p) {
     if (p->started == 0) {
         while (p->started < p->options.threads && add_worker(p)) {
         }
@@ -368,37 +368,38 @@ static bool has_threads(struct kl_pool *p) {
 /* Wakes a worker for a new task. If no slot is free, the monitor's next check handles the task. If no worker is idle,
  * one may be about to exit or may have failed to restart, so this wakes the monitor, which may be asleep. The caller
  * holds the lock. */
-static void call_for(struct kl_pool *p) {
-    if (p->turns < p->options.threads && !call_another(p)) {
-        wake_keeper(p);
+static void wake_for_task(struct kl_pool *p) {
+    if (p->slots_used < p->options.threads && !wake_worker(p)) {
+        wake_monitor(p);
     }
 }
 
-static enum kl_rc post(struct kl_pool *p, struct kl_task *t, const struct kl_turn *turn) {
+static enum kl_rc post(struct kl_pool *p, struct kl_task *t, const struct kl_fair_task *fair) {
     enum kl_rc rc = KL_OK;
     pthread_mutex_lock(&p->lock);
     if (p->closed) {
         rc = KL_E_SHUTTING_DOWN;
-    } else if (p->tasks.count >= p->options.capacity || !has_threads(p)) {
+    } else if (p->tasks.count >= p->options.capacity || !ensure_threads(p)) {
         rc = KL_E_OVERLOADED;
     } else {
-        kl_os__turns_put(&p->tasks, t, turn);
-        call_for(p);
+        kl_os__fair_queue_put(&p->tasks, t, fair);
+        wake_for_task(p);
     }
     pthread_mutex_unlock(&p->lock);
     return rc;
 }
 
 /* Queues a task regardless of the capacity. A task that is posted after the workers have exited never runs. */
-static void post_always(struct kl_pool *p, struct kl_task *t, const struct kl_turn *turn) {
+static void post_always(struct kl_pool *p, struct kl_task *t, const struct kl_fair_task *fair) {
     pthread_mutex_lock(&p->lock);
-    while (!p->closed && !has_threads(p)) { /* retry until a thread can be started, because the task must not be lost */
+    while (
+        !p->closed && !ensure_threads(p)) { /* retry until a thread can be started, because the task must not be lost */
         pthread_mutex_unlock(&p->lock);
         usleep(10000);
         pthread_mutex_lock(&p->lock);
     }
-    kl_os__turns_put(&p->tasks, t, turn);
-    call_for(p);
+    kl_os__fair_queue_put(&p->tasks, t, fair);
+    wake_for_task(p);
     pthread_mutex_unlock(&p->lock);
 }
 
@@ -406,9 +407,9 @@ enum kl_rc kl_pool_post(struct kl_pool *p, struct kl_task *t) { return post(p, t
 
 void kl_pool_post_always(struct kl_pool *p, struct kl_task *t) { post_always(p, t, NULL); }
 
-enum kl_rc kl_pool_post_turn(struct kl_pool *p, struct kl_turn *t) { return post(p, &t->task, t); }
+enum kl_rc kl_pool_post_fair(struct kl_pool *p, struct kl_fair_task *t) { return post(p, &t->task, t); }
 
-void kl_pool_post_turn_always(struct kl_pool *p, struct kl_turn *t) { post_always(p, &t->task, t); }
+void kl_pool_post_fair_always(struct kl_pool *p, struct kl_fair_task *t) { post_always(p, &t->task, t); }
 
 size_t kl_pool_queued(struct kl_pool *p) {
     pthread_mutex_lock(&p->lock);
@@ -423,9 +424,9 @@ void kl_pool_wait_begin(void) {
     struct worker *w = thread_worker;
     if (w && w->pool->options.spare > 0 && thread_waits++ == 0) {
         pthread_mutex_lock(&w->pool->lock);
-        leave_turn(w);
+        release_slot(w);
         if (w->pool->tasks.count > 0) {
-            call_another(w->pool); /* if no worker is idle, the monitor starts one */
+            wake_worker(w->pool); /* if no worker is idle, the monitor starts one */
         }
         pthread_mutex_unlock(&w->pool->lock);
     }
@@ -436,7 +437,7 @@ void kl_pool_wait_end(void) {
     struct worker *w = thread_worker;
     if (w && w->pool->options.spare > 0 && --thread_waits == 0) {
         pthread_mutex_lock(&w->pool->lock);
-        take_turn(w);
+        acquire_slot(w);
         pthread_mutex_unlock(&w->pool->lock);
     }
 }

@@ -19,12 +19,12 @@ uint64_t kl_process_file_limit(void) {
 }
 
 /* Relies on the kernel assigning the lowest free descriptor: a high number means that all lower ones are in use. */
-bool kl_process_needs_file(int fd) {
-    uint64_t most = kl_process_file_limit();
-    return fd >= 0 && (uint64_t)fd >= most - KL_MIN(most / 2, (uint64_t)RESERVED_FILES);
+bool kl_process_fd_is_reserved(int fd) {
+    uint64_t limit = kl_process_file_limit();
+    return fd >= 0 && (uint64_t)fd >= limit - KL_MIN(limit / 2, (uint64_t)RESERVED_FILES);
 }
 
-static void read_own_memory(struct kl_process_figures *ret) {
+static void read_own_memory(struct kl_process_stats *ret) {
     unsigned long long total, resident, shared;
     uint64_t page = (uint64_t)sysconf(_SC_PAGESIZE);
     FILE *f = fopen("/proc/self/statm", "re");
@@ -39,12 +39,12 @@ static void read_own_memory(struct kl_process_figures *ret) {
 }
 
 uint64_t kl_process_rss_bytes(void) {
-    struct kl_process_figures p = {0};
+    struct kl_process_stats p = {0};
     read_own_memory(&p);
     return p.rss_bytes;
 }
 
-static void read_machine_memory(struct kl_process_figures *ret) {
+static void read_machine_memory(struct kl_process_stats *ret) {
     struct sysinfo machine;
     if (sysinfo(&machine) == 0) {
         ret->machine_bytes = (uint64_t)machine.totalram * machine.mem_unit;
@@ -94,7 +94,7 @@ static uint64_t own_limit(__rlimit_resource_t which) {
 }
 
 static uint64_t resident_limit(void) {
-    struct kl_process_figures p = {0};
+    struct kl_process_stats p = {0};
     read_machine_memory(&p);
     return KL_MIN(p.machine_bytes, group_limit());
 }
@@ -108,7 +108,7 @@ static bool leaves_reserve(uint64_t used, uint64_t bytes, uint64_t limit) {
 }
 
 bool kl_process_may_grow(uint64_t bytes) {
-    static _Atomic uint64_t most_resident; /* cached, because computing it reads several files */
+    static _Atomic uint64_t max_resident; /* cached, because computing it reads several files */
     unsigned long long total, resident, shared, data;
     uint64_t page = (uint64_t)sysconf(_SC_PAGESIZE);
     FILE *f = fopen("/proc/self/statm", "re");
@@ -116,11 +116,11 @@ bool kl_process_may_grow(uint64_t bytes) {
     if (f != NULL) {
         fclose(f);
     }
-    if (most_resident == 0) {
-        most_resident = resident_limit();
+    if (max_resident == 0) {
+        max_resident = resident_limit();
     }
     return !known ||
-           (leaves_reserve((resident - shared) * page, bytes, most_resident) &&
+           (leaves_reserve((resident - shared) * page, bytes, max_resident) &&
                leaves_reserve(data * page - KL_MIN(data * page, kl_os__stack_bytes()), bytes, own_limit(RLIMIT_DATA)) &&
                leaves_reserve(total * page, bytes, own_limit(RLIMIT_AS)));
 }
@@ -150,8 +150,8 @@ static uint64_t count_files(void) {
     return n > 0 ? n - 1 : 0;
 }
 
-void kl_process_figures(struct kl_process_figures *ret) {
-    *ret = (struct kl_process_figures){.files = count_files(), .threads = count_entries("/proc/self/task")};
+void kl_process_stats(struct kl_process_stats *ret) {
+    *ret = (struct kl_process_stats){.files = count_files(), .threads = count_entries("/proc/self/task")};
     read_own_memory(ret);
     read_machine_memory(ret);
 }

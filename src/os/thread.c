@@ -33,7 +33,7 @@ int kl_os__thread_start(pthread_t *ret_thread, void *(*main)(void *), void *arg)
     return start(ret_thread, NULL, main, arg);
 }
 
-void kl_thread_stacks(size_t bytes) { stack_bytes = bytes; }
+void kl_thread_set_stack_size(size_t bytes) { stack_bytes = bytes; }
 
 int kl_thread_start(pthread_t *ret_thread, void *(*main)(void *), void *arg) {
     pthread_attr_t attr;
@@ -104,12 +104,12 @@ void kl_thread_name(const char *name) {
 
 pid_t kl_os__thread_id(void) { return gettid(); }
 
-bool kl_os__thread_lower(pid_t id, int levels) { /* on Linux, the nice value is per thread */
+bool kl_os__thread_lower_priority(pid_t id, int levels) { /* on Linux, the nice value is per thread */
     return setpriority(PRIO_PROCESS, (id_t)id, getpriority(PRIO_PROCESS, (id_t)id) + levels) == 0;
 }
 
-void kl_thread_lower(int levels) {
-    (void)kl_os__thread_lower(0, levels); /* on failure, the thread merely uses more CPU than intended */
+void kl_thread_lower_priority(int levels) {
+    (void)kl_os__thread_lower_priority(0, levels); /* on failure, the thread merely uses more CPU than intended */
 }
 
 unsigned kl_cpu_count(void) {

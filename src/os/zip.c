@@ -109,7 +109,7 @@ void kl_zip_free(struct kl_zip *z) {
 static bool is_big(const struct kl_zip *z, const struct entry *e) { return e->size >= z->big || e->packed >= z->big; }
 
 /* Appends the fields that the local and central headers share, from the required version to the name length. */
-static void put_facts(const struct kl_zip *z, const struct entry *e, struct kl_buf *b) {
+static void put_common_fields(const struct kl_zip *z, const struct entry *e, struct kl_buf *b) {
     bool big = is_big(z, e);
     kl_buf_le16(b, big ? 45 : 20);
     kl_buf_le16(b, 0x0800); /* flag: names are in UTF-8 */
@@ -127,7 +127,7 @@ static enum kl_rc put_local(struct kl_zip *z, const struct entry *e, struct kl_e
     struct kl_buf b = {0};
     bool big = is_big(z, e);
     kl_buf_le32(&b, 0x04034b50);
-    put_facts(z, e, &b);
+    put_common_fields(z, e, &b);
     kl_buf_le16(&b, EXTRA_BYTES);
     kl_buf_puts(&b, e->name);
     kl_buf_le16(&b, big ? EXTRA_ZIP64 : EXTRA_PADDING);
@@ -146,7 +146,7 @@ static void put_central(const struct kl_zip *z, const struct entry *e, struct kl
     size_t extra = (big ? 16 : 0) + (far ? 8 : 0);
     kl_buf_le32(b, 0x02014b50);
     kl_buf_le16(b, 3 << 8 | 45); /* "version made by": Unix, specification 4.5 */
-    put_facts(z, e, b);
+    put_common_fields(z, e, b);
     kl_buf_le16(b, (uint16_t)(extra ? extra + 4 : 0));
     kl_buf_le16(b, 0);
     kl_buf_le16(b, 0);
@@ -214,7 +214,7 @@ enum kl_rc kl_zip_begin(struct kl_zip *z, const char *name, bool deflate, struct
 
 /* Compresses the pending input and writes the output to the file. With Z_FINISH, also flushes everything that zlib has
  * buffered. */
-static enum kl_rc pump(struct kl_zip *z, int flush, struct kl_err *err) {
+static enum kl_rc deflate_pending(struct kl_zip *z, int flush, struct kl_err *err) {
     do {
         z->deflate.next_out = z->out;
         z->deflate.avail_out = CHUNK;
@@ -234,7 +234,7 @@ enum kl_rc kl_zip_write(struct kl_zip *z, struct kl_slice bytes, struct kl_err *
         if (e->deflate) {
             z->deflate.next_in = (Bytef *)bytes.ptr;
             z->deflate.avail_in = (uInt)n;
-            KL_TRY(pump(z, Z_NO_FLUSH, err));
+            KL_TRY(deflate_pending(z, Z_NO_FLUSH, err));
         } else {
             KL_TRY(put(z, bytes.ptr, n, err));
         }
@@ -248,7 +248,7 @@ enum kl_rc kl_zip_end(struct kl_zip *z, struct kl_err *err) {
     struct entry *e = &z->entries[z->n - 1];
     enum kl_rc rc = KL_OK;
     if (e->deflate) {
-        rc = pump(z, Z_FINISH, err);
+        rc = deflate_pending(z, Z_FINISH, err);
         deflateEnd(&z->deflate);
     }
     z->open = false;

@@ -17,7 +17,7 @@
 #define KL_ADVISORY_LEASE_MS 5000
 /* How long the table retains the locks of a connection that sends no claims: the lease, plus the time for which a
  * deposed leader may still believe that it is the leader. */
-#define KL_ADVISORY_KEPT_MS 7000
+#define KL_ADVISORY_RETAIN_MS 7000
 
 /* Identifies a lock and its mode. All members are bytes, so the struct can be compared with memcmp and sent between
  * nodes unchanged. */
@@ -28,12 +28,12 @@ struct kl_advisory_lock {
 };
 /* The operation that a claim requests: none (it only reports held locks), acquire without waiting, or acquire and
  * wait. */
-enum kl_advisory_wish { KL_ADVISORY_NOTHING, KL_ADVISORY_TRY, KL_ADVISORY_WAIT };
+enum kl_advisory_action { KL_ADVISORY_NOTHING, KL_ADVISORY_TRY, KL_ADVISORY_WAIT };
 struct kl_advisory_claim {
-    struct kl_slice scope;   /* locks in different scopes never conflict */
-    uint64_t holder, number; /* id of the claiming connection, and a number that increases with each of its claims */
-    struct kl_slice held;    /* all locks that the connection holds, as an unordered array of struct kl_advisory_lock */
-    enum kl_advisory_wish wish;
+    struct kl_slice scope;     /* locks in different scopes never conflict */
+    uint64_t holder, sequence; /* id of the claiming connection, and a number that increases with each of its claims */
+    struct kl_slice held; /* all locks that the connection holds, as an unordered array of struct kl_advisory_lock */
+    enum kl_advisory_action action;
     struct kl_advisory_lock wanted;
 };
 /* Appends the serialized claim to `out`, for sending to the leader. */
@@ -42,13 +42,13 @@ void kl_advisory_claim_encode(const struct kl_advisory_claim *c, struct kl_buf *
 bool kl_advisory_claim_decode(struct kl_slice bytes, struct kl_advisory_claim *ret);
 
 /* The result of a claim. The values are sent between nodes, so add new ones at the end. */
-enum kl_advisory_answer {
-    KL_ADVISORY_UNHEARD, /* the claim was not applied; every other result implies that it was */
-    KL_ADVISORY_LOST,    /* the claim lists a lock that the connection no longer holds */
+enum kl_advisory_result {
+    KL_ADVISORY_NOT_APPLIED, /* the claim was not applied; every other result implies that it was */
+    KL_ADVISORY_LOST,        /* the claim lists a lock that the connection no longer holds */
     KL_ADVISORY_GRANTED,
     KL_ADVISORY_BUSY,
     KL_ADVISORY_DEADLOCK,
-    KL_ADVISORY_EARLY, /* a new leader is still waiting for existing holders to report their locks */
+    KL_ADVISORY_RECOVERING, /* a new leader is still waiting for existing holders to report their locks */
 };
 struct kl_advisory; /* The lock table. All of its functions are thread-safe. */
 /* Creates an empty lock table. The caller frees it with kl_advisory_free. */
@@ -56,7 +56,7 @@ struct kl_advisory *kl_advisory_new(void);
 void kl_advisory_free(struct kl_advisory *t); /* Frees the table and all locks in it. Accepts NULL. */
 /* Applies a claim to the table and returns the result, without waiting for the lock. `led_since_ms` is the time at
  * which this node became the leader, on the same clock as `now_ms`, or 0 if there is no cluster. */
-enum kl_advisory_answer kl_advisory_decide(
+enum kl_advisory_result kl_advisory_apply(
     struct kl_advisory *t, const struct kl_advisory_claim *c, int64_t now_ms, int64_t led_since_ms);
 
 #endif

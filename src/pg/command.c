@@ -8,10 +8,10 @@
 static const struct kl_wire__command commands[] = {
     {"begin", kl_wire__run_begin, .tag = "BEGIN"},
     {"start transaction", kl_wire__run_begin, .tag = "START TRANSACTION"},
-    {"commit", kl_wire__run_commit, .tag = "COMMIT", .ends_failed = true},
-    {"end", kl_wire__run_commit, .tag = "COMMIT", .ends_failed = true},
-    {"rollback", kl_wire__run_rollback, .tag = "ROLLBACK", .ends_failed = true},
-    {"abort", kl_wire__run_rollback, .tag = "ROLLBACK", .ends_failed = true},
+    {"commit", kl_wire__run_commit, .tag = "COMMIT", .allowed_when_failed = true},
+    {"end", kl_wire__run_commit, .tag = "COMMIT", .allowed_when_failed = true},
+    {"rollback", kl_wire__run_rollback, .tag = "ROLLBACK", .allowed_when_failed = true},
+    {"abort", kl_wire__run_rollback, .tag = "ROLLBACK", .allowed_when_failed = true},
     {"savepoint", kl_wire__run_savepoint, .tag = "SAVEPOINT"},
     {"release", kl_wire__run_release, .tag = "RELEASE"},
     {"set session characteristics as transaction", kl_wire__run_set_characteristics, .tag = "SET"},
@@ -40,28 +40,29 @@ static const struct kl_wire__command commands[] = {
 };
 
 const struct kl_wire__command *kl_wire__command_of(struct kl_pg *s, struct kl_slice sql) {
-    struct kl_wire__words first;
-    kl_wire__words_init(&first, s, sql);
+    struct kl_wire__parser first;
+    kl_wire__parser_init(&first, s, sql);
     for (size_t i = 0; i < KL_LEN(commands) && first.tok.kind == KL_TOK_WORD; i++) {
         const struct kl_wire__command *c = &commands[i];
-        struct kl_wire__words w = first;
-        if ((w.tok.text.ptr[0] | 32) == c->words[0] && kl_wire__take(&w, c->words) && (!c->matches || c->matches(&w))) {
+        struct kl_wire__parser w = first;
+        if ((w.tok.text.ptr[0] | 32) == c->words[0] && kl_wire__accept_words(&w, c->words) &&
+            (!c->matches || c->matches(&w))) {
             return c;
         }
     }
     return NULL;
 }
 
-static struct kl_wire__words words_of(struct kl_pg *s, const struct kl_wire__text *text) {
-    struct kl_wire__words w;
-    kl_wire__words_init(&w, s, text->sql);
-    KL_ASSERT(kl_wire__take(&w, text->command->words));
+static struct kl_wire__parser parser_after_keywords(struct kl_pg *s, const struct kl_wire__text *text) {
+    struct kl_wire__parser w;
+    kl_wire__parser_init(&w, s, text->sql);
+    KL_ASSERT(kl_wire__accept_words(&w, text->command->words));
     return w;
 }
 
 enum kl_rc kl_wire__check_failed(struct kl_pg *s, const struct kl_wire__text *text) {
     if (s->transaction.block != KL_WIRE__FAILED || text->sql.len == 0 ||
-        (text->command && text->command->ends_failed)) {
+        (text->command && text->command->allowed_when_failed)) {
         return KL_OK;
     }
     return kl_wire__fail(s, "25P02", "current transaction is aborted, commands ignored until end of transaction block");
@@ -71,18 +72,18 @@ enum kl_rc kl_wire__check_failed(struct kl_pg *s, const struct kl_wire__text *te
  * columns with the command's own. */
 static void describe_own_columns(struct kl_pg *s) {
     struct kl_wire__statement *st = s->statement;
-    struct kl_wire__words w = words_of(s, &st->text);
+    struct kl_wire__parser w = parser_after_keywords(s, &st->text);
     st->description = (struct kl_description){.params = st->description.params, .n_params = st->description.n_params};
     if (s->rc == KL_OK && st->text.command->describe != NULL) {
         s->rc = st->text.command->describe(&w, &st->arena, &st->description);
     }
 }
 
-static void describe_around_query(struct kl_pg *s, struct kl_wire__statement *st) {
-    struct kl_wire__words w = words_of(s, &st->text);
+static void describe_with_inner_query(struct kl_pg *s, struct kl_wire__statement *st) {
+    struct kl_wire__parser w = parser_after_keywords(s, &st->text);
     struct kl_slice query;
     if ((s->rc = st->text.command->query(&w, &st->arena, &query)) == KL_OK) {
-        kl_wire__then(s, describe_own_columns);
+        kl_wire__push_step(s, describe_own_columns);
         kl_wire__describe_inner(s, st, query);
     }
 }
@@ -96,7 +97,7 @@ void kl_wire__describe_any(struct kl_pg *s, struct kl_wire__statement *st) {
         return;
     }
     if (c != NULL && c->query != NULL && kl_sql_count_params(st->text.sql) > 0) {
-        describe_around_query(s, st);
+        describe_with_inner_query(s, st);
         return;
     }
     for (size_t i = 0; i < st->description.n_params; i++) {
@@ -105,7 +106,7 @@ void kl_wire__describe_any(struct kl_pg *s, struct kl_wire__statement *st) {
         t->id = t->id == KL_T_NULL ? KL_T_TEXT : t->id;
     }
     if (c != NULL && c->describe != NULL) {
-        struct kl_wire__words w = words_of(s, &st->text);
+        struct kl_wire__parser w = parser_after_keywords(s, &st->text);
         s->rc = c->describe(&w, &st->arena, &st->description);
     }
 }
@@ -117,7 +118,7 @@ void kl_wire__run(struct kl_pg *s, struct kl_wire__portal *p) {
         kl_wire__exec(s, p);
         return;
     }
-    struct kl_wire__words w = words_of(s, &p->text);
+    struct kl_wire__parser w = parser_after_keywords(s, &p->text);
     kl_wire__current(s);
     snprintf(p->result.tag, KL_PG_TAG_MAX, "%s", c->tag);
     c->run(&w, p);
@@ -150,7 +151,7 @@ void kl_wire__send_rows(struct kl_pg *s) {
         return;
     }
     if (s->request.x.cancelled && from > 0 && from < rows.len) {
-        s->rc = kl_until_fail(KL_E_CANCELLED, kl_wire__err(s));
+        s->rc = kl_deadline_fail(KL_E_CANCELLED, kl_wire__err(s));
         return;
     }
     for (; p->sent < rows.len && s->rows_left > 0 && p->sent - from < KL_WIRE__OUTPUT_BYTES; s->rows_left--) {
@@ -165,9 +166,9 @@ void kl_wire__send_rows(struct kl_pg *s) {
     if (s->rows_left == 0 && s->unsent.len == 0) { /* suspend even if no rows remain, as PostgreSQL does */
         kl_wire__put_empty(s, 's');
     } else if (p->sent < rows.len || s->unsent.len > 0) {
-        kl_wire__then(s, kl_wire__send_rows);
+        kl_wire__push_step(s, kl_wire__send_rows);
     } else if (p == s->live) {
-        kl_wire__then(s, kl_wire__send_rows);
+        kl_wire__push_step(s, kl_wire__send_rows);
         kl_wire__more_rows(s, p);
     } else {
         complete(s, &p->result);

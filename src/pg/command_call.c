@@ -42,22 +42,22 @@ struct calls {
     struct kl_slice query;      /* the generated query that computes all arguments; empty if none is needed */
 };
 
-static bool answers_boolean(const struct function *f) { return f->action == TRY || f->action == UNLOCK; }
+static bool returns_boolean(const struct function *f) { return f->action == TRY || f->action == UNLOCK; }
 
 /* ---- parsing ---- */
 
 /* Consumes the name of a session-level function and its opening parenthesis. Returns NULL, and consumes nothing, if the
  * next tokens are not such a call. */
-static const struct function *take_function(struct kl_wire__words *w) {
+static const struct function *accept_function(struct kl_wire__parser *w) {
     if (w->tok.text.len < 3 || w->tok.text.ptr[2] != '_' || w->tok.kind != KL_TOK_WORD) {
         return NULL;
     }
-    struct kl_wire__words ahead = *w;
-    if (kl_wire__take(&ahead, "pg_catalog")) {
-        kl_wire__take_sign(&ahead, '.');
+    struct kl_wire__parser ahead = *w;
+    if (kl_wire__accept_words(&ahead, "pg_catalog")) {
+        kl_wire__accept_char(&ahead, '.');
     }
     for (const struct function *f = functions; f < functions + KL_LEN(functions); f++) {
-        if (kl_wire__take(&ahead, f->name) && kl_wire__take_sign(&ahead, '(')) {
+        if (kl_wire__accept_words(&ahead, f->name) && kl_wire__accept_char(&ahead, '(')) {
             *w = ahead;
             return f;
         }
@@ -69,15 +69,15 @@ static bool contains(struct kl_slice text, const char *part) {
     return memmem(text.ptr, text.len, part, strlen(part)) != NULL;
 }
 
-static bool is_word(const struct kl_wire__words *w, const char *word) {
+static bool is_word(const struct kl_wire__parser *w, const char *word) {
     return w->tok.kind == KL_TOK_WORD && kl_slice_ieq_str(w->tok.text, word);
 }
 
 /* Returns the statement's leading WITH clause, or an empty slice if it has none. The parser must be positioned after
  * the first keyword, and is left after the main SELECT keyword. */
-static struct kl_slice take_with(struct kl_wire__words *w) {
-    struct kl_wire__words first;
-    kl_wire__words_init(&first, w->s, kl_slice(w->scan.start, (size_t)(w->scan.end - w->scan.start)));
+static struct kl_slice parse_with(struct kl_wire__parser *w) {
+    struct kl_wire__parser first;
+    kl_wire__parser_init(&first, w->s, kl_slice(w->scan.start, (size_t)(w->scan.end - w->scan.start)));
     if (!is_word(&first, "with")) {
         return KL_S("");
     }
@@ -89,21 +89,21 @@ static struct kl_slice take_with(struct kl_wire__words *w) {
     return with;
 }
 
-static size_t count_calls(struct kl_wire__words w) {
+static size_t count_calls(struct kl_wire__parser w) {
     size_t n = 0;
     for (; w.tok.kind != KL_TOK_END; kl_wire__advance(&w)) {
-        n += take_function(&w) != NULL;
+        n += accept_function(&w) != NULL;
     }
     return n;
 }
 
 /* This check runs for every SELECT, so a substring search avoids tokenizing most statements. */
-bool kl_wire__is_call(struct kl_wire__words *w) {
+bool kl_wire__is_call(struct kl_wire__parser *w) {
     struct kl_slice rest = kl_wire__rest(w);
     return (contains(rest, "pg_") || contains(rest, "PG_")) && count_calls(*w) > 0;
 }
 
-static enum kl_rc refuse_form(struct kl_pg *s) {
+static enum kl_rc fail_unsupported_form(struct kl_pg *s) {
     kl_wire__fail(s, "0A000", "advisory lock functions and pg_notify must be top-level items of a select list");
     kl_err_hint(kl_wire__err(s), "Write SELECT pg_try_advisory_lock($1). An argument may be any expression or a "
                                  "subquery, and a FROM clause must return exactly one row.");
@@ -111,10 +111,10 @@ static enum kl_rc refuse_form(struct kl_pg *s) {
 }
 
 /* Parses the arguments of a call, including the closing parenthesis, and checks their number. */
-static enum kl_rc take_arguments(struct kl_wire__words *w, struct call *c) {
-    for (bool more = w->tok.punct != ')'; more; more = kl_wire__take_sign(w, ',')) {
+static enum kl_rc parse_arguments(struct kl_wire__parser *w, struct call *c) {
+    for (bool more = w->tok.punct != ')'; more; more = kl_wire__accept_char(w, ',')) {
         struct kl_slice argument;
-        KL_TRY(kl_wire__take_until(w, ",)", &argument));
+        KL_TRY(kl_wire__parse_until(w, ",)", &argument));
         c->args[KL_MIN(c->n_args, 1u)] = argument;
         c->n_args++;
     }
@@ -134,20 +134,20 @@ static enum kl_rc take_arguments(struct kl_wire__words *w, struct call *c) {
 
 /* Parses the optional cast and alias after a call, and describes its result column. The cast ::text is accepted because
  * clients that cannot read the type void use it. */
-static enum kl_rc take_column(
-    struct kl_wire__words *w, const struct function *f, struct kl_arena *arena, struct kl_sink_col *ret) {
+static enum kl_rc parse_column(
+    struct kl_wire__parser *w, const struct function *f, struct kl_arena *arena, struct kl_sink_col *ret) {
     ret->name = kl_slice_str(f->name);
-    ret->type = kl_pg_type(answers_boolean(f) ? KL_PG_BOOL : KL_PG_VOID);
+    ret->type = kl_pg_type(returns_boolean(f) ? KL_PG_BOOL : KL_PG_VOID);
     if (kl_slice_eq_str(w->tok.text, "::")) {
         kl_wire__advance(w);
-        if (!kl_wire__take(w, "text")) {
-            return refuse_form(w->s);
+        if (!kl_wire__accept_words(w, "text")) {
+            return fail_unsupported_form(w->s);
         }
         ret->type = KL_TYPE(TEXT);
     }
-    bool has_name =
-        kl_wire__take(w, "as") || w->tok.kind == KL_TOK_IDENT || (w->tok.kind == KL_TOK_WORD && !is_word(w, "from"));
-    return has_name ? kl_wire__take_name(w, arena, &ret->name) : KL_OK;
+    bool has_name = kl_wire__accept_words(w, "as") || w->tok.kind == KL_TOK_IDENT ||
+                    (w->tok.kind == KL_TOK_WORD && !is_word(w, "from"));
+    return has_name ? kl_wire__parse_name(w, arena, &ret->name) : KL_OK;
 }
 
 /* Generates the query that computes the arguments of all calls, and stores it in k->query. */
@@ -167,52 +167,52 @@ static enum kl_rc write_query(struct kl_pg *s, struct calls *k, struct kl_arena 
     if (k->with.len + k->from.len > 0) {
         kl_buf_printf(&text, "%s %.*s", n == 0 ? "SELECT 1" : "", KL_FMT(k->from));
     }
-    return text.len > 0 ? kl_wire__keep_text(s, &text, arena, &k->query) : KL_OK;
+    return text.len > 0 ? kl_wire__save_text(s, &text, arena, &k->query) : KL_OK;
 }
 
 /* Parses a SELECT of session-level function calls, and generates the query for their arguments. */
-static enum kl_rc read_calls(struct kl_wire__words *w, struct kl_arena *arena, struct calls *ret) {
-    size_t most = KL_MIN(count_calls(*w), (size_t)CALLS_MAX);
-    *ret = (struct calls){.all = KL_ARENA_ARRAY(arena, struct call, most),
-        .cols = KL_ARENA_ARRAY(arena, struct kl_sink_col, most),
-        .results = KL_ARENA_ARRAY(arena, struct kl_val, most)};
+static enum kl_rc parse_calls(struct kl_wire__parser *w, struct kl_arena *arena, struct calls *ret) {
+    size_t max_calls = KL_MIN(count_calls(*w), (size_t)CALLS_MAX);
+    *ret = (struct calls){.all = KL_ARENA_ARRAY(arena, struct call, max_calls),
+        .cols = KL_ARENA_ARRAY(arena, struct kl_sink_col, max_calls),
+        .results = KL_ARENA_ARRAY(arena, struct kl_val, max_calls)};
     if (ret->all == NULL || ret->cols == NULL || ret->results == NULL) {
         return kl_wire__no_memory(w->s);
     }
-    ret->with = take_with(w);
+    ret->with = parse_with(w);
     ret->from = KL_S("");
-    if (kl_wire__take_sign(w, '*') && !kl_wire__take(w, "from")) {
-        return refuse_form(w->s);
+    if (kl_wire__accept_char(w, '*') && !kl_wire__accept_words(w, "from")) {
+        return fail_unsupported_form(w->s);
     }
     do {
         if (ret->n == CALLS_MAX) {
             return kl_wire__fail(w->s, "54000",
                 "a SELECT can contain at most %d calls of advisory lock functions and pg_notify", CALLS_MAX);
         }
-        const struct function *f = ret->n < most ? take_function(w) : NULL;
+        const struct function *f = ret->n < max_calls ? accept_function(w) : NULL;
         if (f == NULL) {
-            return refuse_form(w->s);
+            return fail_unsupported_form(w->s);
         }
         ret->all[ret->n] = (struct call){.f = f};
-        KL_TRY(take_arguments(w, &ret->all[ret->n]));
-        KL_TRY(take_column(w, f, arena, &ret->cols[ret->n++]));
-    } while (kl_wire__take_sign(w, ','));
+        KL_TRY(parse_arguments(w, &ret->all[ret->n]));
+        KL_TRY(parse_column(w, f, arena, &ret->cols[ret->n++]));
+    } while (kl_wire__accept_char(w, ','));
     if (is_word(w, "from")) {
         ret->from = kl_wire__rest(w);
     }
-    return w->tok.kind == KL_TOK_END || ret->from.len > 0 ? write_query(w->s, ret, arena) : refuse_form(w->s);
+    return w->tok.kind == KL_TOK_END || ret->from.len > 0 ? write_query(w->s, ret, arena) : fail_unsupported_form(w->s);
 }
 
-enum kl_rc kl_wire__query_of_call(struct kl_wire__words *w, struct kl_arena *arena, struct kl_slice *ret) {
+enum kl_rc kl_wire__query_of_call(struct kl_wire__parser *w, struct kl_arena *arena, struct kl_slice *ret) {
     struct calls k;
-    KL_TRY(read_calls(w, arena, &k));
+    KL_TRY(parse_calls(w, arena, &k));
     *ret = k.query;
     return KL_OK;
 }
 
-enum kl_rc kl_wire__describe_call(struct kl_wire__words *w, struct kl_arena *arena, struct kl_description *ret) {
+enum kl_rc kl_wire__describe_call(struct kl_wire__parser *w, struct kl_arena *arena, struct kl_description *ret) {
     struct calls k;
-    KL_TRY(read_calls(w, arena, &k));
+    KL_TRY(parse_calls(w, arena, &k));
     ret->has_rows = true;
     ret->cols = k.cols;
     ret->n_cols = k.n;
@@ -265,11 +265,11 @@ static void next_call(struct kl_pg *s) {
         return;
     }
     size_t i = k->n_made++;
-    if (i > 0 && answers_boolean(k->all[i - 1].f) && !k->results[i - 1].null) {
+    if (i > 0 && returns_boolean(k->all[i - 1].f) && !k->results[i - 1].null) {
         k->results[i - 1] = kl_val_bool(s->is_granted);
     }
     if (i < k->n) {
-        kl_wire__then(s, next_call);
+        kl_wire__push_step(s, next_call);
         make_call(s, &k->all[i], &k->results[i]);
     } else if ((s->rc = sink->begin(sink, k->cols, k->n, kl_wire__err(s))) == KL_OK) {
         s->rc = sink->row(sink, k->results, kl_wire__err(s));
@@ -277,7 +277,7 @@ static void next_call(struct kl_pg *s) {
 }
 
 /* Reads the argument values from the single row of the generated query, and starts the first call. */
-static void take_values(struct kl_pg *s) {
+static void on_arguments_evaluated(struct kl_pg *s) {
     struct calls *k = s->portal->state;
     struct kl_reader r;
     if (s->rc != KL_OK) {
@@ -286,7 +286,7 @@ static void take_values(struct kl_pg *s) {
     const struct kl_pg_result *result = &s->helper->result;
     if (result->rows.len == 0 || kl_wire__row_at(result, 0).len != result->rows.len) {
         /* the query did not return exactly one row */
-        refuse_form(s);
+        fail_unsupported_form(s);
         return;
     }
     struct kl_slice row = kl_arena_dup(&s->portal->arena, kl_buf_view(&result->rows));
@@ -303,14 +303,14 @@ static void take_values(struct kl_pg *s) {
     next_call(s);
 }
 
-void kl_wire__run_call(struct kl_wire__words *w, struct kl_wire__portal *p) {
+void kl_wire__run_call(struct kl_wire__parser *w, struct kl_wire__portal *p) {
     struct kl_pg *s = w->s;
     struct calls *k = p->state = KL_ARENA_NEW(&p->arena, struct calls);
-    if ((k != NULL ? read_calls(w, &p->arena, k) : kl_wire__no_memory(s)) != KL_OK) {
+    if ((k != NULL ? parse_calls(w, &p->arena, k) : kl_wire__no_memory(s)) != KL_OK) {
         return;
     }
     s->is_last = s->is_last && k->n == 1 && k->with.len == 0; /* a WITH clause may modify data */
-    kl_wire__then(s, k->query.len > 0 ? take_values : next_call);
+    kl_wire__push_step(s, k->query.len > 0 ? on_arguments_evaluated : next_call);
     if (k->query.len > 0) {
         kl_wire__exec_inner(s, kl_wire__inner_portal(s, k->query, p->params, p->n_params));
     }

@@ -14,43 +14,43 @@
 
 struct declaration {
     struct kl_slice name, query;
-    bool binary, no_scroll, holds;
+    bool binary, no_scroll, with_hold;
 };
 
 /* Parses the name, options and query of a DECLARE statement. */
-static enum kl_rc read_declare(struct kl_wire__words *w, struct kl_arena *arena, struct declaration *ret) {
+static enum kl_rc parse_declare(struct kl_wire__parser *w, struct kl_arena *arena, struct declaration *ret) {
     bool scroll = false;
     *ret = (struct declaration){0};
-    KL_TRY(kl_wire__take_name(w, arena, &ret->name));
-    while (!kl_wire__take(w, "cursor")) {
-        if (kl_wire__take(w, "binary")) {
+    KL_TRY(kl_wire__parse_name(w, arena, &ret->name));
+    while (!kl_wire__accept_words(w, "cursor")) {
+        if (kl_wire__accept_words(w, "binary")) {
             ret->binary = true;
-        } else if (kl_wire__take(w, "no scroll")) {
+        } else if (kl_wire__accept_words(w, "no scroll")) {
             ret->no_scroll = true;
-        } else if (kl_wire__take(w, "scroll")) {
+        } else if (kl_wire__accept_words(w, "scroll")) {
             scroll = true;
-        } else if (!kl_wire__take(w, "insensitive") && !kl_wire__take(w, "asensitive")) {
+        } else if (!kl_wire__accept_words(w, "insensitive") && !kl_wire__accept_words(w, "asensitive")) {
             return kl_wire__syntax_error(w);
         }
     }
-    ret->holds = !kl_wire__take(w, "without hold") && kl_wire__take(w, "with hold");
-    if (!kl_wire__take(w, "for") || !kl_wire__is_query(w)) {
+    ret->with_hold = !kl_wire__accept_words(w, "without hold") && kl_wire__accept_words(w, "with hold");
+    if (!kl_wire__accept_words(w, "for") || !kl_wire__is_query(w)) {
         return kl_wire__syntax_error(w);
     }
     ret->query = kl_wire__rest(w);
     return scroll && ret->no_scroll ? kl_wire__fail(w->s, "42P11", "cannot specify both SCROLL and NO SCROLL") : KL_OK;
 }
 
-enum kl_rc kl_wire__query_of_declare(struct kl_wire__words *w, struct kl_arena *arena, struct kl_slice *ret) {
+enum kl_rc kl_wire__query_of_declare(struct kl_wire__parser *w, struct kl_arena *arena, struct kl_slice *ret) {
     struct declaration d;
-    KL_TRY(read_declare(w, arena, &d));
+    KL_TRY(parse_declare(w, arena, &d));
     *ret = d.query;
     return KL_OK;
 }
 
 /* Runs after the cursor's query has completed. Drops the cursor's references to the text and parameters of the DECLARE
  * portal, and closes the cursor if the query failed. */
-static void declared(struct kl_pg *s) {
+static void on_declared(struct kl_pg *s) {
     struct kl_wire__portal *cursor = s->portal->state;
     cursor->text.sql = cursor->name;
     cursor->params = NULL;
@@ -63,14 +63,14 @@ static void declared(struct kl_pg *s) {
     }
 }
 
-void kl_wire__run_declare(struct kl_wire__words *w, struct kl_wire__portal *p) {
+void kl_wire__run_declare(struct kl_wire__parser *w, struct kl_wire__portal *p) {
     struct kl_pg *s = w->s;
     struct declaration d;
-    bool is_among_others = p->statement == NULL && s->query.n > 1;
-    if (read_declare(w, &p->arena, &d) != KL_OK) {
+    bool is_multi_statement = p->statement == NULL && s->query.n > 1;
+    if (parse_declare(w, &p->arena, &d) != KL_OK) {
         return;
     }
-    if (!d.holds && s->transaction.block == KL_WIRE__IDLE && !is_among_others) {
+    if (!d.with_hold && s->transaction.block == KL_WIRE__IDLE && !is_multi_statement) {
         kl_wire__fail(s, "25P01", "DECLARE CURSOR can only be used in transaction blocks");
         return;
     }
@@ -80,9 +80,10 @@ void kl_wire__run_declare(struct kl_wire__words *w, struct kl_wire__portal *p) {
         cursor->params = p->params;
         cursor->n_params = p->n_params;
         cursor->has_run = true;
-        cursor->cursor = (struct kl_wire__cursor){.binary = d.binary, .no_scroll = d.no_scroll, .holds = d.holds};
+        cursor->cursor =
+            (struct kl_wire__cursor){.binary = d.binary, .no_scroll = d.no_scroll, .with_hold = d.with_hold};
         s->is_last = false;
-        kl_wire__then(s, declared);
+        kl_wire__push_step(s, on_declared);
         kl_wire__exec_inner(s, cursor);
     }
 }
@@ -91,8 +92,8 @@ void kl_wire__run_declare(struct kl_wire__words *w, struct kl_wire__portal *p) {
 
 static enum kl_rc index_rows(struct kl_pg *s, struct kl_wire__portal *p) {
     struct kl_wire__cursor *c = &p->cursor;
-    size_t least_bytes = 7 + 4 * p->result.n_cols;
-    c->offsets = KL_ARENA_ARRAY(&p->arena, uint32_t, p->result.rows.len / least_bytes / STRIDE + 1);
+    size_t min_row_bytes = 7 + 4 * p->result.n_cols;
+    c->offsets = KL_ARENA_ARRAY(&p->arena, uint32_t, p->result.rows.len / min_row_bytes / STRIDE + 1);
     if (c->offsets == NULL) {
         return kl_wire__no_memory(s);
     }
@@ -105,7 +106,7 @@ static enum kl_rc index_rows(struct kl_pg *s, struct kl_wire__portal *p) {
 }
 
 /* Returns the byte offset at which the first `n` rows of the portal's result end. */
-static size_t offset_behind(const struct kl_wire__portal *p, int64_t n) {
+static size_t offset_after(const struct kl_wire__portal *p, int64_t n) {
     if (n >= p->cursor.n_rows) {
         return p->result.rows.len;
     }
@@ -119,7 +120,7 @@ static size_t offset_behind(const struct kl_wire__portal *p, int64_t n) {
 /* Returns the cursor's current position, including any rows that Execute has sent since the last FETCH. */
 static int64_t position_of(const struct kl_wire__portal *p) {
     int64_t n = KL_MIN(p->cursor.position, p->cursor.n_rows), sent = 0;
-    for (size_t at = offset_behind(p, n); at < p->sent; at += kl_wire__row_at(&p->result, at).len) {
+    for (size_t at = offset_after(p, n); at < p->sent; at += kl_wire__row_at(&p->result, at).len) {
         sent++;
     }
     return p->cursor.position + sent;
@@ -130,7 +131,7 @@ static int64_t position_of(const struct kl_wire__portal *p) {
 #define ALL (INT64_MAX / 4) /* the count for ALL: larger than any result, but small enough not to overflow */
 
 struct fetch {
-    enum { BY_COUNT, ABSOLUTE, RELATIVE } how;
+    enum { BY_COUNT, ABSOLUTE, RELATIVE } mode;
     int64_t count; /* number of rows or target position; negative values count backward */
     struct kl_slice name;
     bool moves_only;
@@ -139,9 +140,9 @@ struct fetch {
 };
 
 /* Consumes an optionally signed integer. Returns false, and consumes nothing, if there is none. */
-static bool take_count(struct kl_wire__words *w, int64_t *ret) {
-    struct kl_wire__words ahead = *w;
-    bool negative = !kl_wire__take_sign(&ahead, '+') && kl_wire__take_sign(&ahead, '-');
+static bool accept_count(struct kl_wire__parser *w, int64_t *ret) {
+    struct kl_wire__parser ahead = *w;
+    bool negative = !kl_wire__accept_char(&ahead, '+') && kl_wire__accept_char(&ahead, '-');
     if (ahead.tok.kind != KL_TOK_INT || !kl_parse_i64(ahead.tok.text, ret)) {
         return false;
     }
@@ -152,45 +153,45 @@ static bool take_count(struct kl_wire__words *w, int64_t *ret) {
 }
 
 /* Consumes a direction keyword unless it is the statement's last token, which is always the cursor name. */
-static bool take_direction(struct kl_wire__words *w, const char *word) {
-    struct kl_wire__words ahead = *w;
-    return kl_wire__take(&ahead, word) && ahead.tok.kind != KL_TOK_END && kl_wire__take(w, word);
+static bool accept_direction(struct kl_wire__parser *w, const char *word) {
+    struct kl_wire__parser ahead = *w;
+    return kl_wire__accept_words(&ahead, word) && ahead.tok.kind != KL_TOK_END && kl_wire__accept_words(w, word);
 }
 
 /* Parses the direction, count and cursor name of a FETCH or MOVE statement. */
-static enum kl_rc read_fetch(struct kl_wire__words *w, struct kl_arena *arena, struct fetch *f) {
+static enum kl_rc parse_fetch(struct kl_wire__parser *w, struct kl_arena *arena, struct fetch *f) {
     bool back = false;
     *f = (struct fetch){.count = 1};
-    if (take_direction(w, "first") || (back = take_direction(w, "last"))) {
-        f->how = ABSOLUTE;
-    } else if (take_direction(w, "absolute")) {
-        f->how = ABSOLUTE;
-        if (!take_count(w, &f->count)) {
+    if (accept_direction(w, "first") || (back = accept_direction(w, "last"))) {
+        f->mode = ABSOLUTE;
+    } else if (accept_direction(w, "absolute")) {
+        f->mode = ABSOLUTE;
+        if (!accept_count(w, &f->count)) {
             return kl_wire__syntax_error(w);
         }
-    } else if (take_direction(w, "relative")) {
-        f->how = RELATIVE;
-        if (!take_count(w, &f->count)) {
+    } else if (accept_direction(w, "relative")) {
+        f->mode = RELATIVE;
+        if (!accept_count(w, &f->count)) {
             return kl_wire__syntax_error(w);
         }
-    } else if (!take_direction(w, "next") && !(back = take_direction(w, "prior"))) {
-        back = !take_direction(w, "forward") && take_direction(w, "backward");
-        if (!take_count(w, &f->count) && kl_wire__take(w, "all")) {
+    } else if (!accept_direction(w, "next") && !(back = accept_direction(w, "prior"))) {
+        back = !accept_direction(w, "forward") && accept_direction(w, "backward");
+        if (!accept_count(w, &f->count) && kl_wire__accept_words(w, "all")) {
             f->count = ALL;
         }
     }
     f->count = back ? -f->count : f->count;
-    if (!kl_wire__take(w, "from")) {
-        kl_wire__take(w, "in");
+    if (!kl_wire__accept_words(w, "from")) {
+        kl_wire__accept_words(w, "in");
     }
-    KL_TRY(kl_wire__take_name(w, arena, &f->name));
-    return kl_wire__need_end(w);
+    KL_TRY(kl_wire__parse_name(w, arena, &f->name));
+    return kl_wire__expect_end(w);
 }
 
-enum kl_rc kl_wire__describe_fetch(struct kl_wire__words *w, struct kl_arena *arena, struct kl_description *ret) {
+enum kl_rc kl_wire__describe_fetch(struct kl_wire__parser *w, struct kl_arena *arena, struct kl_description *ret) {
     struct kl_pg_result columns = {0};
     struct fetch f;
-    KL_TRY(read_fetch(w, arena, &f));
+    KL_TRY(parse_fetch(w, arena, &f));
     const struct kl_wire__portal *cursor = kl_map_get(&w->s->portals, f.name);
     if (cursor != NULL && cursor->result.has_rows) {
         kl_wire__result_init(&columns, arena);
@@ -208,22 +209,23 @@ static enum kl_rc move_cursor(struct kl_pg *s, struct fetch *f) {
     struct kl_wire__cursor *c = &f->cursor->cursor;
     int64_t from = position_of(f->cursor), n = c->n_rows;
     int64_t to = from + f->count;
-    if (f->how == ABSOLUTE) {
+    if (f->mode == ABSOLUTE) {
         to = f->count >= 0 ? f->count : n + 1 + f->count;
     }
     bool stays_outside = to == from && (from == 0 || from > n);
-    bool goes_back = f->count < 0 || (to <= from && !stays_outside && !(f->moves_only && f->count == 0 && to == from));
-    if (c->no_scroll && goes_back) {
+    bool moves_backward =
+        f->count < 0 || (to <= from && !stays_outside && !(f->moves_only && f->count == 0 && to == from));
+    if (c->no_scroll && moves_backward) {
         kl_wire__fail(s, "55000", "cursor can only scan forward");
         kl_err_hint(kl_wire__err(s), "Declare it with SCROLL option to enable backward scan.");
         return s->rc;
     }
     to = KL_MAX(0, KL_MIN(to, n + 1));
     f->step = to < from ? -1 : 1;
-    f->next = f->how == BY_COUNT && to != from ? from + f->step : to;
+    f->next = f->mode == BY_COUNT && to != from ? from + f->step : to;
     f->left = (to - f->next) * f->step + (to >= 1 && to <= n);
     c->position = to;
-    f->cursor->sent = offset_behind(f->cursor, to);
+    f->cursor->sent = offset_after(f->cursor, to);
     return KL_OK;
 }
 
@@ -256,11 +258,11 @@ static void copy_rows(struct kl_pg *s) {
     const struct kl_pg_result *from = &f->cursor->result;
     size_t at = 0, until = to->rows.len + KL_WIRE__OUTPUT_BYTES;
     for (size_t i = 0; i < STEP_ROWS && f->left > 0 && to->rows.len < until && !kl_wire__has_stopped(s); i++) {
-        at = i == 0 || f->step < 0 ? offset_behind(f->cursor, f->next - 1) : at;
+        at = i == 0 || f->step < 0 ? offset_after(f->cursor, f->next - 1) : at;
         struct kl_slice row = kl_wire__row_at(from, at);
-        size_t begun = kl_wire__begin(&to->rows, 'D');
+        size_t begun = kl_wire__begin_message(&to->rows, 'D');
         s->rc = kl_wire__put_fields(s, from, row, to->binary, &to->rows);
-        kl_wire__finish(&to->rows, begun);
+        kl_wire__end_message(&to->rows, begun);
         if (to->rows.failed) {
             kl_wire__fail(s, "54000", "the fetched rows exceed the memory limit");
             kl_err_hint(kl_wire__err(s), "Fetch fewer rows at a time.");
@@ -271,7 +273,7 @@ static void copy_rows(struct kl_pg *s) {
     }
     if (s->rc == KL_OK && f->left > 0) {
         s->requests += 16; /* makes the session yield to other sessions after a few steps */
-        kl_wire__then(s, copy_rows);
+        kl_wire__push_step(s, copy_rows);
     }
 }
 
@@ -302,10 +304,10 @@ static struct kl_wire__portal *find_cursor(struct kl_pg *s, struct kl_slice name
 }
 
 /* Starts a FETCH or MOVE. If the portal has not run yet, its query is executed first. */
-static void start_fetch(struct kl_wire__words *w, struct kl_wire__portal *p, bool moves_only) {
+static void start_fetch(struct kl_wire__parser *w, struct kl_wire__portal *p, bool moves_only) {
     struct kl_pg *s = w->s;
     struct fetch *f = p->state = KL_ARENA_NEW(&p->arena, struct fetch);
-    if ((f != NULL ? read_fetch(w, &p->arena, f) : kl_wire__no_memory(s)) != KL_OK ||
+    if ((f != NULL ? parse_fetch(w, &p->arena, f) : kl_wire__no_memory(s)) != KL_OK ||
         (f->cursor = find_cursor(s, f->name)) == NULL) {
         return;
     }
@@ -314,26 +316,26 @@ static void start_fetch(struct kl_wire__words *w, struct kl_wire__portal *p, boo
         return;
     }
     f->moves_only = moves_only;
-    kl_wire__then(s, fetch_rows);
+    kl_wire__push_step(s, fetch_rows);
     if (!f->cursor->has_run) {
         f->cursor->has_run = true;
         kl_wire__exec_inner(s, f->cursor);
     }
 }
 
-void kl_wire__run_fetch(struct kl_wire__words *w, struct kl_wire__portal *p) { start_fetch(w, p, false); }
-void kl_wire__run_move(struct kl_wire__words *w, struct kl_wire__portal *p) { start_fetch(w, p, true); }
+void kl_wire__run_fetch(struct kl_wire__parser *w, struct kl_wire__portal *p) { start_fetch(w, p, false); }
+void kl_wire__run_move(struct kl_wire__parser *w, struct kl_wire__portal *p) { start_fetch(w, p, true); }
 
 /* ---- CLOSE ---- */
 
-void kl_wire__run_close(struct kl_wire__words *w, struct kl_wire__portal *p) {
+void kl_wire__run_close(struct kl_wire__parser *w, struct kl_wire__portal *p) {
     struct kl_slice name;
-    if (kl_wire__take(w, "all")) {
+    if (kl_wire__accept_words(w, "all")) {
         snprintf(p->result.tag, sizeof p->result.tag, "CLOSE CURSOR ALL");
-        if (kl_wire__need_end(w) == KL_OK) {
+        if (kl_wire__expect_end(w) == KL_OK) {
             kl_wire__portals_close(w->s);
         }
-    } else if (kl_wire__take_name(w, &p->arena, &name) == KL_OK && kl_wire__need_end(w) == KL_OK &&
+    } else if (kl_wire__parse_name(w, &p->arena, &name) == KL_OK && kl_wire__expect_end(w) == KL_OK &&
                find_cursor(w->s, name) != NULL) {
         kl_wire__portal_close(w->s, name);
     }

@@ -8,14 +8,14 @@
 #define CHANNELS_MAX 100
 
 /* Parses a channel name: one identifier, or two separated by a dot. */
-static enum kl_rc take_channel(struct kl_wire__words *w, struct kl_arena *arena, struct kl_slice *ret) {
+static enum kl_rc parse_channel(struct kl_wire__parser *w, struct kl_arena *arena, struct kl_slice *ret) {
     struct kl_slice second;
-    KL_TRY(kl_wire__take_name(w, arena, ret));
-    if (kl_wire__take_sign(w, '.')) {
+    KL_TRY(kl_wire__parse_name(w, arena, ret));
+    if (kl_wire__accept_char(w, '.')) {
         struct kl_buf both = {0};
-        KL_TRY(kl_wire__take_name(w, arena, &second));
+        KL_TRY(kl_wire__parse_name(w, arena, &second));
         kl_buf_printf(&both, "%.*s.%.*s", KL_FMT(*ret), KL_FMT(second));
-        KL_TRY(kl_wire__keep_text(w->s, &both, arena, ret));
+        KL_TRY(kl_wire__save_text(w->s, &both, arena, ret));
     }
     if (ret->len > CHANNEL_BYTES_MAX) {
         return kl_wire__fail(w->s, "42622", "channel name exceeds the limit of %d bytes", CHANNEL_BYTES_MAX);
@@ -23,11 +23,11 @@ static enum kl_rc take_channel(struct kl_wire__words *w, struct kl_arena *arena,
     return KL_OK;
 }
 
-void kl_wire__run_listen(struct kl_wire__words *w, struct kl_wire__portal *p) {
+void kl_wire__run_listen(struct kl_wire__parser *w, struct kl_wire__portal *p) {
     struct kl_pg *s = w->s;
     struct kl_slice *channel = KL_ARENA_NEW(&p->arena, struct kl_slice);
-    if ((channel != NULL ? take_channel(w, &p->arena, channel) : kl_wire__no_memory(s)) != KL_OK ||
-        kl_wire__need_end(w) != KL_OK) {
+    if ((channel != NULL ? parse_channel(w, &p->arena, channel) : kl_wire__no_memory(s)) != KL_OK ||
+        kl_wire__expect_end(w) != KL_OK) {
         return;
     }
     const void *listener = kl_map_get(&s->channels, *channel);
@@ -45,10 +45,10 @@ void kl_wire__run_listen(struct kl_wire__words *w, struct kl_wire__portal *p) {
     }
 }
 
-void kl_wire__run_unlisten(struct kl_wire__words *w, struct kl_wire__portal *p) {
+void kl_wire__run_unlisten(struct kl_wire__parser *w, struct kl_wire__portal *p) {
     struct kl_slice channel = KL_SLICE_NONE;
-    if ((kl_wire__take_sign(w, '*') || take_channel(w, &p->arena, &channel) == KL_OK) &&
-        kl_wire__need_end(w) == KL_OK) {
+    if ((kl_wire__accept_char(w, '*') || parse_channel(w, &p->arena, &channel) == KL_OK) &&
+        kl_wire__expect_end(w) == KL_OK) {
         kl_wire__unlisten(w->s, channel);
     }
 }
@@ -70,24 +70,24 @@ void kl_wire__notify(struct kl_pg *s, struct kl_slice channel, struct kl_slice p
     kl_wire__put_name(&text, kl_slice_from(channel, (size_t)(dot - channel.ptr) + 1));
     kl_buf_puts(&text, " VALUE $1");
     text.failed |= value == NULL;
-    if (kl_wire__keep_text(s, &text, &s->portal->arena, &sql) == KL_OK) {
+    if (kl_wire__save_text(s, &text, &s->portal->arena, &sql) == KL_OK) {
         *value = kl_val_text(payload.len > 0 ? payload : KL_S(""));
         kl_wire__exec_inner(s, kl_wire__inner_portal(s, sql, value, 1));
     }
 }
 
-void kl_wire__run_notify(struct kl_wire__words *w, struct kl_wire__portal *p) {
+void kl_wire__run_notify(struct kl_wire__parser *w, struct kl_wire__portal *p) {
     struct kl_slice channel, payload = KL_S("");
-    if (take_channel(w, &p->arena, &channel) == KL_OK &&
-        (!kl_wire__take_sign(w, ',') || kl_wire__take_string(w, &p->arena, &payload) == KL_OK) &&
-        kl_wire__need_end(w) == KL_OK) {
+    if (parse_channel(w, &p->arena, &channel) == KL_OK &&
+        (!kl_wire__accept_char(w, ',') || kl_wire__parse_string(w, &p->arena, &payload) == KL_OK) &&
+        kl_wire__expect_end(w) == KL_OK) {
         kl_wire__notify(w->s, channel, payload);
     }
 }
 
-enum kl_rc kl_wire__query_of_subscribe(struct kl_wire__words *w, struct kl_arena *arena, struct kl_slice *ret) {
+enum kl_rc kl_wire__query_of_subscribe(struct kl_wire__parser *w, struct kl_arena *arena, struct kl_slice *ret) {
     *ret = kl_slice(w->scan.start, (size_t)(w->scan.end - w->scan.start));
     return KL_OK;
 }
 
-void kl_wire__run_subscribe(struct kl_wire__words *w, struct kl_wire__portal *p) { kl_wire__subscribe(w->s, p); }
+void kl_wire__run_subscribe(struct kl_wire__parser *w, struct kl_wire__portal *p) { kl_wire__subscribe(w->s, p); }

@@ -8,7 +8,7 @@
 
 /* Parses a list up to its closing parenthesis, and appends a SELECT of its items to `out`. Each item is wrapped in
  * `before` and `after`. */
-static enum kl_rc take_list(struct kl_wire__words *w, const char *before, const char *after, struct kl_buf *out) {
+static enum kl_rc parse_list(struct kl_wire__parser *w, const char *before, const char *after, struct kl_buf *out) {
     const char *from = w->tok.text.ptr;
     kl_buf_puts(out, "SELECT ");
     for (size_t depth = 1; depth > 0; kl_wire__advance(w)) {
@@ -45,12 +45,12 @@ static void add_prepared(struct kl_pg *s) {
 
 static void describe_prepared(struct kl_pg *s) {
     s->text = s->statement->text;
-    kl_wire__then(s, add_prepared);
+    kl_wire__push_step(s, add_prepared);
     kl_wire__describe(s, s->statement);
 }
 
 /* Reads the declared parameter types from the columns of the helper query, and then describes the statement. */
-static void take_types(struct kl_pg *s) {
+static void on_types_resolved(struct kl_pg *s) {
     if (helper_failed(s)) {
         return;
     }
@@ -69,22 +69,22 @@ static void take_types(struct kl_pg *s) {
 
 /* Parses a PREPARE statement, and creates the new statement in s->statement. If parameter types are declared, writes
  * the helper query that resolves them to `types`. */
-static enum kl_rc read_prepare(struct kl_wire__words *w, struct kl_wire__portal *p, struct kl_buf *types) {
+static enum kl_rc parse_prepare(struct kl_wire__parser *w, struct kl_wire__portal *p, struct kl_buf *types) {
     static const char *const verbs[] = {"insert", "update", "delete"};
     struct kl_pg *s = w->s;
     struct kl_slice name;
-    KL_TRY(kl_wire__take_name(w, &p->arena, &name));
+    KL_TRY(kl_wire__parse_name(w, &p->arena, &name));
     if (kl_slice_eq_str(name, "transaction") && w->tok.kind == KL_TOK_STRING) {
         return kl_wire__fail(s, "0A000", "prepared transactions are not supported");
     }
-    if (kl_wire__take_sign(w, '(')) {
-        KL_TRY(take_list(w, "CAST(NULL AS ", ")", types));
+    if (kl_wire__accept_char(w, '(')) {
+        KL_TRY(parse_list(w, "CAST(NULL AS ", ")", types));
     }
-    bool has_as = kl_wire__take(w, "as"), can = has_as && kl_wire__is_query(w);
+    bool has_as = kl_wire__accept_words(w, "as"), is_preparable = has_as && kl_wire__is_query(w);
     for (size_t i = 0; i < KL_LEN(verbs) && has_as; i++) {
-        can = can || kl_slice_ieq_str(w->tok.text, verbs[i]);
+        is_preparable = is_preparable || kl_slice_ieq_str(w->tok.text, verbs[i]);
     }
-    if (!can) {
+    if (!is_preparable) {
         return kl_wire__syntax_error(w);
     }
     /* Store the text from the keyword PREPARE on, so that error positions match the client's text if that contains only
@@ -99,10 +99,10 @@ static enum kl_rc read_prepare(struct kl_wire__words *w, struct kl_wire__portal 
     return KL_OK;
 }
 
-void kl_wire__run_prepare(struct kl_wire__words *w, struct kl_wire__portal *p) {
+void kl_wire__run_prepare(struct kl_wire__parser *w, struct kl_wire__portal *p) {
     struct kl_buf types = {0};
-    if (read_prepare(w, p, &types) == KL_OK) {
-        kl_wire__then(w->s, types.len > 0 ? take_types : describe_prepared);
+    if (parse_prepare(w, p, &types) == KL_OK) {
+        kl_wire__push_step(w->s, types.len > 0 ? on_types_resolved : describe_prepared);
         if (types.len > 0) {
             kl_wire__exec_helper(w->s, kl_buf_view(&types));
         }
@@ -112,12 +112,12 @@ void kl_wire__run_prepare(struct kl_wire__words *w, struct kl_wire__portal *p) {
 
 /* ---- EXECUTE ---- */
 
-bool kl_wire__is_execute(struct kl_wire__words *w) { return !kl_wire__take(w, "as"); }
+bool kl_wire__is_execute(struct kl_wire__parser *w) { return !kl_wire__accept_words(w, "as"); }
 
-enum kl_rc kl_wire__describe_execute(struct kl_wire__words *w, struct kl_arena *arena, struct kl_description *ret) {
+enum kl_rc kl_wire__describe_execute(struct kl_wire__parser *w, struct kl_arena *arena, struct kl_description *ret) {
     struct kl_pg_result columns = {0};
     struct kl_slice name;
-    KL_TRY(kl_wire__take_name(w, arena, &name));
+    KL_TRY(kl_wire__parse_name(w, arena, &name));
     const struct kl_wire__statement *st = kl_map_get(&w->s->statements, name);
     if (st == NULL || !st->description.has_rows) {
         return KL_OK;
@@ -154,7 +154,7 @@ static enum kl_rc read_arguments(struct kl_pg *s, struct kl_wire__portal *p, str
     return KL_OK;
 }
 
-static void forget_position(struct kl_pg *s) { helper_failed(s); }
+static void clear_error_position(struct kl_pg *s) { helper_failed(s); }
 
 static void run_prepared(struct kl_pg *s, struct kl_slice arguments) {
     struct kl_wire__portal *p = s->portal;
@@ -162,13 +162,13 @@ static void run_prepared(struct kl_pg *s, struct kl_slice arguments) {
     s->rc = read_arguments(s, p, arguments);
     if (s->rc == KL_OK) {
         p->text = (struct kl_wire__text){.sql = s->statement->text.sql};
-        kl_wire__then(s, forget_position);
+        kl_wire__push_step(s, clear_error_position);
         kl_wire__exec(s, p);
         p->text = own;
     }
 }
 
-static void take_arguments(struct kl_pg *s) {
+static void on_arguments_evaluated(struct kl_pg *s) {
     if (!helper_failed(s)) {
         run_prepared(s, kl_buf_view(&s->helper->result.rows));
     }
@@ -176,14 +176,14 @@ static void take_arguments(struct kl_pg *s) {
 
 /* Parses an EXECUTE statement, and stores the prepared statement in s->statement. If there are arguments, writes the
  * helper query that evaluates them to `arguments`. */
-static enum kl_rc read_execute(struct kl_wire__words *w, struct kl_wire__portal *p, struct kl_buf *arguments) {
+static enum kl_rc parse_execute(struct kl_wire__parser *w, struct kl_wire__portal *p, struct kl_buf *arguments) {
     struct kl_pg *s = w->s;
     struct kl_slice name;
-    KL_TRY(kl_wire__take_name(w, &p->arena, &name));
-    if (kl_wire__take_sign(w, '(')) {
-        KL_TRY(take_list(w, "(", ")", arguments));
+    KL_TRY(kl_wire__parse_name(w, &p->arena, &name));
+    if (kl_wire__accept_char(w, '(')) {
+        KL_TRY(parse_list(w, "(", ")", arguments));
     }
-    KL_TRY(kl_wire__need_end(w));
+    KL_TRY(kl_wire__expect_end(w));
     struct kl_wire__statement *st = kl_wire__statement_find(s, name);
     if (st == NULL) {
         return s->rc;
@@ -197,11 +197,11 @@ static enum kl_rc read_execute(struct kl_wire__words *w, struct kl_wire__portal 
     return KL_OK;
 }
 
-void kl_wire__run_execute(struct kl_wire__words *w, struct kl_wire__portal *p) {
+void kl_wire__run_execute(struct kl_wire__parser *w, struct kl_wire__portal *p) {
     struct kl_buf arguments = {0};
-    enum kl_rc rc = read_execute(w, p, &arguments);
+    enum kl_rc rc = parse_execute(w, p, &arguments);
     if (rc == KL_OK && arguments.len > 0) {
-        kl_wire__then(w->s, take_arguments);
+        kl_wire__push_step(w->s, on_arguments_evaluated);
         kl_wire__exec_helper(w->s, kl_buf_view(&arguments));
     } else if (rc == KL_OK) {
         run_prepared(w->s, KL_S(""));
@@ -211,15 +211,15 @@ void kl_wire__run_execute(struct kl_wire__words *w, struct kl_wire__portal *p) {
 
 /* ---- DEALLOCATE ---- */
 
-void kl_wire__run_deallocate(struct kl_wire__words *w, struct kl_wire__portal *p) {
+void kl_wire__run_deallocate(struct kl_wire__parser *w, struct kl_wire__portal *p) {
     struct kl_slice name;
-    kl_wire__take(w, "prepare");
-    if (kl_wire__take(w, "all")) {
+    kl_wire__accept_words(w, "prepare");
+    if (kl_wire__accept_words(w, "all")) {
         snprintf(p->result.tag, KL_PG_TAG_MAX, "DEALLOCATE ALL");
-        if (kl_wire__need_end(w) == KL_OK) {
+        if (kl_wire__expect_end(w) == KL_OK) {
             kl_wire__statements_close(w->s);
         }
-    } else if (kl_wire__take_name(w, &p->arena, &name) == KL_OK && kl_wire__need_end(w) == KL_OK &&
+    } else if (kl_wire__parse_name(w, &p->arena, &name) == KL_OK && kl_wire__expect_end(w) == KL_OK &&
                kl_wire__statement_find(w->s, name) != NULL) {
         kl_wire__statement_close(w->s, name);
     }

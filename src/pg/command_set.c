@@ -7,15 +7,15 @@
 
 /* Consumes a setting name that has special syntax, such as TIME ZONE, and that SET accepts without = or TO. Returns the
  * setting's real name, or NULL if there is no match. */
-static const char *take_special_name(struct kl_wire__words *w) {
+static const char *accept_special_name(struct kl_wire__parser *w) {
     static const struct {
         const char *words, *name;
     } special[] = {{"time zone", "TimeZone"}, {"transaction isolation level", "transaction_isolation"},
         {"session authorization", "session_authorization"}, {"names", "client_encoding"}, {"schema", "search_path"},
         {"role", "role"}, {"xml option", "xmloption"}};
     for (size_t i = 0; i < KL_LEN(special); i++) {
-        struct kl_wire__words after = *w;
-        if (kl_wire__take(&after, special[i].words) && after.tok.punct != '.') {
+        struct kl_wire__parser after = *w;
+        if (kl_wire__accept_words(&after, special[i].words) && after.tok.punct != '.') {
             *w = after;
             return special[i].name;
         }
@@ -23,15 +23,16 @@ static const char *take_special_name(struct kl_wire__words *w) {
     return NULL;
 }
 
-static enum kl_rc take_setting(struct kl_wire__words *w, struct kl_arena *arena, struct kl_slice *ret) {
-    *ret = kl_slice_str(take_special_name(w));
+/* Parses the name of a setting, which is a special keyword sequence or a dotted name. */
+static enum kl_rc parse_setting_name(struct kl_wire__parser *w, struct kl_arena *arena, struct kl_slice *ret) {
+    *ret = kl_slice_str(accept_special_name(w));
     if (ret->ptr != NULL) {
         return KL_OK;
     }
-    KL_TRY(kl_wire__take_name(w, arena, ret));
-    while (ret->len < 200 && kl_wire__take_sign(w, '.')) {
+    KL_TRY(kl_wire__parse_name(w, arena, ret));
+    while (ret->len < 200 && kl_wire__accept_char(w, '.')) {
         struct kl_slice part;
-        KL_TRY(kl_wire__take_name(w, arena, &part));
+        KL_TRY(kl_wire__parse_name(w, arena, &part));
         *ret = kl_slice_str(kl_arena_printf(arena, "%.*s.%.*s", KL_FMT(*ret), KL_FMT(part)));
         if (ret->ptr == NULL) {
             return kl_wire__no_memory(w->s);
@@ -55,12 +56,12 @@ static void put_identifier(struct kl_slice name, struct kl_buf *out) {
 
 /* Parses one item of a setting's value (a number, an identifier or a string), and appends it to `out`. If `is_name` is
  * set, the item is quoted as an identifier where necessary. */
-static enum kl_rc take_item(struct kl_wire__words *w, struct kl_arena *arena, bool is_name, struct kl_buf *out) {
+static enum kl_rc parse_item(struct kl_wire__parser *w, struct kl_arena *arena, bool is_name, struct kl_buf *out) {
     struct kl_slice item;
-    if (kl_wire__take_sign(w, '-')) {
+    if (kl_wire__accept_char(w, '-')) {
         kl_buf_putc(out, '-');
     } else {
-        kl_wire__take_sign(w, '+');
+        kl_wire__accept_char(w, '+');
     }
     if (w->tok.kind == KL_TOK_INT || w->tok.kind == KL_TOK_NUMBER) {
         item = w->tok.text;
@@ -71,7 +72,7 @@ static enum kl_rc take_item(struct kl_wire__words *w, struct kl_arena *arena, bo
         }
         kl_wire__advance(w);
     } else {
-        KL_TRY(kl_wire__take_name(w, arena, &item));
+        KL_TRY(kl_wire__parse_name(w, arena, &item));
     }
     if (is_name) {
         put_identifier(item, out);
@@ -81,17 +82,18 @@ static enum kl_rc take_item(struct kl_wire__words *w, struct kl_arena *arena, bo
     return KL_OK;
 }
 
-static enum kl_rc take_value(
-    struct kl_wire__words *w, struct kl_arena *arena, struct kl_slice name, struct kl_buf *out) {
+/* Parses the value of SET, which can be a list, and appends its text to `out`. */
+static enum kl_rc parse_value(
+    struct kl_wire__parser *w, struct kl_arena *arena, struct kl_slice name, struct kl_buf *out) {
     const struct kl_setting_def *d = kl_setting_find(name);
-    bool is_interval = kl_slice_eq_str(name, "TimeZone") && kl_wire__take(w, "interval");
-    KL_TRY(take_item(w, arena, d != NULL && (d->flags & KL_SETTING_NAMES), out));
-    while (!out->failed && kl_wire__take_sign(w, ',')) {
+    bool is_interval = kl_slice_eq_str(name, "TimeZone") && kl_wire__accept_words(w, "interval");
+    KL_TRY(parse_item(w, arena, d != NULL && (d->flags & KL_SETTING_NAMES), out));
+    while (!out->failed && kl_wire__accept_char(w, ',')) {
         kl_buf_puts(out, ", ");
-        KL_TRY(take_item(w, arena, d != NULL && (d->flags & KL_SETTING_NAMES), out));
+        KL_TRY(parse_item(w, arena, d != NULL && (d->flags & KL_SETTING_NAMES), out));
     }
-    if (is_interval && !kl_wire__take(w, "hour to minute")) {
-        kl_wire__take(w, "hour");
+    if (is_interval && !kl_wire__accept_words(w, "hour to minute")) {
+        kl_wire__accept_words(w, "hour");
     }
     return out->failed
                ? kl_wire__fail(w->s, "22023", "setting value exceeds the limit of %d bytes", KL_SETTING_VALUE_MAX)
@@ -104,7 +106,7 @@ static enum kl_rc take_value(
  * the transaction modes. */
 static void apply(struct kl_pg *s, struct kl_slice name, struct kl_slice value, enum kl_setting_scope scope) {
     if (kl_slice_ieq_str(name, "session_authorization")) {
-        if (value.ptr != NULL && !kl_slice_eq(value, s->who.user)) {
+        if (value.ptr != NULL && !kl_slice_eq(value, s->caller.user)) {
             kl_wire__fail(s, "42501", "permission denied to set session authorization");
             kl_err_hint(kl_wire__err(s), "Use SET ROLE to run statements as another user.");
             return;
@@ -128,38 +130,38 @@ static void apply(struct kl_pg *s, struct kl_slice name, struct kl_slice value, 
 }
 
 /* The engine runs SET CONSTRAINTS. */
-bool kl_wire__is_set(struct kl_wire__words *w) { return !kl_wire__take(w, "constraints"); }
+bool kl_wire__is_set(struct kl_wire__parser *w) { return !kl_wire__accept_words(w, "constraints"); }
 
-void kl_wire__run_set(struct kl_wire__words *w, struct kl_wire__portal *p) {
+void kl_wire__run_set(struct kl_wire__parser *w, struct kl_wire__portal *p) {
     struct kl_pg *s = w->s;
-    struct kl_wire__words after = *w;
-    char room[KL_SETTING_VALUE_MAX + 1];
-    struct kl_buf value = kl_buf_on(room, sizeof room);
+    struct kl_wire__parser after = *w;
+    char storage[KL_SETTING_VALUE_MAX + 1];
+    struct kl_buf value = kl_buf_on(storage, sizeof storage);
     struct kl_slice name;
-    bool local = kl_wire__take(&after, "local");
-    if ((local || (kl_wire__take(&after, "session") && !kl_slice_ieq_str(after.tok.text, "authorization"))) &&
+    bool local = kl_wire__accept_words(&after, "local");
+    if ((local || (kl_wire__accept_words(&after, "session") && !kl_slice_ieq_str(after.tok.text, "authorization"))) &&
         after.tok.punct != '.') {
         *w = after;
     }
-    if (kl_wire__take(w, "transaction")) {
+    if (kl_wire__accept_words(w, "transaction")) {
         kl_wire__run_set_transaction(w, p);
         return;
     }
     after = *w;
-    bool is_special = take_special_name(&after) != NULL;
-    if (take_setting(w, &p->arena, &name) != KL_OK) {
+    bool is_special = accept_special_name(&after) != NULL;
+    if (parse_setting_name(w, &p->arena, &name) != KL_OK) {
         return;
     }
     if (w->tok.kind == KL_TOK_OP && kl_slice_eq_str(w->tok.text, "=-")) {
         /* the lexer reads "=-" as a single operator */
         kl_buf_putc(&value, '-');
         kl_wire__advance(w);
-    } else if (!kl_wire__take_sign(w, '=') && !kl_wire__take(w, "to") && !is_special) {
+    } else if (!kl_wire__accept_char(w, '=') && !kl_wire__accept_words(w, "to") && !is_special) {
         kl_wire__syntax_error(w);
         return;
     }
-    bool resets = kl_wire__take(w, "default") || (is_special && kl_wire__take(w, "local"));
-    if ((!resets && take_value(w, &p->arena, name, &value) != KL_OK) || kl_wire__need_end(w) != KL_OK) {
+    bool resets = kl_wire__accept_words(w, "default") || (is_special && kl_wire__accept_words(w, "local"));
+    if ((!resets && parse_value(w, &p->arena, name, &value) != KL_OK) || kl_wire__expect_end(w) != KL_OK) {
         return;
     }
     if (local && s->transaction.block == KL_WIRE__IDLE && s->is_last) {
@@ -168,12 +170,13 @@ void kl_wire__run_set(struct kl_wire__words *w, struct kl_wire__portal *p) {
     apply(s, name, resets ? KL_SLICE_NONE : kl_buf_view(&value), local ? KL_SETTING_LOCAL : KL_SETTING_SESSION);
 }
 
-void kl_wire__run_reset(struct kl_wire__words *w, struct kl_wire__portal *p) {
+void kl_wire__run_reset(struct kl_wire__parser *w, struct kl_wire__portal *p) {
     struct kl_pg *s = w->s;
     struct kl_slice name;
-    if (kl_wire__take(w, "all")) {
-        s->rc = kl_wire__need_end(w) == KL_OK ? kl_settings_reset_all(s->connection.settings, kl_wire__err(s)) : s->rc;
-    } else if (take_setting(w, &p->arena, &name) == KL_OK && kl_wire__need_end(w) == KL_OK) {
+    if (kl_wire__accept_words(w, "all")) {
+        s->rc =
+            kl_wire__expect_end(w) == KL_OK ? kl_settings_reset_all(s->connection.settings, kl_wire__err(s)) : s->rc;
+    } else if (parse_setting_name(w, &p->arena, &name) == KL_OK && kl_wire__expect_end(w) == KL_OK) {
         apply(s, name, KL_SLICE_NONE, KL_SETTING_SESSION);
     }
 }
@@ -197,15 +200,15 @@ static void discard_all(struct kl_pg *s) {
 
 /* DISCARD PLANS does nothing, because a session has no plans of its own. DISCARD TEMP only detaches the temporary
  * namespace; the engine drops temporary tables that belong to no connection. */
-void kl_wire__run_discard(struct kl_wire__words *w, struct kl_wire__portal *p) {
+void kl_wire__run_discard(struct kl_wire__parser *w, struct kl_wire__portal *p) {
     static const char *const kinds[] = {"ALL", "PLANS", "SEQUENCES", "TEMP", "TEMPORARY"};
     size_t i = 0;
-    while (i < KL_LEN(kinds) && !kl_wire__take(w, kinds[i])) {
+    while (i < KL_LEN(kinds) && !kl_wire__accept_words(w, kinds[i])) {
         i++;
     }
     if (i == KL_LEN(kinds)) {
         kl_wire__syntax_error(w);
-    } else if (kl_wire__need_end(w) == KL_OK) {
+    } else if (kl_wire__expect_end(w) == KL_OK) {
         snprintf(p->result.tag, sizeof p->result.tag, "DISCARD %s", kinds[KL_MIN(i, (size_t)3)]);
         if (i == 0) {
             discard_all(w->s);
@@ -223,9 +226,9 @@ void kl_wire__run_discard(struct kl_wire__words *w, struct kl_wire__portal *p) {
 
 /* The engine runs SHOW TABLES and the other listings. Their names are plural or have several words, so an unknown name
  * counts as a setting only if it is qualified, or is a single word with an underscore. */
-bool kl_wire__is_show(struct kl_wire__words *w) {
+bool kl_wire__is_show(struct kl_wire__parser *w) {
     struct kl_slice first = kl_sql__tok_body(&w->tok);
-    if (take_special_name(w) != NULL || kl_wire__take(w, "all") || kl_setting_find(first) != NULL) {
+    if (accept_special_name(w) != NULL || kl_wire__accept_words(w, "all") || kl_setting_find(first) != NULL) {
         return true;
     }
     bool has_underscore = first.len > 0 && memchr(first.ptr, '_', first.len) != NULL;
@@ -233,25 +236,25 @@ bool kl_wire__is_show(struct kl_wire__words *w) {
     return w->tok.punct == '.' || (has_underscore && w->tok.kind == KL_TOK_END);
 }
 
-enum kl_rc kl_wire__describe_show(struct kl_wire__words *w, struct kl_arena *arena, struct kl_description *ret) {
-    static const char *const of_all[] = {"name", "setting", "description"};
-    struct kl_sink_col *cols = KL_ARENA_ARRAY(arena, struct kl_sink_col, KL_LEN(of_all));
-    bool all = kl_wire__take(w, "all");
+enum kl_rc kl_wire__describe_show(struct kl_wire__parser *w, struct kl_arena *arena, struct kl_description *ret) {
+    static const char *const show_all_columns[] = {"name", "setting", "description"};
+    struct kl_sink_col *cols = KL_ARENA_ARRAY(arena, struct kl_sink_col, KL_LEN(show_all_columns));
+    bool all = kl_wire__accept_words(w, "all");
     if (cols == NULL) {
         return kl_wire__no_memory(w->s);
     }
-    for (size_t i = 0; i < KL_LEN(of_all); i++) {
-        cols[i] = (struct kl_sink_col){.name = kl_slice_str(of_all[i]), .type.id = KL_T_TEXT};
+    for (size_t i = 0; i < KL_LEN(show_all_columns); i++) {
+        cols[i] = (struct kl_sink_col){.name = kl_slice_str(show_all_columns[i]), .type.id = KL_T_TEXT};
     }
     if (!all) {
-        KL_TRY(take_setting(w, arena, &cols[0].name));
+        KL_TRY(parse_setting_name(w, arena, &cols[0].name));
     }
     const struct kl_setting_def *d = kl_setting_find(cols[0].name);
     cols[0].name = d != NULL ? kl_slice_str(d->name) : cols[0].name;
     ret->has_rows = true;
     ret->cols = cols;
-    ret->n_cols = all ? KL_LEN(of_all) : 1;
-    return kl_wire__need_end(w);
+    ret->n_cols = all ? KL_LEN(show_all_columns) : 1;
+    return kl_wire__expect_end(w);
 }
 
 /* Writes the result of SHOW: the value of one setting, or one row per setting for SHOW ALL. */
@@ -274,7 +277,7 @@ static enum kl_rc show(struct kl_pg *s, struct kl_wire__portal *p, const struct 
     return KL_OK;
 }
 
-void kl_wire__run_show(struct kl_wire__words *w, struct kl_wire__portal *p) {
+void kl_wire__run_show(struct kl_wire__parser *w, struct kl_wire__portal *p) {
     struct kl_description d = {0};
     if (kl_wire__describe_show(w, &p->arena, &d) == KL_OK) {
         w->s->rc = show(w->s, p, &d);

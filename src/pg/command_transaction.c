@@ -24,11 +24,11 @@ static enum kl_rc set_mode(struct kl_pg *s, const char *prefix, const char *name
                s->connection.settings, kl_slice_str(setting), kl_slice_str(value), KL_SETTING_SESSION, kl_wire__err(s));
 }
 
-static enum kl_rc take_isolation(struct kl_wire__words *w, const char *prefix) {
+static enum kl_rc parse_isolation(struct kl_wire__parser *w, const char *prefix) {
     static const char *const levels[] = {"read committed", "read uncommitted", "repeatable read", "serializable"};
     const struct kl_wire__transaction *t = &w->s->transaction;
     for (size_t i = 0; i < KL_LEN(levels); i++) {
-        if (!kl_wire__take(w, levels[i])) {
+        if (!kl_wire__accept_words(w, levels[i])) {
             continue;
         }
         if (prefix[0] == '\0' && t->has_run && t->read_committed != (i < 2)) {
@@ -41,7 +41,7 @@ static enum kl_rc take_isolation(struct kl_wire__words *w, const char *prefix) {
 
 /* Parses a list of transaction modes and applies them. `prefix` is "default_" to set the defaults for later
  * transactions, or empty for the current transaction. */
-static enum kl_rc take_modes(struct kl_wire__words *w, const char *prefix) {
+static enum kl_rc parse_modes(struct kl_wire__parser *w, const char *prefix) {
     static const struct {
         const char *words, *name, *value;
     } modes[] = {{"read only", "transaction_read_only", "on"}, {"read write", "transaction_read_only", "off"},
@@ -49,15 +49,15 @@ static enum kl_rc take_modes(struct kl_wire__words *w, const char *prefix) {
     for (bool first = true; w->tok.kind != KL_TOK_END; first = false) {
         size_t i = 0;
         if (!first) {
-            kl_wire__take_sign(w, ',');
+            kl_wire__accept_char(w, ',');
         }
-        while (i < KL_LEN(modes) && !kl_wire__take(w, modes[i].words)) {
+        while (i < KL_LEN(modes) && !kl_wire__accept_words(w, modes[i].words)) {
             i++;
         }
         if (i < KL_LEN(modes)) {
             KL_TRY(set_mode(w->s, prefix, modes[i].name, modes[i].value));
-        } else if (kl_wire__take(w, "isolation level")) {
-            KL_TRY(take_isolation(w, prefix));
+        } else if (kl_wire__accept_words(w, "isolation level")) {
+            KL_TRY(parse_isolation(w, prefix));
         } else {
             return kl_wire__syntax_error(w);
         }
@@ -65,31 +65,31 @@ static enum kl_rc take_modes(struct kl_wire__words *w, const char *prefix) {
     return KL_OK;
 }
 
-void kl_wire__run_set_transaction(struct kl_wire__words *w, struct kl_wire__portal *p) {
+void kl_wire__run_set_transaction(struct kl_wire__parser *w, struct kl_wire__portal *p) {
     struct kl_pg *s = w->s;
-    if (kl_wire__take(w, "snapshot")) {
+    if (kl_wire__accept_words(w, "snapshot")) {
         kl_wire__fail(s, "0A000", "SET TRANSACTION SNAPSHOT is not supported");
-    } else if (take_modes(w, "") == KL_OK && s->transaction.block == KL_WIRE__IDLE && s->is_last) {
+    } else if (parse_modes(w, "") == KL_OK && s->transaction.block == KL_WIRE__IDLE && s->is_last) {
         kl_pg_warn(s, "25P01", "SET TRANSACTION can only be used in transaction blocks");
     }
 }
 
-void kl_wire__run_set_characteristics(struct kl_wire__words *w, struct kl_wire__portal *p) {
-    (void)take_modes(w, "default_");
+void kl_wire__run_set_characteristics(struct kl_wire__parser *w, struct kl_wire__portal *p) {
+    (void)parse_modes(w, "default_");
 }
 
 /* ---- BEGIN, COMMIT and ROLLBACK ---- */
 
-static void take_work(struct kl_wire__words *w) {
-    if (!kl_wire__take(w, "work")) {
-        kl_wire__take(w, "transaction");
+static void skip_work_keyword(struct kl_wire__parser *w) {
+    if (!kl_wire__accept_words(w, "work")) {
+        kl_wire__accept_words(w, "transaction");
     }
 }
 
-void kl_wire__run_begin(struct kl_wire__words *w, struct kl_wire__portal *p) {
+void kl_wire__run_begin(struct kl_wire__parser *w, struct kl_wire__portal *p) {
     struct kl_pg *s = w->s;
-    take_work(w);
-    if (take_modes(w, "") != KL_OK) {
+    skip_work_keyword(w);
+    if (parse_modes(w, "") != KL_OK) {
         return;
     }
     if (s->transaction.block == KL_WIRE__BEGUN) {
@@ -111,7 +111,7 @@ static void begin_chained(struct kl_pg *s) {
     kl_wire__transaction_start(s);
 }
 
-static enum kl_rc keep_modes(struct kl_pg *s, struct kl_wire__portal *p) {
+static enum kl_rc save_modes(struct kl_pg *s, struct kl_wire__portal *p) {
     struct kl_val *modes = KL_ARENA_ARRAY(&p->arena, struct kl_val, KL_LEN(chained));
     for (size_t i = 0; i < KL_LEN(chained); i++) {
         struct kl_slice value;
@@ -127,15 +127,15 @@ static enum kl_rc keep_modes(struct kl_pg *s, struct kl_wire__portal *p) {
 
 /* Parses the rest of a COMMIT or ROLLBACK statement, and ends the transaction. COMMIT of a failed transaction rolls
  * back. AND CHAIN starts a new transaction with the same modes. */
-static void end_transaction(struct kl_wire__words *w, struct kl_wire__portal *p, bool commit) {
+static void end_transaction(struct kl_wire__parser *w, struct kl_wire__portal *p, bool commit) {
     struct kl_pg *s = w->s;
     enum kl_wire__block block = s->transaction.block;
-    if (kl_wire__take(w, "prepared")) {
+    if (kl_wire__accept_words(w, "prepared")) {
         kl_wire__fail(s, "0A000", "prepared transactions are not supported");
         return;
     }
-    bool chain = !kl_wire__take(w, "and no chain") && kl_wire__take(w, "and chain");
-    if (kl_wire__need_end(w) != KL_OK || (chain && keep_modes(s, p) != KL_OK)) {
+    bool chain = !kl_wire__accept_words(w, "and no chain") && kl_wire__accept_words(w, "and chain");
+    if (kl_wire__expect_end(w) != KL_OK || (chain && save_modes(s, p) != KL_OK)) {
         return;
     }
     if (block == KL_WIRE__IDLE && chain) {
@@ -146,7 +146,7 @@ static void end_transaction(struct kl_wire__words *w, struct kl_wire__portal *p,
         kl_pg_warn(s, "25P01", NO_TRANSACTION);
     }
     if (chain) {
-        kl_wire__then(s, begin_chained);
+        kl_wire__push_step(s, begin_chained);
     }
     if (commit && block != KL_WIRE__FAILED) {
         kl_wire__commit(s);
@@ -156,8 +156,8 @@ static void end_transaction(struct kl_wire__words *w, struct kl_wire__portal *p,
     }
 }
 
-void kl_wire__run_commit(struct kl_wire__words *w, struct kl_wire__portal *p) {
-    take_work(w);
+void kl_wire__run_commit(struct kl_wire__parser *w, struct kl_wire__portal *p) {
+    skip_work_keyword(w);
     end_transaction(w, p, true);
 }
 
@@ -165,14 +165,14 @@ void kl_wire__run_commit(struct kl_wire__words *w, struct kl_wire__portal *p) {
 
 /* Parses the savepoint name into s->savepoint, runs the statement in the engine, and then runs the step `next`. */
 static void run_on_savepoint(
-    struct kl_wire__words *w, struct kl_wire__portal *p, const char *verb, kl_wire__step *next) {
+    struct kl_wire__parser *w, struct kl_wire__portal *p, const char *verb, kl_wire__step *next) {
     struct kl_pg *s = w->s;
-    struct kl_wire__words named = *w;
-    if (kl_wire__take(&named, "savepoint") && named.tok.kind != KL_TOK_END) {
+    struct kl_wire__parser named = *w;
+    if (kl_wire__accept_words(&named, "savepoint") && named.tok.kind != KL_TOK_END) {
         *w = named;
     }
     struct kl_tok name = w->tok;
-    if (kl_wire__take_name(w, &p->arena, &s->savepoint) != KL_OK || kl_wire__need_end(w) != KL_OK) {
+    if (kl_wire__parse_name(w, &p->arena, &s->savepoint) != KL_OK || kl_wire__expect_end(w) != KL_OK) {
         return;
     }
     if (s->transaction.block == KL_WIRE__IDLE) {
@@ -184,7 +184,7 @@ static void run_on_savepoint(
         kl_wire__fail(s, "42622", "savepoint name exceeds the limit of 255 bytes");
         return;
     }
-    kl_wire__then(s, next);
+    kl_wire__push_step(s, next);
     kl_wire__exec(s, p);
 }
 
@@ -215,7 +215,7 @@ static void release_savepoint(struct kl_pg *s) {
     }
 }
 
-static void return_to_savepoint(struct kl_pg *s) {
+static void roll_back_to_savepoint(struct kl_pg *s) {
     struct kl_wire__savepoint *at = find_savepoint(s);
     if (at != NULL) {
         kl_wire__drop_savepoints(s, at);
@@ -223,22 +223,22 @@ static void return_to_savepoint(struct kl_pg *s) {
         kl_wire__portals_close_since(s, at->serial);
         kl_wire__unlock_since(s, at->serial);
         s->transaction.block = KL_WIRE__BEGUN;
-        s->transaction.spoiled = false;
+        s->transaction.has_error = false;
     }
 }
 
-void kl_wire__run_savepoint(struct kl_wire__words *w, struct kl_wire__portal *p) {
+void kl_wire__run_savepoint(struct kl_wire__parser *w, struct kl_wire__portal *p) {
     run_on_savepoint(w, p, "SAVEPOINT", add_savepoint);
 }
 
-void kl_wire__run_release(struct kl_wire__words *w, struct kl_wire__portal *p) {
+void kl_wire__run_release(struct kl_wire__parser *w, struct kl_wire__portal *p) {
     run_on_savepoint(w, p, "RELEASE SAVEPOINT", release_savepoint);
 }
 
-void kl_wire__run_rollback(struct kl_wire__words *w, struct kl_wire__portal *p) {
-    take_work(w);
-    if (kl_wire__take(w, "to")) {
-        run_on_savepoint(w, p, "ROLLBACK TO SAVEPOINT", return_to_savepoint);
+void kl_wire__run_rollback(struct kl_wire__parser *w, struct kl_wire__portal *p) {
+    skip_work_keyword(w);
+    if (kl_wire__accept_words(w, "to")) {
+        run_on_savepoint(w, p, "ROLLBACK TO SAVEPOINT", roll_back_to_savepoint);
     } else {
         end_transaction(w, p, false);
     }

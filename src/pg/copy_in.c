@@ -52,28 +52,29 @@ void kl_wire__copy_in_free(struct kl_pg *s) {
     s->reads_copy = false;
 }
 
-static enum kl_rc bad_format(struct kl_pg *s, const char *why) { return kl_wire__fail(s, "22P04", "%s", why); }
+static enum kl_rc bad_format(struct kl_pg *s, const char *reason) { return kl_wire__fail(s, "22P04", "%s", reason); }
 
 /* ---- reading rows. KL_E_AGAIN means that the next row is incomplete, and KL_E_END that the data has ended ---- */
 
 /* Sets the error context to the current line and the given column. Pass SIZE_MAX as `column` to omit the column. */
-static void name_place(struct kl_pg *s, const struct kl_wire__copy_in *c, size_t column) {
+static void set_error_context(struct kl_pg *s, const struct kl_wire__copy_in *c, size_t column) {
     struct kl_slice name = column < c->n_cols ? kl_utf8_cut(c->cols[column].name, 64) : KL_S("");
-    snprintf(s->where, sizeof s->where, "COPY %.*s, line %llu%s%.*s", KL_FMT(kl_utf8_cut(c->o->table, 64)),
-        (unsigned long long)c->line, name.len > 0 ? ", column " : "", KL_FMT(name));
+    snprintf(s->error_context, sizeof s->error_context, "COPY %.*s, line %llu%s%.*s",
+        KL_FMT(kl_utf8_cut(c->o->table, 64)), (unsigned long long)c->line, name.len > 0 ? ", column " : "",
+        KL_FMT(name));
 }
 
 /* Parses one field and stores its value in the batch's current row. A NULL bytes.ptr means SQL NULL. */
 static enum kl_rc add_value(struct kl_pg *s, struct kl_wire__copy_in *c, size_t column, struct kl_slice bytes) {
-    struct kl_slice kept = bytes.len > 0 ? kl_arena_dup(&c->arena, bytes) : bytes;
-    if (kept.ptr == NULL && bytes.ptr != NULL) {
+    struct kl_slice copy = bytes.len > 0 ? kl_arena_dup(&c->arena, bytes) : bytes;
+    if (copy.ptr == NULL && bytes.ptr != NULL) {
         return kl_wire__no_memory(s);
     }
     c->batch_bytes += bytes.len;
-    enum kl_rc rc = kl_pg_read_value(c->cols[column].type, c->o->format == KL_WIRE__BINARY, kept, &c->arena,
+    enum kl_rc rc = kl_pg_read_value(c->cols[column].type, c->o->format == KL_WIRE__BINARY, copy, &c->arena,
         &c->vals[c->n_batch * c->n_cols + column], kl_wire__err(s));
     if (rc != KL_OK) {
-        name_place(s, c, column);
+        set_error_context(s, c, column);
     }
     return rc;
 }
@@ -131,7 +132,7 @@ static enum kl_rc need_more(struct kl_pg *s, const struct kl_wire__copy_in *c) {
     return KL_E_AGAIN;
 }
 
-static enum kl_rc read_binary_head(struct kl_pg *s, struct kl_wire__copy_in *c) {
+static enum kl_rc read_binary_header(struct kl_pg *s, struct kl_wire__copy_in *c) {
     struct kl_reader r = unread(c);
     struct kl_slice signature = kl_read_bytes(&r, KL_WIRE__COPY_SIGNATURE.len);
     if (!r.failed && !kl_slice_eq(signature, KL_WIRE__COPY_SIGNATURE)) {
@@ -177,7 +178,7 @@ static enum kl_rc fill_batch(struct kl_pg *s, struct kl_wire__copy_in *c) {
     bool binary = c->o->format == KL_WIRE__BINARY;
     if (!c->has_begun) {
         if (binary) {
-            KL_TRY(read_binary_head(s, c));
+            KL_TRY(read_binary_header(s, c));
         } else {
             KL_TRY(read_header_line(s, c));
         }
@@ -217,15 +218,15 @@ static void write_insert(struct kl_wire__copy_in *c) {
     c->insert_rows = c->n_batch;
 }
 
-static void go_on(struct kl_pg *s);
+static void process_input(struct kl_pg *s);
 
 /* Runs after the INSERT of a batch has completed. Adds the batch's line range to any error, resets the batch and
  * continues. */
-static void inserted(struct kl_pg *s) {
+static void on_inserted(struct kl_pg *s) {
     struct kl_wire__copy_in *c = s->copy_in;
     if (s->rc != KL_OK) {
-        snprintf(s->where, sizeof s->where, "COPY %.*s, lines %llu to %llu", KL_FMT(kl_utf8_cut(c->o->table, 64)),
-            (unsigned long long)c->first_line, (unsigned long long)c->line);
+        snprintf(s->error_context, sizeof s->error_context, "COPY %.*s, lines %llu to %llu",
+            KL_FMT(kl_utf8_cut(c->o->table, 64)), (unsigned long long)c->first_line, (unsigned long long)c->line);
     }
     if (s->rc == KL_E_TOO_LARGE && c->n_rows > 0) {
         kl_err_hint(kl_wire__err(s),
@@ -236,7 +237,7 @@ static void inserted(struct kl_pg *s) {
     c->n_rows += c->n_batch;
     c->n_batch = c->batch_bytes = 0;
     kl_arena_reset(&c->arena);
-    go_on(s);
+    process_input(s);
 }
 
 static void insert_batch(struct kl_pg *s, struct kl_wire__copy_in *c) {
@@ -248,13 +249,13 @@ static void insert_batch(struct kl_pg *s, struct kl_wire__copy_in *c) {
         return;
     }
     s->is_last = false;
-    kl_wire__then(s, inserted);
+    kl_wire__push_step(s, on_inserted);
     kl_wire__exec_inner(s, kl_wire__inner_portal(s, kl_buf_view(&c->insert), c->vals, c->n_batch * c->n_cols));
 }
 
 /* Parses the buffered input. Inserts the batch if it is full or the data has ended; otherwise waits for more
  * CopyData. */
-static void go_on(struct kl_pg *s) {
+static void process_input(struct kl_pg *s) {
     struct kl_wire__copy_in *c = s->copy_in;
     if (kl_wire__has_stopped(s)) {
         return;
@@ -263,8 +264,8 @@ static void go_on(struct kl_pg *s) {
     c->has_ended = rc == KL_E_END;
     if (rc != KL_OK && rc != KL_E_END && rc != KL_E_AGAIN) {
         s->rc = rc;
-        if (s->where[0] == '\0') {
-            name_place(s, c, SIZE_MAX);
+        if (s->error_context[0] == '\0') {
+            set_error_context(s, c, SIZE_MAX);
         }
     } else if (rc != KL_E_AGAIN && c->n_batch > 0) {
         insert_batch(s, c);
@@ -277,13 +278,13 @@ static void go_on(struct kl_pg *s) {
 
 /* Appends the contents of a CopyData message to the input. The buffered input is charged to the user, because an
  * unterminated row can be large. Conversion to UTF-8 can expand each byte to three. */
-static enum kl_rc add_piece(struct kl_pg *s, struct kl_wire__copy_in *c, struct kl_slice piece) {
-    size_t bytes = c->in.len - c->in.at + piece.len * (c->in.decoder != NULL ? 3 : 1);
+static enum kl_rc add_chunk(struct kl_pg *s, struct kl_wire__copy_in *c, struct kl_slice chunk) {
+    size_t bytes = c->in.len - c->in.at + chunk.len * (c->in.decoder != NULL ? 3 : 1);
     if (bytes > c->charged && !kl_charge_add(&c->charge, bytes - c->charged)) {
         return kl_charge_error(&c->charge, kl_wire__err(s));
     }
     c->charged = KL_MAX(c->charged, bytes);
-    kl_copy_add(&c->in, piece);
+    kl_copy_add(&c->in, chunk);
     return KL_OK;
 }
 
@@ -296,16 +297,16 @@ void kl_wire__copy_message(struct kl_pg *s, char type, struct kl_reader *body) {
     }
     s->reads_copy = false;
     if (type == 'd') {
-        s->rc = add_piece(s, c, kl_slice(body->ptr, (size_t)(body->end - body->ptr)));
+        s->rc = add_chunk(s, c, kl_slice(body->ptr, (size_t)(body->end - body->ptr)));
     } else if (type == 'c') {
         c->in.ended = true;
     } else if (type == 'f') {
-        struct kl_slice why = kl_wire__read_string(body);
-        kl_wire__fail(s, "57014", "COPY from stdin failed: %.*s", KL_FMT(kl_utf8_cut(why, 400)));
+        struct kl_slice reason = kl_wire__read_string(body);
+        kl_wire__fail(s, "57014", "COPY from stdin failed: %.*s", KL_FMT(kl_utf8_cut(reason, 400)));
     } else {
         kl_wire__fail(s, "08P01", "unexpected message type 0x%02X during COPY from stdin", (unsigned char)type);
     }
-    go_on(s);
+    process_input(s);
 }
 
 /* ---- starting and finishing ---- */
@@ -318,7 +319,7 @@ static void end_copy(struct kl_pg *s) {
 
 /* Returns the number of rows per batch that keeps the INSERT within the engine's limits on parameters and SQL
  * length. */
-static size_t rows_of_batch(const struct kl_pg *s, size_t n_cols) {
+static size_t rows_per_batch(const struct kl_pg *s, size_t n_cols) {
     size_t values = BATCH_VALUES;
     values = s->o.max_params > 0 ? KL_MIN(values, s->o.max_params) : values;
     values = s->o.max_sql_bytes > 0 ? KL_MIN(values, s->o.max_sql_bytes / 2 / PARAMETER_BYTES) : values;
@@ -327,16 +328,16 @@ static size_t rows_of_batch(const struct kl_pg *s, size_t n_cols) {
 
 /* Sets up the columns, batch buffer and input decoder from the table's description. The columns are copied to the
  * portal's arena, because the request arena is reused. */
-static enum kl_rc take_columns(struct kl_pg *s, struct kl_wire__copy_in *c, const struct kl_description *d) {
-    struct kl_pg_result kept = {0};
+static enum kl_rc init_columns(struct kl_pg *s, struct kl_wire__copy_in *c, const struct kl_description *d) {
+    struct kl_pg_result copy = {0};
     if (d->n_cols == 0) {
         return kl_wire__fail(s, "42809", "cannot copy to a table without columns");
     }
-    kl_wire__result_init(&kept, &s->portal->arena);
-    KL_TRY(kept.sink.begin(&kept.sink, d->cols, d->n_cols, kl_wire__err(s)));
-    c->cols = kept.cols;
-    c->n_cols = kept.n_cols;
-    c->batch_rows = rows_of_batch(s, c->n_cols);
+    kl_wire__result_init(&copy, &s->portal->arena);
+    KL_TRY(copy.sink.begin(&copy.sink, d->cols, d->n_cols, kl_wire__err(s)));
+    c->cols = copy.cols;
+    c->n_cols = copy.n_cols;
+    c->batch_rows = rows_per_batch(s, c->n_cols);
     c->vals = KL_ARENA_ARRAY(&s->portal->arena, struct kl_val, c->batch_rows * c->n_cols);
     if (c->vals == NULL) {
         return kl_wire__no_memory(s);
@@ -352,7 +353,7 @@ static enum kl_rc take_columns(struct kl_pg *s, struct kl_wire__copy_in *c, cons
 
 static void begin_copy(struct kl_pg *s) {
     struct kl_wire__copy_in *c = s->copy_in;
-    if (s->rc == KL_OK && (s->rc = take_columns(s, c, &s->statement->description)) == KL_OK) {
+    if (s->rc == KL_OK && (s->rc = init_columns(s, c, &s->statement->description)) == KL_OK) {
         kl_wire__put_copy_response(s, 'G', c->o->format == KL_WIRE__BINARY, c->n_cols);
         kl_wire__flush(s);
         s->reads_copy = true;
@@ -371,17 +372,17 @@ void kl_wire__copy_in(struct kl_pg *s, const struct kl_wire__copy *o) {
     struct kl_wire__copy_in *c = s->copy_in = kl_xcalloc(1, sizeof *c);
     c->o = o;
     c->in = (struct kl_copy_input){.name = "COPY", .line = 1};
-    kl_copy_room(&c->in, 1);
+    kl_copy_reserve(&c->in, 1);
     kl_copy_reader_init(&c->reader, &c->in, o->format == KL_WIRE__CSV ? KL_COPY_CSV : KL_COPY_TEXT);
     c->reader.delimiter = o->delimiter;
     c->reader.quote = o->quote;
     c->reader.null_text = o->null_text;
     c->reader.names = &c->names;
-    kl_charge_begin(&c->charge, s->o.budget, s->who.user);
+    kl_charge_begin(&c->charge, s->o.budget, s->caller.user);
     kl_arena_init(&c->arena, 0);
     c->arena.charge = c->reader.arena.charge = c->insert.charge = &s->charge;
-    kl_wire__then(s, end_copy);
-    kl_wire__then(s, begin_copy);
+    kl_wire__push_step(s, end_copy);
+    kl_wire__push_step(s, begin_copy);
     kl_wire__describe_inner(s, columns, columns->text.sql);
     kl_wire__statement_unref(columns);
 }

@@ -79,7 +79,7 @@ static void continue_field(struct copy_out *c) {
 /* Starts a CopyData message, and returns the offset of its length field. In the binary format, the first message also
  * gets the file header, because drivers expect it together with the first row. */
 static size_t begin_data(struct kl_buf *out, const struct copy_out *c) {
-    size_t at = kl_wire__begin(out, 'd');
+    size_t at = kl_wire__begin_message(out, 'd');
     if (c->binary != NULL && c->n_rows == 0) {
         kl_buf_slice(out, KL_WIRE__COPY_SIGNATURE);
         kl_buf_be64(out, 0); /* the flags and the header extension length are both zero */
@@ -131,7 +131,7 @@ static size_t continue_line(struct kl_pg *s, struct copy_out *c) {
         kl_wire__no_memory(s);
     }
     if (s->rc == KL_OK && !c->in_line) {
-        kl_wire__finish(c->line, 1);
+        kl_wire__end_message(c->line, 1);
         kl_wire__put_large(s, kl_buf_view(c->line));
     }
     return c->line->len - before;
@@ -141,7 +141,7 @@ static void end_data(struct kl_pg *s, const struct copy_out *c) {
     if (c->binary != NULL) {
         size_t at = begin_data(&s->out, c);
         kl_buf_be16(&s->out, UINT16_MAX);
-        kl_wire__finish(&s->out, at);
+        kl_wire__end_message(&s->out, at);
     }
     kl_wire__put_empty(s, 'c');
     snprintf(s->portal->result.tag, sizeof s->portal->result.tag, "COPY %llu", (unsigned long long)c->n_rows);
@@ -159,7 +159,7 @@ static void send_data(struct kl_pg *s) {
         bytes += continue_line(s, c);
     }
     if (s->rc == KL_OK && (s->unsent.len > 0 || has_more(s, c))) {
-        kl_wire__then(s, send_data);
+        kl_wire__push_step(s, send_data);
         return;
     }
     kl_buf_deinit(c->line);
@@ -167,7 +167,7 @@ static void send_data(struct kl_pg *s) {
         return;
     }
     if (s->helper == s->live) {
-        kl_wire__then(s, send_data);
+        kl_wire__push_step(s, send_data);
         kl_wire__more_rows(s, s->helper);
     } else {
         end_data(s, c);
@@ -199,17 +199,17 @@ static void begin_copy(struct kl_pg *s) {
 
 void kl_wire__copy_out(struct kl_pg *s, const struct kl_wire__copy *o) {
     struct kl_wire__portal *p = s->portal;
-    struct kl_wire__words w;
+    struct kl_wire__parser w;
     struct copy_out *c = p->state = KL_ARENA_NEW(&p->arena, struct copy_out);
     if (c == NULL) {
         kl_wire__no_memory(s);
         return;
     }
     *c = (struct copy_out){.o = o, .null_text = kl_slice_str(o->null_text), .line = &p->result.rows};
-    kl_wire__words_init(&w, s, o->query);
-    kl_wire__then(s, begin_copy);
+    kl_wire__parser_init(&w, s, o->query);
+    kl_wire__push_step(s, begin_copy);
     struct kl_wire__portal *inner = kl_wire__inner_portal(s, o->query, p->params, p->n_params);
-    if (kl_wire__take(&w, "subscribe")) {
+    if (kl_wire__accept_words(&w, "subscribe")) {
         kl_wire__subscribe(s, inner);
     } else {
         kl_wire__exec_inner(s, inner);

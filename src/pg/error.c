@@ -31,8 +31,8 @@ void kl_pg_error_of(const struct kl_err *err, enum kl_rc rc, struct kl_slice sql
     }
     if (strncmp(ret->sqlstate, "23", 2) == 0) { /* integrity constraint violation */
         /* strip this prefix, because drivers match the remaining text from its start */
-        const struct kl_slice lead = KL_S("Primary key violation: ");
-        ret->message = kl_slice_from(ret->message, kl_slice_starts_with(ret->message, lead) ? lead.len : 0);
+        const struct kl_slice prefix = KL_S("Primary key violation: ");
+        ret->message = kl_slice_from(ret->message, kl_slice_starts_with(ret->message, prefix) ? prefix.len : 0);
         split_detail(ret);
         ret->constraint = name_after(ret->message, "constraint ");
         ret->constraint = ret->constraint.len > 0 ? ret->constraint : name_after(ret->message, "unique index ");

@@ -16,7 +16,7 @@ struct event {
     const char *change;
     struct kl_slice seq, row, old; /* the _seq, the row and the old values; each is empty if the event has none */
 };
-typedef void take_event(struct kl_pg *s, void *ctx, const struct event *e);
+typedef void event_handler(struct kl_pg *s, void *ctx, const struct event *e);
 
 static struct kl_slice member(struct kl_slice json, const char *name) {
     return json.len > 0 ? kl_json_member(json, kl_slice_str(name)) : KL_SLICE_NONE;
@@ -32,27 +32,27 @@ static struct kl_slice digits_of(struct kl_slice json) {
 }
 
 /* Calls `handler` for each row in the JSON array e.row, paired with the matching element of e.old. */
-static void tell_rows(struct kl_pg *s, struct event e, take_event *take, void *ctx) {
+static void emit_row_events(struct kl_pg *s, struct event e, event_handler *handler, void *ctx) {
     struct kl_json_walk rows, olds;
     struct kl_slice key;
     bool has_old = e.old.len > 0 && kl_json_walk(&olds, e.old, false);
     for (bool any = e.row.len > 0 && kl_json_walk(&rows, e.row, false); any && kl_json_next(&rows, &key, &e.row);) {
         e.old = has_old && kl_json_next(&olds, &key, &e.old) ? e.old : KL_SLICE_NONE;
         e.seq = digits_of(member(e.row, "_seq"));
-        take(s, ctx, &e);
+        handler(s, ctx, &e);
     }
 }
 
 /* Converts a live query message to events, and calls `handler` for each. The message has the WebSocket format that
  * api/messages.def defines. */
-static void tell_events(struct kl_pg *s, struct kl_slice message, take_event *take, void *ctx) {
+static void emit_events(struct kl_pg *s, struct kl_slice message, event_handler *handler, void *ctx) {
     struct kl_slice rows = member(message, "rows"), control = member(message, "batch_control");
     struct kl_slice change = member(message, "change_type"), old = member(message, "old_values");
     if (kl_slice_eq_str(member(message, "resync"), "true")) {
-        take(s, ctx, &(struct event){.change = "reset"});
+        handler(s, ctx, &(struct event){.change = "reset"});
     }
     if (is(change, "delete")) {
-        tell_rows(s, (struct event){.change = "delete", .row = old}, take, ctx);
+        emit_row_events(s, (struct event){.change = "delete", .row = old}, handler, ctx);
     } else {
         const char *name = "snapshot";
         if (is(change, "insert")) {
@@ -60,24 +60,24 @@ static void tell_events(struct kl_pg *s, struct kl_slice message, take_event *ta
         } else if (is(change, "update")) {
             name = "update";
         }
-        tell_rows(s, (struct event){.change = name, .row = rows, .old = old}, take, ctx);
+        emit_row_events(s, (struct event){.change = name, .row = rows, .old = old}, handler, ctx);
     }
     if (rows.len > 0 && is(member(control, "status"), "ready")) {
         /* Requiring "rows" excludes the acknowledgment, which reports "ready" before the rows are sent. */
-        take(s, ctx, &(struct event){.change = "ready", .seq = digits_of(member(control, "last_seq_id"))});
+        handler(s, ctx, &(struct event){.change = "ready", .seq = digits_of(member(control, "last_seq_id"))});
     }
 }
 
 /* Records an error message from a feed as the session's error. Returns false if the message is not an error. */
-static bool take_error(struct kl_pg *s, struct kl_slice message) {
+static bool handle_error_message(struct kl_pg *s, struct kl_slice message) {
     if (!is(member(message, "type"), "error")) {
         return false;
     }
     struct kl_slice text = kl_json_text(message, "message", &s->arena);
     struct kl_slice state = kl_json_text(message, "sqlstate", &s->arena);
     /* 08P01 would make connection pools drop the connection */
-    bool is_own = state.len == 5 && !kl_slice_eq_str(state, "08P01");
-    memcpy(s->request.sqlstate, is_own ? state.ptr : "55000", sizeof s->request.sqlstate);
+    bool is_usable = state.len == 5 && !kl_slice_eq_str(state, "08P01");
+    memcpy(s->request.sqlstate, is_usable ? state.ptr : "55000", sizeof s->request.sqlstate);
     kl_wire__fail(s, s->request.sqlstate, "%.*s", KL_FMT(text));
     return true;
 }
@@ -85,9 +85,9 @@ static bool take_error(struct kl_pg *s, struct kl_slice message) {
 /* Sends a trivial request to the engine, and then runs the step `start`. Doing this before each subscription applies
  * the user's query rate limit, and in a cluster makes tables and topics that were created through other nodes
  * visible. */
-static void take_turn(struct kl_pg *s, kl_wire__step *start) {
+static void sync_with_engine(struct kl_pg *s, kl_wire__step *start) {
     struct kl_wire__statement *any = kl_wire__statement_new(s, KL_S(""), KL_S("SELECT 1"));
-    kl_wire__then(s, start);
+    kl_wire__push_step(s, start);
     if (any != NULL) {
         kl_wire__describe(s, any);
         kl_wire__statement_unref(any);
@@ -118,7 +118,7 @@ static const struct kl_sink_col event_columns[] = {
     {KL_S("old"), {.id = KL_T_JSON, .pg = KL_PG_JSON}, 0},
 };
 
-enum kl_rc kl_wire__describe_subscribe(struct kl_wire__words *w, struct kl_arena *arena, struct kl_description *ret) {
+enum kl_rc kl_wire__describe_subscribe(struct kl_wire__parser *w, struct kl_arena *arena, struct kl_description *ret) {
     ret->has_rows = true;
     ret->cols = event_columns;
     ret->n_cols = KL_LEN(event_columns);
@@ -142,12 +142,12 @@ static void add_row(struct kl_pg *s, void *ctx, const struct event *e) {
 
 /* Replaces the portal's rows with the events of the next queued message. Returns false if no message is queued and no
  * error occurred. */
-static bool take_rows(struct kl_pg *s, struct kl_wire__portal *p) {
+static bool load_rows(struct kl_pg *s, struct kl_wire__portal *p) {
     struct kl_slice message = kl_wire__has_stopped(s) ? KL_SLICE_NONE : s->o.ops->next_message(s->o.ctx, KL_PG_ROWS);
     kl_buf_clear(&p->result.rows);
     p->sent = 0;
-    if (message.len > 0 && !take_error(s, message)) {
-        tell_events(s, message, add_row, &p->result.sink);
+    if (message.len > 0 && !handle_error_message(s, message)) {
+        emit_events(s, message, add_row, &p->result.sink);
     }
     if (s->rc != KL_OK) {
         kl_wire__end_live(s, p);
@@ -156,18 +156,18 @@ static bool take_rows(struct kl_pg *s, struct kl_wire__portal *p) {
 }
 
 void kl_wire__more_rows(struct kl_pg *s, struct kl_wire__portal *p) {
-    if (!take_rows(s, p)) {
+    if (!load_rows(s, p)) {
         kl_wire__flush(s);
-        s->pauses = true;
+        s->is_paused = true;
     }
 }
 
 /* Waits for the subscription's first message, so that an error in the query is reported before RowDescription is
  * sent. */
 static void await_first(struct kl_pg *s) {
-    if (!take_rows(s, s->live)) {
-        kl_wire__then(s, await_first);
-        s->pauses = true;
+    if (!load_rows(s, s->live)) {
+        kl_wire__push_step(s, await_first);
+        s->is_paused = true;
     }
 }
 
@@ -177,7 +177,7 @@ static void start_rows(struct kl_pg *s) {
         kl_wire__end_live(s, p);
         return;
     }
-    kl_wire__then(s, await_first);
+    kl_wire__push_step(s, await_first);
     start_query(s, KL_PG_ROWS,
         (struct kl_pg_subscription){
             .id = SUBSCRIPTION, .sql = p->text.sql, .params = {p->params, p->n_params}, .snapshot = true});
@@ -190,14 +190,14 @@ void kl_wire__subscribe(struct kl_pg *s, struct kl_wire__portal *p) {
         kl_err_hint(kl_wire__err(s), "Close the portal of the other SUBSCRIBE, or use LISTEN.");
     } else if ((s->rc = sink->begin(sink, event_columns, KL_LEN(event_columns), kl_wire__err(s))) == KL_OK) {
         s->live = p;
-        take_turn(s, start_rows);
+        sync_with_engine(s, start_rows);
     }
 }
 
 /* ---- LISTEN ---- */
 
 static size_t begin_notification(struct kl_pg *s, struct kl_slice channel) {
-    size_t at = kl_wire__begin(&s->out, 'A');
+    size_t at = kl_wire__begin_message(&s->out, 'A');
     kl_buf_be32(&s->out, 0); /* process id of the sender, which is unknown */
     kl_wire__put_string(&s->out, channel);
     return at;
@@ -221,7 +221,7 @@ static void put_change(struct kl_pg *s, void *ctx, const struct event *e) {
         kl_buf_printf(&s->out, ",\"old\":%.*s", KL_FMT(e->old));
     }
     kl_wire__put_string(&s->out, KL_S("}"));
-    kl_wire__finish(&s->out, at);
+    kl_wire__end_message(&s->out, at);
 }
 
 /* Writes one notification for each payload of a topic message, or for each event of a live query message. */
@@ -229,7 +229,7 @@ static void put_notifications(struct kl_pg *s, struct kl_slice channel, struct k
     struct kl_slice payloads = member(message, "payloads"), key, quoted, text;
     struct kl_json_walk walk;
     if (payloads.len == 0 || !kl_json_walk(&walk, payloads, false)) {
-        tell_events(s, message, put_change, &channel);
+        emit_events(s, message, put_change, &channel);
         return;
     }
     while (kl_json_next(&walk, &key, &quoted)) {
@@ -239,46 +239,46 @@ static void put_notifications(struct kl_pg *s, struct kl_slice channel, struct k
         }
         size_t at = begin_notification(s, channel);
         kl_wire__put_string(&s->out, text);
-        kl_wire__finish(&s->out, at);
+        kl_wire__end_message(&s->out, at);
     }
 }
 
 /* Terminates the connection because a channel has failed. The protocol cannot report that a channel has ended, so the
  * client would otherwise wait forever. */
-static void end_with_channel(struct kl_pg *s, struct kl_slice channel) {
+static void terminate_for_channel(struct kl_pg *s, struct kl_slice channel) {
     kl_err_prefix(kl_wire__err(s), "terminating connection: channel \"%.*s\" has ended", KL_FMT(channel));
     kl_pg_end(s, s->sqlstate, kl_wire__err(s)->msg);
 }
 
 /* Processes one message of the notification feed, and returns false if there is none. Sets *ret_is_response if the
  * message is the acknowledgment or error for the channel `awaited`. */
-static bool take_notification(struct kl_pg *s, struct kl_slice awaited, bool *ret_answers) {
+static bool process_notification(struct kl_pg *s, struct kl_slice awaited, bool *ret_is_response) {
     struct kl_slice message = s->o.ops->next_message(s->o.ctx, KL_PG_NOTIFICATIONS);
     kl_arena_reset(&s->arena);
     struct kl_slice channel = message.len > 0 ? kl_json_text(message, "subscription_id", &s->arena) : KL_SLICE_NONE;
-    *ret_answers = false;
+    *ret_is_response = false;
     if (channel.len == 0 || kl_map_get(&s->channels, channel) == NULL) {
         /* the channel was removed by UNLISTEN in the meantime */
         return message.len > 0;
     }
-    bool has_failed = take_error(s, message);
-    *ret_answers = kl_slice_eq(channel, awaited) && (has_failed || is(member(message, "type"), "subscription_ack"));
+    bool has_failed = handle_error_message(s, message);
+    *ret_is_response = kl_slice_eq(channel, awaited) && (has_failed || is(member(message, "type"), "subscription_ack"));
     /* Drop messages for the awaited channel that precede its acknowledgment. They were queued for an earlier LISTEN,
      * possibly under another role. */
     if (!has_failed && !kl_slice_eq(channel, awaited)) {
         put_notifications(s, channel, message);
-    } else if (has_failed && !*ret_answers) {
-        end_with_channel(s, channel);
+    } else if (has_failed && !*ret_is_response) {
+        terminate_for_channel(s, channel);
     }
     return true;
 }
 
 bool kl_wire__send_notifications(struct kl_pg *s) {
-    bool answers;
+    bool is_response;
     if (s->channels.count == 0 || s->activity.state != KL_ACTIVITY_IDLE) {
         return false;
     }
-    bool any = take_notification(s, KL_S(""), &answers);
+    bool any = process_notification(s, KL_S(""), &is_response);
     kl_wire__flush(s);
     return any;
 }
@@ -297,16 +297,16 @@ void kl_wire__unlisten(struct kl_pg *s, struct kl_slice channel) {
  * Notifications that other channels queued earlier are sent in the meantime. */
 static void await_channel(struct kl_pg *s) {
     const struct kl_slice *channel = s->portal->state;
-    bool answers = false;
-    s->pauses = !kl_wire__has_stopped(s) && !take_notification(s, *channel, &answers);
+    bool is_response = false;
+    s->is_paused = !kl_wire__has_stopped(s) && !process_notification(s, *channel, &is_response);
     if (s->phase != KL_WIRE__READY) {
         return;
     }
     if (s->rc != KL_OK) {
         kl_wire__unlisten(s, *channel);
-        kl_err_hint(kl_wire__err(s), "%s", answers ? KL_WIRE__CHANNEL_HINT : "");
-    } else if (!answers) {
-        kl_wire__then(s, await_channel);
+        kl_err_hint(kl_wire__err(s), "%s", is_response ? KL_WIRE__CHANNEL_HINT : "");
+    } else if (!is_response) {
+        kl_wire__push_step(s, await_channel);
     }
 }
 
@@ -320,7 +320,7 @@ static void start_channel(struct kl_pg *s) {
     }
     kl_buf_printf(&sql, "SUBSCRIBE TO %.*s", KL_FMT(*channel));
     kl_map_put(&s->channels, *channel, kl_wire__listener(s));
-    kl_wire__then(s, await_channel);
+    kl_wire__push_step(s, await_channel);
     start_query(s, KL_PG_NOTIFICATIONS,
         (struct kl_pg_subscription){.id = *channel, .topic = *channel, .sql = kl_buf_view(&sql)});
     kl_buf_deinit(&sql);
@@ -328,5 +328,5 @@ static void start_channel(struct kl_pg *s) {
 
 void kl_wire__listen(struct kl_pg *s, struct kl_slice *channel) {
     s->portal->state = channel;
-    take_turn(s, start_channel);
+    sync_with_engine(s, start_channel);
 }

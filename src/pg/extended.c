@@ -35,7 +35,7 @@ static enum kl_rc find_text(struct kl_pg *s, struct kl_wire__statement *st) {
     return kl_wire__check_failed(s, &st->text);
 }
 
-static void parsed(struct kl_pg *s) {
+static void on_parsed(struct kl_pg *s) {
     if (s->rc == KL_OK) {
         kl_wire__statement_add(s, s->statement);
         s->statement = NULL;
@@ -54,7 +54,7 @@ void kl_wire__parse(struct kl_pg *s, struct kl_reader *body) {
         return;
     }
     kl_wire__set_active(s, st->text.sent);
-    kl_wire__then(s, parsed);
+    kl_wire__push_step(s, on_parsed);
     kl_wire__describe_any(s, st);
 }
 
@@ -169,7 +169,7 @@ void kl_wire__bind(struct kl_pg *s, struct kl_reader *body) {
     if (s->bind.ptr == NULL) {
         kl_wire__no_memory(s);
     }
-    kl_wire__then(s, bind_values);
+    kl_wire__push_step(s, bind_values);
     if (s->rc == KL_OK && kl_wire__is_stale(s, st)) {
         kl_wire__set_active(s, st->text.sent);
         kl_wire__describe(s, st);
@@ -208,12 +208,12 @@ void kl_wire__describe_message(struct kl_pg *s, struct kl_reader *body) {
     }
     if (st != NULL && (!st->description.has_rows || kl_wire__check_failed(s, &st->text) == KL_OK)) {
         const struct kl_description *d = &st->description;
-        size_t at = kl_wire__begin(&s->out, 't');
+        size_t at = kl_wire__begin_message(&s->out, 't');
         kl_buf_be16(&s->out, (uint16_t)d->n_params);
         for (size_t i = 0; i < d->n_params; i++) {
             kl_buf_be32(&s->out, kl_pg_field_of(d->params[i]).oid);
         }
-        kl_wire__finish(&s->out, at);
+        kl_wire__end_message(&s->out, at);
         put_rows_or_none(s, d->has_rows, d->cols, d->n_cols, NULL);
     }
 }
@@ -246,20 +246,20 @@ static void send_result(struct kl_pg *s) {
 
 void kl_wire__execute(struct kl_pg *s, struct kl_reader *body) {
     struct kl_slice name = kl_wire__read_string(body);
-    int32_t most = (int32_t)kl_read_be32(body);
+    int32_t max_rows = (int32_t)kl_read_be32(body);
     struct kl_wire__portal *p = kl_wire__read_end(s, body) == KL_OK ? kl_wire__portal_find(s, name) : NULL;
     if (p == NULL || kl_wire__check_failed(s, &p->text) != KL_OK) {
         return;
     }
     s->portal = p;
     s->text = p->text;
-    s->rows_left = most > 0 ? (uint64_t)most : UINT64_MAX;
+    s->rows_left = max_rows > 0 ? (uint64_t)max_rows : UINT64_MAX;
     s->rows_sent = 0;
     kl_wire__set_active(s, p->text.sent);
     if (p->text.sql.len == 0) {
         kl_wire__put_empty(s, 'I');
     } else if (!p->has_run) {
-        kl_wire__then(s, send_result);
+        kl_wire__push_step(s, send_result);
         kl_wire__run(s, p);
     } else if (p->result.has_rows) {
         kl_wire__send_rows(s);

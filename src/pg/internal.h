@@ -2,9 +2,9 @@
  * before it. They run on the session's thread, and report errors in s->rc.
  *
  * Asynchronous work is written as a chain of steps (continuations). A function pushes the step that should run next
- * with kl_wire__then, and then starts an operation, which may push steps of its own. session.c pops and runs the newest
- * step whenever the session is not waiting and its output buffer is not full. A step finds the result of the preceding
- * operation in s->rc. */
+ * with kl_wire__push_step, and then starts an operation, which may push steps of its own. session.c pops and runs the
+ * newest step whenever the session is not waiting and its output buffer is not full. A step finds the result of the
+ * preceding operation in s->rc. */
 #ifndef KL_PG_INTERNAL_H
 #define KL_PG_INTERNAL_H
 
@@ -41,7 +41,7 @@ struct kl_wire__statement {
 
 /* The cursor state of a portal: the options from DECLARE and the position after the last FETCH. */
 struct kl_wire__cursor {
-    bool binary, no_scroll, holds;
+    bool binary, no_scroll, with_hold;
     int64_t position, n_rows;
     uint32_t *offsets; /* byte offsets of every 64th row; NULL until the rows have been counted */
 };
@@ -74,7 +74,7 @@ struct kl_wire__transaction {
     /* The state of the transaction block. While it is IDLE, the statements of one Query message, or all statements up
      * to the next Sync, form an implicit transaction. */
     enum kl_wire__block block;
-    bool spoiled;        /* an error has occurred, so an implicit transaction must roll back */
+    bool has_error;      /* an error has occurred, so an implicit transaction must roll back */
     bool has_run;        /* a statement has run, so the isolation level can no longer change */
     bool read_committed; /* whether the isolation level is READ COMMITTED; valid if has_run is set */
     char id[40];         /* the engine's transaction id; empty until a statement opens a transaction there */
@@ -102,7 +102,7 @@ enum kl_wire__phase {
     KL_WIRE__PASSWORD,
     KL_WIRE__READY,
     KL_WIRE__ENDING, /* shutting down: must still finish a pending operation or roll back */
-    KL_WIRE__OVER,
+    KL_WIRE__CLOSED,
 };
 
 struct kl_pg {
@@ -110,14 +110,14 @@ struct kl_pg {
     enum kl_wire__phase phase;
     kl_wire__step *steps[12];
     size_t n_steps;
-    bool waits, runs;
-    bool pauses;       /* the next step found no feed message, and must not be retried in this kl_pg_run call */
+    bool is_waiting, is_running;
+    bool is_paused;    /* the next step found no feed message, and must not be retried in this kl_pg_run call */
     unsigned requests; /* number of requests made in the current kl_pg_run call, which yields at a limit */
     /* Input and output buffers */
     struct kl_buf in, out;
-    size_t in_at, in_needed; /* offset of the next message in `in`; the bytes that it needs if it is incomplete */
-    size_t out_at, out_due;  /* offsets in `out`: end of the sent bytes, and end of the flushed bytes */
-    struct kl_slice unsent;  /* rest of the last message in `out`, borrowed from a portal; see kl_wire__put_large */
+    size_t in_at, in_needed;    /* offset of the next message in `in`; the bytes that it needs if it is incomplete */
+    size_t out_at, out_flushed; /* offsets in `out`: end of the sent bytes, and end of the flushed bytes */
+    struct kl_slice unsent;     /* rest of the last message in `out`, borrowed from a portal; see kl_wire__put_large */
     struct kl_charge in_charge;
     /* accounts for `out`; never fails, because `out` is bounded and errors must still be sent */
     struct kl_charge out_charge;
@@ -125,7 +125,7 @@ struct kl_pg {
     /* Identity of the client */
     struct kl_wire__startup *startup;
     struct kl_connection connection;
-    struct kl_session who;
+    struct kl_session caller;
     struct kl_activity activity;
     char request_id[16];
     /* Settings */
@@ -146,8 +146,8 @@ struct kl_pg {
     struct kl_wire__copy_in *copy_in; /* state of the running COPY FROM STDIN, or NULL */
     bool reads_copy;                  /* pending steps are suspended until the next CopyData message arrives */
     bool is_granted;                  /* whether the last advisory lock or unlock call succeeded */
-    char where[192];                  /* context of the current error, such as a COPY line; empty if there is none */
-    bool skips;                       /* an error occurred, so messages are discarded until the next Sync */
+    char error_context[192];          /* context of the current error, such as a COPY line; empty if there is none */
+    bool skip_until_sync;             /* an error occurred, so messages are discarded until the next Sync */
     bool is_last;                     /* the current statement is the last one of its implicit transaction */
     struct kl_wire__text text;        /* the statement that error positions refer to */
     struct kl_wire__statement *statement; /* the statement that is being described; holds a reference */
@@ -173,7 +173,7 @@ static inline struct kl_err *kl_wire__err(struct kl_pg *s) { return &s->request.
 
 /* ==== step.c ==== */
 /* Pushes a step. Steps run in reverse order of pushing. */
-void kl_wire__then(struct kl_pg *s, kl_wire__step *step);
+void kl_wire__push_step(struct kl_pg *s, kl_wire__step *step);
 /* Suspends the session until kl_wire__resume is called. */
 void kl_wire__wait(struct kl_pg *s);
 /* Resumes a suspended session. The caller must not access the session afterward, because it may have been freed. */
@@ -184,10 +184,10 @@ enum kl_rc kl_wire__fail(struct kl_pg *s, const char *sqlstate, const char *fmt,
 enum kl_rc kl_wire__no_memory(struct kl_pg *s);
 
 /* ==== message.c: writing backend messages and reading the fields of frontend messages ==== */
-/* Starts a message of the given type. Returns the offset of its length field, for kl_wire__finish. */
-size_t kl_wire__begin(struct kl_buf *out, char type);
+/* Starts a message of the given type. Returns the offset of its length field, for kl_wire__end_message. */
+size_t kl_wire__begin_message(struct kl_buf *out, char type);
 /* Completes a message by filling in its length field at offset `at`. */
-void kl_wire__finish(struct kl_buf *out, size_t at);
+void kl_wire__end_message(struct kl_buf *out, size_t at);
 /* Appends a NUL-terminated string. If `text` contains a NUL, it is truncated there. */
 void kl_wire__put_string(struct kl_buf *out, struct kl_slice text);
 void kl_wire__put_empty(struct kl_pg *s, char type); /* Writes a message that has no body. */
@@ -203,7 +203,7 @@ void kl_wire__put_error(struct kl_pg *s, const char *severity);
 /* Writes a NoticeResponse, unless client_min_messages suppresses notices. */
 void kl_wire__put_notice(struct kl_pg *s, struct kl_slice message);
 /* Marks all buffered output as ready to be sent. */
-static inline void kl_wire__flush(struct kl_pg *s) { s->out_due = s->out.len; }
+static inline void kl_wire__flush(struct kl_pg *s) { s->out_flushed = s->out.len; }
 /* Reads a NUL-terminated string. If there is no terminator, marks the reader as failed and returns an empty string. */
 struct kl_slice kl_wire__read_string(struct kl_reader *r);
 /* Reads a length-prefixed field. Returns a slice with a NULL pointer for SQL NULL. */
@@ -244,7 +244,8 @@ void kl_wire__portal_close(struct kl_pg *s, struct kl_slice name); /* Closes the
 void kl_wire__portals_close(struct kl_pg *s);                      /* Closes all portals except s->portal. */
 /* Closes the portals that were opened after `serial`, except s->portal. */
 void kl_wire__portals_close_since(struct kl_pg *s, uint64_t serial);
-void kl_wire__portals_end(struct kl_pg *s); /* Closes all portals except s->portal and cursors declared WITH HOLD. */
+void kl_wire__portals_close_unheld(
+    struct kl_pg *s); /* Closes all portals except s->portal and cursors declared WITH HOLD. */
 /* Ends the running SUBSCRIBE if it belongs to portal `p`. */
 void kl_wire__end_live(struct kl_pg *s, const struct kl_wire__portal *p);
 /* Creates a portal that is not registered under any name. The caller owns it. */
@@ -262,7 +263,8 @@ void kl_wire__describe(struct kl_pg *s, struct kl_wire__statement *st);
 bool kl_wire__is_stale(struct kl_pg *s, const struct kl_wire__statement *st);
 /* Executes a copy of `sql` in a new helper portal, s->helper. */
 void kl_wire__exec_helper(struct kl_pg *s, struct kl_slice sql);
-void kl_wire__exec_end(struct kl_pg *s, bool commit); /* Commits or rolls back the engine's transaction. */
+void kl_wire__end_engine_transaction(
+    struct kl_pg *s, bool commit); /* Commits or rolls back the engine's transaction. */
 
 /* ==== locks.c: advisory locks. These functions may push steps; only kl_wire__lock can fail ==== */
 /* Acquires a session-level or transaction-level lock, optionally waiting for it. The outcome is stored in
@@ -299,25 +301,25 @@ void kl_wire__set_active(struct kl_pg *s, struct kl_slice sql);
 void kl_wire__ready(struct kl_pg *s);
 
 /* ==== parser.c: parsing the statements that the session runs itself ==== */
-struct kl_wire__words {
+struct kl_wire__parser {
     struct kl_pg *s;
     struct kl_lexer scan;
     struct kl_tok tok; /* the lookahead token, which has not been consumed yet */
 };
 /* Initializes the parser over `sql`, which is borrowed, and reads the first token. */
-void kl_wire__words_init(struct kl_wire__words *w, struct kl_pg *s, struct kl_slice sql);
+void kl_wire__parser_init(struct kl_wire__parser *w, struct kl_pg *s, struct kl_slice sql);
 /* Consumes the lookahead token and reads the next one. */
-void kl_wire__advance(struct kl_wire__words *w);
+void kl_wire__advance(struct kl_wire__parser *w);
 /* Consumes the space-separated keywords and returns true if all of them match. Otherwise consumes nothing. */
-bool kl_wire__take(struct kl_wire__words *w, const char *words);
+bool kl_wire__accept_words(struct kl_wire__parser *w, const char *words);
 /* Consumes the next token and returns true if it is the given punctuation or operator character. */
-bool kl_wire__take_sign(struct kl_wire__words *w, char sign);
+bool kl_wire__accept_char(struct kl_wire__parser *w, char sign);
 /* Parses a quoted or unquoted identifier, allocating from `arena` as needed. Any other token is a syntax error. */
-enum kl_rc kl_wire__take_name(struct kl_wire__words *w, struct kl_arena *arena, struct kl_slice *ret);
+enum kl_rc kl_wire__parse_name(struct kl_wire__parser *w, struct kl_arena *arena, struct kl_slice *ret);
 /* Reports a syntax error unless the parser is at the end of the statement. */
-enum kl_rc kl_wire__need_end(struct kl_wire__words *w);
+enum kl_rc kl_wire__expect_end(struct kl_wire__parser *w);
 /* Records a syntax error at the lookahead token, and returns s->rc. */
-enum kl_rc kl_wire__syntax_error(struct kl_wire__words *w);
+enum kl_rc kl_wire__syntax_error(struct kl_wire__parser *w);
 /* Checks that the client's text is valid UTF-8, and splits it into statements. The list may be empty. */
 enum kl_rc kl_wire__split(
     struct kl_pg *s, struct kl_slice sent, struct kl_arena *arena, struct kl_stmt_text **ret, size_t *ret_n);
@@ -325,17 +327,17 @@ enum kl_rc kl_wire__split(
 /* ==== inner.c: helpers for commands that contain a query ==== */
 /* Consumes and returns the text before the first character of `signs` that is outside parentheses and brackets. That
  * character is not consumed. It is a syntax error if the character is missing or the text is empty. */
-enum kl_rc kl_wire__take_until(struct kl_wire__words *w, const char *signs, struct kl_slice *ret);
+enum kl_rc kl_wire__parse_until(struct kl_wire__parser *w, const char *signs, struct kl_slice *ret);
 /* Parses a string literal and returns its value, allocating from `arena` as needed. */
-enum kl_rc kl_wire__take_string(struct kl_wire__words *w, struct kl_arena *arena, struct kl_slice *ret);
+enum kl_rc kl_wire__parse_string(struct kl_wire__parser *w, struct kl_arena *arena, struct kl_slice *ret);
 /* Returns the statement text from the lookahead token to the end, without consuming it. */
-struct kl_slice kl_wire__rest(const struct kl_wire__words *w);
+struct kl_slice kl_wire__rest(const struct kl_wire__parser *w);
 /* Returns whether the lookahead token starts a query: SELECT, WITH, VALUES, TABLE or a parenthesis. */
-bool kl_wire__is_query(const struct kl_wire__words *w);
+bool kl_wire__is_query(const struct kl_wire__parser *w);
 /* Appends `name` as a double-quoted SQL identifier. */
 void kl_wire__put_name(struct kl_buf *out, struct kl_slice name);
 /* Copies the contents of `text` into the arena and frees the buffer. Fails if either has run out of memory. */
-enum kl_rc kl_wire__keep_text(struct kl_pg *s, struct kl_buf *text, struct kl_arena *arena, struct kl_slice *ret);
+enum kl_rc kl_wire__save_text(struct kl_pg *s, struct kl_buf *text, struct kl_arena *arena, struct kl_slice *ret);
 /* Replaces s->helper with a new portal, which borrows `sql` and `params`, and returns it. */
 struct kl_wire__portal *kl_wire__inner_portal(
     struct kl_pg *s, struct kl_slice sql, const struct kl_val *params, size_t n_params);
@@ -385,44 +387,44 @@ void kl_wire__copy_in_free(struct kl_pg *s);
 struct kl_wire__command {
     const char *words; /* the keywords that the statement starts with, separated by spaces */
     /* Runs the command, and sets p->result or s->rc. May push steps. The command tag defaults to `tag`. */
-    void (*run)(struct kl_wire__words *w, struct kl_wire__portal *p);
+    void (*run)(struct kl_wire__parser *w, struct kl_wire__portal *p);
     const char *tag;
     /* Returns false if the engine should run the statement instead. If NULL, the command always matches. */
-    bool (*matches)(struct kl_wire__words *w);
+    bool (*matches)(struct kl_wire__parser *w);
     /* Describes the result columns, allocating from the arena. NULL if the command returns no rows. */
-    enum kl_rc (*describe)(struct kl_wire__words *w, struct kl_arena *arena, struct kl_description *ret);
+    enum kl_rc (*describe)(struct kl_wire__parser *w, struct kl_arena *arena, struct kl_description *ret);
     /* Returns the inner query that determines the statement's parameter types. NULL if the command uses no
      * parameters. */
-    enum kl_rc (*query)(struct kl_wire__words *w, struct kl_arena *arena, struct kl_slice *ret);
-    bool ends_failed; /* the command is allowed in a failed transaction block */
+    enum kl_rc (*query)(struct kl_wire__parser *w, struct kl_arena *arena, struct kl_slice *ret);
+    bool allowed_when_failed; /* the command is allowed in a failed transaction block */
 };
-typedef void kl_wire__run_command(struct kl_wire__words *w, struct kl_wire__portal *p);
+typedef void kl_wire__run_command(struct kl_wire__parser *w, struct kl_wire__portal *p);
 kl_wire__run_command kl_wire__run_begin, kl_wire__run_commit, kl_wire__run_rollback, kl_wire__run_savepoint,
     kl_wire__run_release, kl_wire__run_set_transaction, kl_wire__run_set_characteristics;
 kl_wire__run_command kl_wire__run_set, kl_wire__run_reset, kl_wire__run_show, kl_wire__run_discard;
 /* Returns whether the session runs this SET statement, which it does for all but SET CONSTRAINTS. */
-bool kl_wire__is_set(struct kl_wire__words *w);
+bool kl_wire__is_set(struct kl_wire__parser *w);
 /* Returns whether this SHOW statement refers to settings, as opposed to a listing such as SHOW TABLES. */
-bool kl_wire__is_show(struct kl_wire__words *w);
+bool kl_wire__is_show(struct kl_wire__parser *w);
 /* Parses a SHOW statement and describes its result columns. */
-enum kl_rc kl_wire__describe_show(struct kl_wire__words *w, struct kl_arena *arena, struct kl_description *ret);
+enum kl_rc kl_wire__describe_show(struct kl_wire__parser *w, struct kl_arena *arena, struct kl_description *ret);
 kl_wire__run_command kl_wire__run_prepare, kl_wire__run_execute, kl_wire__run_deallocate;
 /* Returns whether this EXECUTE statement runs a prepared statement, as opposed to EXECUTE AS. */
-bool kl_wire__is_execute(struct kl_wire__words *w);
+bool kl_wire__is_execute(struct kl_wire__parser *w);
 /* Describes the result columns of the prepared statement that EXECUTE names, if that statement exists. */
-enum kl_rc kl_wire__describe_execute(struct kl_wire__words *w, struct kl_arena *arena, struct kl_description *ret);
+enum kl_rc kl_wire__describe_execute(struct kl_wire__parser *w, struct kl_arena *arena, struct kl_description *ret);
 typedef enum kl_rc kl_wire__describe_command(
-    struct kl_wire__words *w, struct kl_arena *arena, struct kl_description *ret);
-typedef enum kl_rc kl_wire__find_query(struct kl_wire__words *w, struct kl_arena *arena, struct kl_slice *ret);
+    struct kl_wire__parser *w, struct kl_arena *arena, struct kl_description *ret);
+typedef enum kl_rc kl_wire__find_query(struct kl_wire__parser *w, struct kl_arena *arena, struct kl_slice *ret);
 kl_wire__run_command kl_wire__run_declare, kl_wire__run_fetch, kl_wire__run_move, kl_wire__run_close, kl_wire__run_copy,
     kl_wire__run_listen, kl_wire__run_unlisten, kl_wire__run_notify, kl_wire__run_subscribe, kl_wire__run_call;
 kl_wire__describe_command kl_wire__describe_fetch, kl_wire__describe_subscribe, kl_wire__describe_call;
 kl_wire__find_query kl_wire__query_of_declare, kl_wire__query_of_copy, kl_wire__query_of_subscribe,
     kl_wire__query_of_call;
 /* Returns whether the session runs this COPY statement, which it does unless the source or target is a STORAGE. */
-bool kl_wire__is_copy(struct kl_wire__words *w);
+bool kl_wire__is_copy(struct kl_wire__parser *w);
 /* Returns whether this query calls an advisory lock function or pg_notify. */
-bool kl_wire__is_call(struct kl_wire__words *w);
+bool kl_wire__is_call(struct kl_wire__parser *w);
 /* Publishes `payload` to the topic named by `channel`. Both must stay valid until the engine request completes. */
 void kl_wire__notify(struct kl_pg *s, struct kl_slice channel, struct kl_slice payload);
 
@@ -440,12 +442,12 @@ void kl_wire__run(struct kl_pg *s, struct kl_wire__portal *p);
 void kl_wire__send_rows(struct kl_pg *s);
 
 /* ==== query.c, extended.c: handlers of frontend messages. The message body is valid only during the call ==== */
-typedef void kl_wire__take_message(struct kl_pg *s, struct kl_reader *body);
-kl_wire__take_message kl_wire__query;
-kl_wire__take_message kl_wire__parse, kl_wire__bind, kl_wire__describe_message, kl_wire__execute, kl_wire__close;
+typedef void kl_wire__message_handler(struct kl_pg *s, struct kl_reader *body);
+kl_wire__message_handler kl_wire__query;
+kl_wire__message_handler kl_wire__parse, kl_wire__bind, kl_wire__describe_message, kl_wire__execute, kl_wire__close;
 
 /* ==== startup.c: connection startup and authentication ==== */
-kl_wire__take_message kl_wire__start, kl_wire__authenticate;
+kl_wire__message_handler kl_wire__start, kl_wire__authenticate;
 /* Frees the startup state, and wipes the SCRAM keys in it. Accepts NULL. */
 void kl_wire__startup_free(struct kl_wire__startup *u);
 

@@ -14,7 +14,7 @@ struct kl_wire__locks {
     struct hold *holds;
     size_t n, cap;
     struct kl_buf held;
-    struct kl_pg_locking request;
+    struct kl_pg_lock_request request;
     bool for_transaction; /* whether the pending request is for a transaction-level lock */
 };
 
@@ -26,19 +26,19 @@ void kl_wire__locks_free(struct kl_wire__locks *k) {
     }
 }
 
-void kl_pg_locked(struct kl_pg *s) { kl_wire__resume(s); }
+void kl_pg_lock_done(struct kl_pg *s) { kl_wire__resume(s); }
 
 /* Sends the list of held locks and an optional lock request to the session's owner, and suspends the session until the
  * owner responds. */
-static void claim(struct kl_pg *s, enum kl_advisory_wish wish, struct kl_advisory_lock wanted) {
+static void send_claim(struct kl_pg *s, enum kl_advisory_action action, struct kl_advisory_lock wanted) {
     struct kl_wire__locks *k = s->locks;
     const struct kl_wire__current *c = kl_wire__current(s);
     kl_buf_clear(&k->held);
     for (size_t i = 0; i < k->n; i++) {
         kl_buf_append(&k->held, &k->holds[i].lock, sizeof k->holds[i].lock);
     }
-    k->request = (struct kl_pg_locking){.held = kl_buf_view(&k->held),
-        .wish = wish,
+    k->request = (struct kl_pg_lock_request){.held = kl_buf_view(&k->held),
+        .action = action,
         .wanted = wanted,
         .lock_timeout_ms = c->lock_timeout_ms,
         .statement_timeout_ms = c->statement_timeout_ms,
@@ -66,7 +66,7 @@ static void count_hold(struct kl_pg *s, struct hold *h, bool for_transaction) {
 }
 
 /* Runs when a lock request completes. Records a granted lock, or converts a failure to the session's error. */
-static void take_outcome(struct kl_pg *s) {
+static void on_lock_outcome(struct kl_pg *s) {
     struct kl_wire__locks *k = s->locks;
     switch (k->request.outcome) {
     case KL_PG_LOCK_GRANTED:
@@ -85,10 +85,10 @@ static void take_outcome(struct kl_pg *s) {
         kl_wire__fail(s, "55P03", "canceling statement due to lock timeout");
         break;
     case KL_PG_LOCK_STATEMENT_TIMEOUT:
-        s->rc = kl_until_fail(KL_E_TIMEOUT, kl_wire__err(s));
+        s->rc = kl_deadline_fail(KL_E_TIMEOUT, kl_wire__err(s));
         break;
     case KL_PG_LOCK_CANCELLED:
-        s->rc = kl_until_fail(KL_E_CANCELLED, kl_wire__err(s));
+        s->rc = kl_deadline_fail(KL_E_CANCELLED, kl_wire__err(s));
         break;
     case KL_PG_LOCK_NO_LEADER:
         s->rc = kl_fail(kl_wire__err(s), KL_E_CLUSTER_UNAVAILABLE, "the cluster has no leader; try again");
@@ -107,14 +107,14 @@ void kl_wire__lock(struct kl_pg *s, struct kl_advisory_lock lock, bool waits, bo
         kl_err_hint(kl_wire__err(s), "Release the locks that are no longer needed.");
     } else {
         k->for_transaction = for_transaction;
-        kl_wire__then(s, take_outcome);
-        claim(s, waits ? KL_ADVISORY_WAIT : KL_ADVISORY_TRY, lock);
+        kl_wire__push_step(s, on_lock_outcome);
+        send_claim(s, waits ? KL_ADVISORY_WAIT : KL_ADVISORY_TRY, lock);
     }
 }
 
 /* ---- releasing ---- */
 
-static void claim_the_rest(struct kl_pg *s) { claim(s, KL_ADVISORY_NOTHING, (struct kl_advisory_lock){0}); }
+static void report_held_locks(struct kl_pg *s) { send_claim(s, KL_ADVISORY_NOTHING, (struct kl_advisory_lock){0}); }
 
 static void drop_unheld(struct kl_pg *s) {
     struct kl_wire__locks *k = s->locks;
@@ -126,7 +126,7 @@ static void drop_unheld(struct kl_pg *s) {
         }
     }
     if (k->n < before) {
-        kl_wire__then(s, claim_the_rest);
+        kl_wire__push_step(s, report_held_locks);
     }
 }
 
@@ -163,6 +163,6 @@ void kl_wire__unlock_since(struct kl_pg *s, uint64_t serial) {
 void kl_wire__unlock_at_end(struct kl_pg *s) {
     if (s->locks != NULL) {
         s->locks->n = 0;
-        claim_the_rest(s);
+        report_held_locks(s);
     }
 }

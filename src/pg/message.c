@@ -4,14 +4,14 @@
 
 #include <stdio.h>
 
-size_t kl_wire__begin(struct kl_buf *out, char type) {
+size_t kl_wire__begin_message(struct kl_buf *out, char type) {
     const char head[5] = {type};
     size_t at = out->len + 1;
     kl_buf_append(out, head, sizeof head);
     return at;
 }
 
-void kl_wire__finish(struct kl_buf *out, size_t at) {
+void kl_wire__end_message(struct kl_buf *out, size_t at) {
     if (!out->failed) {
         uint32_t length = __builtin_bswap32((uint32_t)(out->len - at));
         memcpy(out->data + at, &length, sizeof length);
@@ -35,7 +35,7 @@ void kl_wire__put_large(struct kl_pg *s, struct kl_slice messages) {
 
 void kl_wire__put_columns(struct kl_pg *s, const struct kl_sink_col *cols, size_t n, const bool *binary) {
     struct kl_buf *out = &s->out;
-    size_t at = kl_wire__begin(out, 'T');
+    size_t at = kl_wire__begin_message(out, 'T');
     kl_buf_be16(out, (uint16_t)n);
     for (size_t i = 0; i < n; i++) {
         struct kl_pg_field field = kl_pg_field_of(cols[i].type);
@@ -47,13 +47,13 @@ void kl_wire__put_columns(struct kl_pg *s, const struct kl_sink_col *cols, size_
         kl_buf_be32(out, (uint32_t)field.modifier);
         kl_buf_be16(out, binary != NULL && binary[i]);
     }
-    kl_wire__finish(out, at);
+    kl_wire__end_message(out, at);
 }
 
 void kl_wire__put_complete(struct kl_pg *s, const char *tag) {
-    size_t at = kl_wire__begin(&s->out, 'C');
+    size_t at = kl_wire__begin_message(&s->out, 'C');
     kl_wire__put_string(&s->out, kl_slice_str(tag));
-    kl_wire__finish(&s->out, at);
+    kl_wire__end_message(&s->out, at);
 }
 
 /* ---- errors and notices ---- */
@@ -74,7 +74,7 @@ static void put_field(struct kl_buf *out, char code, struct kl_slice text) {
 
 /* Writes an ErrorResponse (type 'E') or a NoticeResponse (type 'N'). */
 static void put_report(struct kl_buf *out, char type, const char *severity, const struct kl_pg_error *e) {
-    size_t at = kl_wire__begin(out, type);
+    size_t at = kl_wire__begin_message(out, type);
     char position[16];
     put_field(out, 'S', kl_slice_str(severity));
     put_field(out, 'V', kl_slice_str(severity));
@@ -95,7 +95,7 @@ static void put_report(struct kl_buf *out, char type, const char *severity, cons
         put_field(out, 'R', KL_S("RevalidateCachedQuery"));
     }
     kl_buf_putc(out, '\0');
-    kl_wire__finish(out, at);
+    kl_wire__end_message(out, at);
 }
 
 /* Logs the session's error if it is an internal error. Exhausting the user's memory budget does not count as one. */
@@ -111,14 +111,14 @@ void kl_wire__put_error(struct kl_pg *s, const char *severity) {
     struct kl_err *err = kl_wire__err(s);
     struct kl_pg_error e;
     log_error(s);
-    bool has_place = err->position > 0 && (size_t)err->position <= s->text.sql.len + 1 && s->text.sent.len > 0;
-    err->position = has_place ? err->position + (int)(s->text.sql.ptr - s->text.sent.ptr) : 0;
+    bool has_position = err->position > 0 && (size_t)err->position <= s->text.sql.len + 1 && s->text.sent.len > 0;
+    err->position = has_position ? err->position + (int)(s->text.sql.ptr - s->text.sent.ptr) : 0;
     kl_pg_error_of(err, s->rc, s->text.sent, &e);
     e.sqlstate = s->sqlstate != NULL ? s->sqlstate : e.sqlstate;
-    e.where = kl_slice_str(s->where);
+    e.where = kl_slice_str(s->error_context);
     e.table = e.table.len > 0 ? e.table : kl_slice_str(s->request.x.failed_table);
     put_report(&s->out, 'E', severity, &e);
-    s->where[0] = '\0';
+    s->error_context[0] = '\0';
     s->request.x.failed_table[0] = '\0';
     kl_wire__flush(s);
     kl_err_clear(err);

@@ -3,7 +3,7 @@
  *
  * The owner of a session feeds it the client's bytes, runs it, and sends its output:
  *
- *     kl_pg_input -> kl_pg_run -> kl_pg_output, kl_pg_sent -> kl_pg_run ... -> kl_pg_is_over -> kl_pg_free
+ *     kl_pg_input -> kl_pg_run -> kl_pg_output, kl_pg_sent -> kl_pg_run ... -> kl_pg_is_closed -> kl_pg_free
  *
  * The owner performs logins and executes statements through the callbacks in struct kl_pg_ops. A session has at most
  * one such operation pending, which may complete during the callback or later. A session must be used by only one
@@ -60,15 +60,15 @@ struct kl_pg_relayed *kl_pg_relayed_decode(struct kl_slice bytes, struct kl_budg
 /* Frees a decoded request together with its result. */
 void kl_pg_relayed_free(struct kl_pg_relayed *p);
 /* Appends the serialized outcome of a completed request to `out`, for returning to the node that forwarded it. */
-void kl_pg_answer_encode(const struct kl_pg_request *r, struct kl_buf *out);
+void kl_pg_response_encode(const struct kl_pg_request *r, struct kl_buf *out);
 /* Decodes the leader's response into `r`, as if the local engine had run the request. Returns false if the response is
  * malformed or memory runs out. */
-bool kl_pg_answer_decode(struct kl_pg_request *r, struct kl_slice bytes);
+bool kl_pg_response_decode(struct kl_pg_request *r, struct kl_slice bytes);
 
 /* ---- advisory locks ---- */
-struct kl_pg_locking {
+struct kl_pg_lock_request {
     struct kl_slice held; /* the held locks; this field and the next two are as in struct kl_advisory_claim */
-    enum kl_advisory_wish wish;
+    enum kl_advisory_action action;
     struct kl_advisory_lock wanted;
     int64_t lock_timeout_ms, statement_timeout_ms; /* limits on the wait for the lock; 0 means no limit */
     const _Atomic bool *cancelled;
@@ -103,7 +103,7 @@ struct kl_pg;
 struct kl_pg_login {
     struct kl_slice user;
     struct kl_slice password; /* the cleartext password; ptr is NULL if the client used SCRAM */
-    bool proven;              /* the client's SCRAM proof was valid */
+    bool proof_is_valid;      /* the client's SCRAM proof was valid */
 };
 /* The callbacks that the owner of a session provides. Slices that the session passes to them stay valid until the
  * session is freed. */
@@ -112,9 +112,9 @@ struct kl_pg_ops {
      * only decrypted bytes with the session. */
     bool (*start_tls)(void *ctx);
     void (*cancel)(void *ctx, int32_t id, uint32_t key);
-    /* Looks up the user's account. The owner completes it with kl_pg_challenge or kl_pg_refuse. */
+    /* Looks up the user's account. The owner completes it with kl_pg_challenge or kl_pg_reject. */
     void (*find_account)(void *ctx, struct kl_slice user);
-    /* Verifies the login. The owner completes it with kl_pg_accept or kl_pg_refuse. */
+    /* Verifies the login. The owner completes it with kl_pg_accept or kl_pg_reject. */
     void (*log_in)(void *ctx, const struct kl_pg_login *l);
     /* Executes a request. The owner completes it by calling r->x.done. */
     void (*exec)(void *ctx, struct kl_pg_request *r);
@@ -123,8 +123,8 @@ struct kl_pg_ops {
     /* Called when the session has work to do outside kl_pg_run, such as after an asynchronous operation completes. The
      * owner calls kl_pg_run, and may free the session. */
     void (*wake)(void *ctx);
-    /* Acquires or releases advisory locks. The owner completes it with kl_pg_locked. */
-    void (*lock)(void *ctx, struct kl_pg_locking *r);
+    /* Acquires or releases advisory locks. The owner completes it with kl_pg_lock_done. */
+    void (*lock)(void *ctx, struct kl_pg_lock_request *r);
     void (*subscribe)(void *ctx, enum kl_pg_feed feed, const struct kl_pg_subscription *u);
     /* Ends a subscription. If id.ptr is NULL, ends all subscriptions of the feed and discards its queue. */
     void (*unsubscribe)(void *ctx, enum kl_pg_feed feed, struct kl_slice id);
@@ -157,13 +157,13 @@ struct kl_slice kl_pg_output(const struct kl_pg *s);
 /* Removes the first `bytes` bytes of the output after the owner has sent them. */
 void kl_pg_sent(struct kl_pg *s, size_t bytes);
 /* Returns whether the session is waiting for its owner to complete an operation. */
-bool kl_pg_waits(const struct kl_pg *s);
+bool kl_pg_is_waiting(const struct kl_pg *s);
 /* Queues a WARNING, which is sent with the next response unless client_min_messages suppresses it. */
 void kl_pg_warn(struct kl_pg *s, const char *sqlstate, const char *message);
 /* Notifies the session that it has work to do, such as a new feed message. May call ops->wake. */
 void kl_pg_wake(struct kl_pg *s);
 /* Completes an ops->lock request. May call ops->wake. */
-void kl_pg_locked(struct kl_pg *s);
+void kl_pg_lock_done(struct kl_pg *s);
 /* Returns whether a statement that is waiting for feed messages was canceled. The session handles the cancellation when
  * it is next run. */
 bool kl_pg_is_interrupted(const struct kl_pg *s);
@@ -179,7 +179,7 @@ bool kl_pg_end_if_evicted(struct kl_pg *s);
  * rolls back the transaction. Repeated calls have no effect. */
 void kl_pg_end(struct kl_pg *s, const char *sqlstate, const char *message);
 /* Returns whether the session has ended, so that only its remaining output needs to be sent. */
-bool kl_pg_is_over(const struct kl_pg *s);
+bool kl_pg_is_closed(const struct kl_pg *s);
 
 /* ---- functions with which the owner completes the login callbacks ---- */
 /* Starts SCRAM authentication against `verifier`, or requests a cleartext password if it is NULL. `binding` is the hash
@@ -187,9 +187,9 @@ bool kl_pg_is_over(const struct kl_pg *s);
 void kl_pg_challenge(struct kl_pg *s, const struct kl_scram *verifier, struct kl_slice binding);
 /* Accepts the login. `caller` supplies user, role, claims, client_ip and acts_for_all; its strings must stay valid
  * until the session is freed. The session's activity must already have its connection id and cancel key. */
-void kl_pg_accept(struct kl_pg *s, const struct kl_session *who);
+void kl_pg_accept(struct kl_pg *s, const struct kl_session *caller);
 /* Rejects the login, and ends the session with `err` as a FATAL error. */
-void kl_pg_refuse(struct kl_pg *s, enum kl_rc rc, const struct kl_err *err);
+void kl_pg_reject(struct kl_pg *s, enum kl_rc rc, const struct kl_err *err);
 /* Returns the session's activity record. The owner sets its user and client_ip, and passes it to kl_engine_connect. */
 struct kl_activity *kl_pg_activity(struct kl_pg *s);
 

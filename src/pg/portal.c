@@ -17,17 +17,17 @@ static void init_arena(struct kl_pg *s, struct kl_arena *a) {
 /* Checks that a named statement or portal can be added to `all`: the name must be unused and not too long, and the
  * count must be below the limit. */
 static enum kl_rc check_new(struct kl_pg *s, const struct kl_map *all, struct kl_slice name, bool is_portal) {
-    const char *what = is_portal ? "portal" : "prepared statement";
-    size_t most = is_portal ? PORTALS_MAX : STATEMENTS_MAX;
+    const char *kind = is_portal ? "portal" : "prepared statement";
+    size_t limit = is_portal ? PORTALS_MAX : STATEMENTS_MAX;
     if (name.len > NAME_BYTES_MAX) {
-        return kl_wire__fail(s, "42622", "%s name exceeds the limit of %d bytes", what, NAME_BYTES_MAX);
+        return kl_wire__fail(s, "42622", "%s name exceeds the limit of %d bytes", kind, NAME_BYTES_MAX);
     }
     if (kl_map_get(all, name) != NULL) {
         return kl_wire__fail(
-            s, is_portal ? "42P03" : "42P05", "%s \"%.*s\" already exists", is_portal ? "cursor" : what, KL_FMT(name));
+            s, is_portal ? "42P03" : "42P05", "%s \"%.*s\" already exists", is_portal ? "cursor" : kind, KL_FMT(name));
     }
-    if (all->count >= most) {
-        kl_wire__fail(s, "54000", "a connection can have at most %zu %ss", most, what);
+    if (all->count >= limit) {
+        kl_wire__fail(s, "54000", "a connection can have at most %zu %ss", limit, kind);
         kl_err_hint(kl_wire__err(s), "Close the ones that are no longer needed.");
         return s->rc;
     }
@@ -210,7 +210,7 @@ static void close_portals(struct kl_pg *s, uint64_t serial, bool keeps_held) {
     struct kl_map_entry *e;
     for (size_t it = 0; s->portals.count > 0 && (e = kl_map_next(&s->portals, &it)) != NULL;) {
         const struct kl_wire__portal *p = e->value;
-        if (p != s->portal && p->serial > serial && !(keeps_held && p->cursor.holds)) {
+        if (p != s->portal && p->serial > serial && !(keeps_held && p->cursor.with_hold)) {
             kl_wire__portal_close(s, p->name);
         }
     }
@@ -221,4 +221,4 @@ static void close_portals(struct kl_pg *s, uint64_t serial, bool keeps_held) {
 
 void kl_wire__portals_close(struct kl_pg *s) { close_portals(s, 0, false); }
 void kl_wire__portals_close_since(struct kl_pg *s, uint64_t serial) { close_portals(s, serial, false); }
-void kl_wire__portals_end(struct kl_pg *s) { close_portals(s, 0, true); }
+void kl_wire__portals_close_unheld(struct kl_pg *s) { close_portals(s, 0, true); }

@@ -34,11 +34,11 @@ static void next_statement(struct kl_pg *s) {
     struct kl_slice sql = s->query.list[s->query.i++].text;
     s->text = (struct kl_wire__text){s->query.sent, sql, kl_wire__command_of(s, sql)};
     s->is_last = s->query.i == s->query.n;
-    kl_wire__then(s, next_statement);
+    kl_wire__push_step(s, next_statement);
     if (kl_wire__check_failed(s, &s->text) == KL_OK) {
         s->portal = kl_wire__portal_open(s, KL_SLICE_NONE);
         s->portal->text = s->text;
-        kl_wire__then(s, send_result);
+        kl_wire__push_step(s, send_result);
         kl_wire__run(s, s->portal);
     }
 }

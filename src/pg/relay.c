@@ -251,7 +251,7 @@ static void read_statement(struct source *from, struct kl_pg_request *r) {
     r->part.params = vals;
 }
 
-static void read_promise(struct source *from, struct kl_pg_result *r) {
+static void read_described_columns(struct source *from, struct kl_pg_result *r) {
     r->described = kl_read_u8(&from->r) != 0;
     r->cols = read_columns(from, &r->has_rows, &r->n_cols);
     bool *binary = read_array(from, r->n_cols, sizeof *binary);
@@ -277,7 +277,7 @@ struct kl_pg_relayed *kl_pg_relayed_decode(struct kl_slice bytes, struct kl_budg
     if (r->x.describe != NULL) {
         read_types(&from, r->x.describe);
     } else {
-        read_promise(&from, &p->result);
+        read_described_columns(&from, &p->result);
     }
     if (from.r.failed || from.r.ptr != from.r.end) {
         kl_pg_relayed_free(p);
@@ -289,7 +289,7 @@ struct kl_pg_relayed *kl_pg_relayed_decode(struct kl_slice bytes, struct kl_budg
     r->result->x = &r->x;
     r->x.parts = &r->part;
     r->x.n_parts = 1;
-    r->x.keep_transaction = r->x.passed_on = true;
+    r->x.keep_transaction = r->x.forwarded = true;
     r->x.sink = &p->result.sink;
     r->x.arena = &p->arena;
     return p;
@@ -306,7 +306,7 @@ void kl_pg_relayed_free(struct kl_pg_relayed *p) {
 
 /* ---- the response ---- */
 
-void kl_pg_answer_encode(const struct kl_pg_request *r, struct kl_buf *out) {
+void kl_pg_response_encode(const struct kl_pg_request *r, struct kl_buf *out) {
     const struct kl_exec *x = &r->x;
     kl_buf_u8(out, FORMAT);
     /* send the code's name, because its number may differ between releases */
@@ -346,7 +346,7 @@ static enum kl_rc read_error(struct source *from, struct kl_pg_request *r) {
 
 /* Returns whether `rows` is a sequence of complete messages. The session relies on their length fields when it sends
  * the rows. */
-static bool are_messages(struct kl_slice rows) {
+static bool has_valid_framing(struct kl_slice rows) {
     struct kl_reader r;
     for (kl_reader_init(&r, rows); !r.failed && r.ptr != r.end;) {
         kl_read_u8(&r);
@@ -363,10 +363,10 @@ static void read_result(struct source *from, struct kl_pg_result *r) {
     struct kl_slice rows = kl_read_lstr(&from->r);
     kl_buf_clear(&r->rows);
     kl_buf_slice(&r->rows, rows);
-    from->r.failed |= r->rows.failed || !are_messages(rows);
+    from->r.failed |= r->rows.failed || !has_valid_framing(rows);
 }
 
-bool kl_pg_answer_decode(struct kl_pg_request *r, struct kl_slice bytes) {
+bool kl_pg_response_decode(struct kl_pg_request *r, struct kl_slice bytes) {
     struct kl_exec *x = &r->x;
     struct source from = {.arena = x->arena};
     kl_reader_init(&from.r, bytes);

@@ -9,7 +9,7 @@
 
 /* Stores the namespace selected by USE in search_path, so that USE is equivalent to SET search_path in this
  * protocol. */
-static void keep_namespace(struct kl_pg *s, struct kl_slice ns) {
+static void set_search_path(struct kl_pg *s, struct kl_slice ns) {
     char path[80];
     snprintf(path, sizeof path, "\"%.*s\"", KL_FMT(kl_slice_head(ns, 64)));
     s->rc = kl_settings_set(
@@ -43,8 +43,8 @@ static void on_done(struct kl_exec *x) {
         result->x = NULL;
         s->changes += !only_touches_rows(result->tag);
     }
-    if (s->rc == KL_OK && !kl_slice_eq(x->session.ns, s->who.ns)) {
-        keep_namespace(s, x->session.ns);
+    if (s->rc == KL_OK && !kl_slice_eq(x->session.ns, s->caller.ns)) {
+        set_search_path(s, x->session.ns);
     }
     kl_wire__resume(s);
 }
@@ -57,13 +57,13 @@ static struct kl_pg_request *new_request(struct kl_pg *s, struct kl_slice sql) {
     struct kl_pg_request *r = &s->request;
     struct kl_exec *x = &r->x;
     kl_arena_reset(&s->arena);
-    s->who.ns = kl_wire__namespace(s);
+    s->caller.ns = kl_wire__namespace(s);
     r->part = (struct kl_exec_part){.sql = sql};
     r->result = NULL;
     r->commits = r->rolls_back = false;
     r->lock_timeout_ms = c->lock_timeout_ms;
     r->sqlstate[0] = '\0';
-    x->session = s->who;
+    x->session = s->caller;
     x->parts = &r->part;
     x->n_parts = 1;
     x->keep_transaction = true;
@@ -87,7 +87,7 @@ static struct kl_pg_request *new_request(struct kl_pg *s, struct kl_slice sql) {
     x->ctx = s;
     x->rows = 0;
     x->rows_so_far = 0;
-    x->lent = NULL;
+    x->deliveries = NULL;
     return r;
 }
 
@@ -128,7 +128,7 @@ void kl_wire__exec_helper(struct kl_pg *s, struct kl_slice sql) {
     submit(s, &p->result);
 }
 
-void kl_wire__exec_end(struct kl_pg *s, bool commit) {
+void kl_wire__end_engine_transaction(struct kl_pg *s, bool commit) {
     struct kl_pg_request *r = new_request(s, commit ? KL_S("COMMIT") : KL_S("ROLLBACK"));
     r->x.role = KL_SLICE_NONE;
     r->x.block.begun = false;
@@ -152,7 +152,7 @@ static bool has_same_columns(const struct kl_description *a, const struct kl_des
 }
 
 /* Copies a description from the engine into the statement's arena, and marks the statement as described. */
-static enum kl_rc keep_description(struct kl_pg *s, struct kl_wire__statement *st, const struct kl_description *d) {
+static enum kl_rc save_description(struct kl_pg *s, struct kl_wire__statement *st, const struct kl_description *d) {
     struct kl_type *params = KL_ARENA_ARRAY(&st->arena, struct kl_type, d->n_params + 1);
     struct kl_pg_result columns = {0};
     if (params == NULL || d->n_params > UINT16_MAX) {
@@ -169,11 +169,11 @@ static enum kl_rc keep_description(struct kl_pg *s, struct kl_wire__statement *s
     return KL_OK;
 }
 
-static void take_description(struct kl_pg *s) {
+static void on_described(struct kl_pg *s) {
     struct kl_wire__statement *st = s->statement;
     const struct kl_description *d = &s->request.description;
     if (s->rc == KL_OK && !st->is_described) {
-        s->rc = keep_description(s, st, d);
+        s->rc = save_description(s, st, d);
     } else if (s->rc == KL_OK && !has_same_columns(&st->description, d)) {
         kl_wire__fail(s, "0A000", KL_WIRE__COLUMNS_CHANGED);
     }
@@ -192,7 +192,7 @@ void kl_wire__describe(struct kl_pg *s, struct kl_wire__statement *st) {
     r->description = (struct kl_description){.params = st->description.params, .n_params = st->description.n_params};
     r->x.describe = &r->description;
     r->x.block.begun = false;
-    kl_wire__then(s, take_description);
+    kl_wire__push_step(s, on_described);
     submit(s, NULL);
 }
 

@@ -33,7 +33,7 @@ static enum kl_rc begin_rows(struct kl_sink *sink, const struct kl_sink_col *col
 static enum kl_rc put_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
     struct kl_pg_result *r = result_of(sink);
     struct kl_buf *out = &r->rows;
-    size_t row = kl_wire__begin(out, 'D');
+    size_t row = kl_wire__begin_message(out, 'D');
     kl_buf_be16(out, (uint16_t)r->n_cols);
     for (size_t i = 0; i < r->n_cols && !out->failed; i++) {
         size_t at = out->len;
@@ -49,7 +49,7 @@ static enum kl_rc put_row(struct kl_sink *sink, const struct kl_val *vals, struc
             memcpy(out->data + at, &length, sizeof length);
         }
     }
-    kl_wire__finish(out, row);
+    kl_wire__end_message(out, row);
     if (out->failed) {
         kl_fail(err, KL_E_TOO_LARGE, "the result exceeds the limit of %zu bytes (limits.max_result_bytes)", out->limit);
         kl_err_hint(err, "Read the result in pages: WHERE id > $1 ORDER BY id LIMIT 10000.");
@@ -76,7 +76,7 @@ static bool contains(struct kl_slice text, const char *part) {
 /* Returns whether a statement's success message should be sent as a notice. For statements that PostgreSQL also has,
  * the command tag is enough, unless the statement did nothing or produced a warning. KalamDB's own statements always
  * send their message, which may name a job. */
-static bool says_more_than_tag(const char *tag, struct kl_slice message) {
+static bool needs_notice(const char *tag, struct kl_slice message) {
     static const char *const plain[] = {"INSERT", "SELECT", "COPY", "COMMIT", "ROLLBACK", "SAVEPOINT", "RELEASE", "SET",
         "COMMENT", "GRANT", "REVOKE", "VACUUM", "ANALYZE", "LOCK"};
     static const char *const definitions[] = {"CREATE", "ALTER", "DROP"};
@@ -98,16 +98,16 @@ static bool says_more_than_tag(const char *tag, struct kl_slice message) {
     return true;
 }
 
-static void take_message(struct kl_sink *sink, uint64_t row_count, struct kl_slice message) {
+static void on_message(struct kl_sink *sink, uint64_t row_count, struct kl_slice message) {
     struct kl_pg_result *r = result_of(sink);
     set_tag(sink, row_count);
-    if (says_more_than_tag(r->tag, message)) {
+    if (needs_notice(r->tag, message)) {
         r->notice = kl_arena_dup(r->arena, message);
         r->notice.len = r->notice.ptr != NULL ? r->notice.len : 0;
     }
 }
 
 void kl_wire__result_init(struct kl_pg_result *r, struct kl_arena *arena) {
-    *r = (struct kl_pg_result){.sink = {begin_rows, put_row, set_tag, take_message}, .arena = arena, .rows = r->rows};
+    *r = (struct kl_pg_result){.sink = {begin_rows, put_row, set_tag, on_message}, .arena = arena, .rows = r->rows};
     kl_buf_clear(&r->rows);
 }

@@ -13,7 +13,7 @@
 #define IDLE_BYTES ((size_t)16 << 10) /* largest capacity that an empty buffer keeps */
 #define TURN_REQUESTS 64
 #define TURN_NS 2000000 /* time limit per kl_pg_run call, because work that makes no engine requests can also be slow */
-#define STEPS_PER_LOOK 16 /* number of steps between two readings of the clock */
+#define STEPS_PER_CLOCK_CHECK 16 /* number of steps between two readings of the clock */
 
 struct kl_pg *kl_pg_new(const struct kl_pg_options *o) {
     struct kl_pg *s = kl_xcalloc(1, sizeof *s);
@@ -40,8 +40,8 @@ void kl_pg_free(struct kl_pg *s) {
     if (s == NULL) {
         return;
     }
-    KL_ASSERT(!s->waits && !s->runs);
-    s->phase = KL_WIRE__OVER;
+    KL_ASSERT(!s->is_waiting && !s->is_running);
+    s->phase = KL_WIRE__CLOSED;
     s->portal = NULL;
     kl_wire__portals_close(s);
     kl_wire__portal_free(s, s->helper);
@@ -73,7 +73,7 @@ struct kl_activity *kl_pg_activity(struct kl_pg *s) {
     return &s->activity;
 }
 
-bool kl_pg_is_over(const struct kl_pg *s) { return s->phase == KL_WIRE__OVER; }
+bool kl_pg_is_closed(const struct kl_pg *s) { return s->phase == KL_WIRE__CLOSED; }
 
 bool kl_pg_end_if_evicted(struct kl_pg *s) {
     if (s->phase != KL_WIRE__READY || !(kl_charge_is_evicted(&s->charge) || kl_charge_is_evicted(&s->in_charge))) {
@@ -117,15 +117,15 @@ bool kl_pg_wants_input(const struct kl_pg *s) {
 }
 
 struct kl_slice kl_pg_output(const struct kl_pg *s) {
-    return s->out_due > s->out_at ? kl_slice(s->out.data + s->out_at, s->out_due - s->out_at) : KL_SLICE_NONE;
+    return s->out_flushed > s->out_at ? kl_slice(s->out.data + s->out_at, s->out_flushed - s->out_at) : KL_SLICE_NONE;
 }
 
 void kl_pg_sent(struct kl_pg *s, size_t bytes) {
-    KL_ASSERT(bytes <= s->out_due - s->out_at);
+    KL_ASSERT(bytes <= s->out_flushed - s->out_at);
     s->out_at += bytes;
     size_t dropped = drop_front(&s->out, s->out_at);
     s->out_at -= dropped;
-    s->out_due -= dropped;
+    s->out_flushed -= dropped;
 }
 
 /* ---- messages ---- */
@@ -133,14 +133,14 @@ void kl_pg_sent(struct kl_pg *s, size_t bytes) {
 static void end_extended(struct kl_pg *s) {
     if (s->rc != KL_OK) {
         kl_wire__report_error(s);
-        s->skips = true;
+        s->skip_until_sync = true;
     }
     s->portal = NULL;
     s->text = (struct kl_wire__text){0};
 }
 
 /* Returns the handler for a message type of the extended query protocol, or NULL for any other type. */
-static kl_wire__take_message *extended_message(char type) {
+static kl_wire__message_handler *extended_handler(char type) {
     switch (type) {
     case 'P':
         return kl_wire__parse;
@@ -168,7 +168,7 @@ static void dispatch(struct kl_pg *s, char type, struct kl_reader *body) {
         kl_wire__copy_message(s, type, body);
     } else if (type == 'S') {
         kl_wire__ready(s);
-    } else if (s->skips || type == 'd' || type == 'c' || type == 'f') {
+    } else if (s->skip_until_sync || type == 'd' || type == 'c' || type == 'f') {
         return;
     } else if (type == 'H') {
         kl_wire__flush(s);
@@ -180,21 +180,21 @@ static void dispatch(struct kl_pg *s, char type, struct kl_reader *body) {
         kl_wire__report_error(s);
         kl_wire__ready(s);
     } else {
-        kl_wire__then(s, end_extended);
-        extended_message(type)(s, body);
+        kl_wire__push_step(s, end_extended);
+        extended_handler(type)(s, body);
     }
 }
 
 /* Validates a message's type and length before its body arrives, so that an invalid message is never buffered. Ends the
  * session and returns false if either is invalid. */
-static bool check_head(struct kl_pg *s, char type, uint32_t length) {
-    size_t most = s->phase == KL_WIRE__READY ? s->o.max_message_bytes : START_BYTES_MAX;
+static bool check_header(struct kl_pg *s, char type, uint32_t length) {
+    size_t max_length = s->phase == KL_WIRE__READY ? s->o.max_message_bytes : START_BYTES_MAX;
     const char *types = s->phase == KL_WIRE__READY ? "QPBDECSHXFdcf" : "pX";
     char message[160];
     if (s->phase != KL_WIRE__START && (type == '\0' || strchr(types, type) == NULL)) {
         snprintf(message, sizeof message, "invalid frontend message type %d", (unsigned char)type);
-    } else if (length < (s->phase == KL_WIRE__START ? 8u : 4u) || length > most) {
-        snprintf(message, sizeof message, "invalid message length %u: the limit is %zu bytes%s", length, most,
+    } else if (length < (s->phase == KL_WIRE__START ? 8u : 4u) || length > max_length) {
+        snprintf(message, sizeof message, "invalid message length %u: the limit is %zu bytes%s", length, max_length,
             s->phase == KL_WIRE__READY ? " (rate_limit.request_body_limit_bytes)" : "");
     } else {
         return true;
@@ -208,28 +208,28 @@ static bool check_head(struct kl_pg *s, char type, uint32_t length) {
  * An Execute outside a transaction block also waits for the first byte of the following message. If that is a Sync, the
  * statement is a transaction of its own and can use the engine's fast path. The wait cannot delay a response, because
  * no output is flushed before a Sync or Flush. */
-static bool take_message(struct kl_pg *s) {
-    size_t has = s->in.len - s->in_at, letter = s->phase != KL_WIRE__START;
+static bool process_message(struct kl_pg *s) {
+    size_t available = s->in.len - s->in_at, type_bytes = s->phase != KL_WIRE__START;
     struct kl_reader r;
-    if (has < letter + 4) {
+    if (available < type_bytes + 4) {
         return false;
     }
     const char *at = s->in.data + s->in_at;
-    char type = letter ? at[0] : '\0';
-    kl_reader_init(&r, kl_slice(at + letter, 4));
+    char type = type_bytes ? at[0] : '\0';
+    kl_reader_init(&r, kl_slice(at + type_bytes, 4));
     size_t length = kl_read_be32(&r);
-    if (!check_head(s, type, (uint32_t)length)) {
+    if (!check_header(s, type, (uint32_t)length)) {
         return true;
     }
-    bool looks_ahead = type == 'E' && s->transaction.block == KL_WIRE__IDLE && !s->skips;
-    s->in_needed = letter + length + looks_ahead;
-    if (has < s->in_needed) {
+    bool needs_lookahead = type == 'E' && s->transaction.block == KL_WIRE__IDLE && !s->skip_until_sync;
+    s->in_needed = type_bytes + length + needs_lookahead;
+    if (available < s->in_needed) {
         return false;
     }
-    s->is_last = looks_ahead && at[letter + length] == 'S';
+    s->is_last = needs_lookahead && at[type_bytes + length] == 'S';
     s->in_needed = 0;
-    s->in_at += letter + length;
-    kl_reader_init(&r, kl_slice(at + letter + 4, length - 4));
+    s->in_at += type_bytes + length;
+    kl_reader_init(&r, kl_slice(at + type_bytes + 4, length - 4));
     if (s->phase == KL_WIRE__START) {
         kl_wire__start(s, &r);
     } else {
@@ -238,17 +238,17 @@ static bool take_message(struct kl_pg *s) {
     return true;
 }
 
-static void be_over(struct kl_pg *s) { s->phase = KL_WIRE__OVER; }
+static void mark_closed(struct kl_pg *s) { s->phase = KL_WIRE__CLOSED; }
 
 /* Performs the next unit of work: sends pending output, runs a step, shuts down or processes a message. Returns false
  * if no progress is possible now. */
-static bool go_on(struct kl_pg *s) {
+static bool run_next(struct kl_pg *s) {
     if (s->out.failed) { /* the buffer contains a truncated message */
         kl_buf_clear(&s->out);
-        s->out_at = s->out_due = 0;
+        s->out_at = s->out_flushed = 0;
         kl_pg_end(s, NULL, NULL);
     }
-    if (s->waits || s->phase == KL_WIRE__OVER || (s->pauses && s->phase == KL_WIRE__READY)) {
+    if (s->is_waiting || s->phase == KL_WIRE__CLOSED || (s->is_paused && s->phase == KL_WIRE__READY)) {
         return false;
     }
     if (s->phase != KL_WIRE__ENDING && s->out.len - s->out_at >= KL_WIRE__OUTPUT_BYTES) {
@@ -260,30 +260,30 @@ static bool go_on(struct kl_pg *s) {
     } else if (s->n_steps > 0 && !s->reads_copy) {
         s->steps[--s->n_steps](s);
     } else if (s->phase == KL_WIRE__ENDING) {
-        kl_wire__then(s, be_over);
-        kl_wire__then(s, kl_wire__unlock_at_end);
+        kl_wire__push_step(s, mark_closed);
+        kl_wire__push_step(s, kl_wire__unlock_at_end);
         kl_wire__roll_back(s);
     } else {
-        return take_message(s) || kl_wire__send_notifications(s);
+        return process_message(s) || kl_wire__send_notifications(s);
     }
     return true;
 }
 
 bool kl_pg_run(struct kl_pg *s) {
-    KL_ASSERT(!s->runs);
-    s->runs = true;
-    s->pauses = false;
+    KL_ASSERT(!s->is_running);
+    s->is_running = true;
+    s->is_paused = false;
     s->requests = 0;
     bool is_late = false;
     int64_t until_ns = 0;
-    for (unsigned steps = 1; !is_late && s->requests < TURN_REQUESTS && go_on(s); steps++) {
-        if (steps % STEPS_PER_LOOK == 0) {
+    for (unsigned steps = 1; !is_late && s->requests < TURN_REQUESTS && run_next(s); steps++) {
+        if (steps % STEPS_PER_CLOCK_CHECK == 0) {
             int64_t now_ns = kl_clock_mono_ns();
             until_ns = until_ns != 0 ? until_ns : now_ns + TURN_NS;
             is_late = now_ns > until_ns;
         }
     }
-    s->runs = false;
+    s->is_running = false;
     s->in_at -= drop_front(&s->in, s->in_at);
-    return (is_late || s->requests >= TURN_REQUESTS) && !s->waits;
+    return (is_late || s->requests >= TURN_REQUESTS) && !s->is_waiting;
 }

@@ -30,10 +30,10 @@ static void read_path(struct kl_wire__current *c, struct kl_slice path) {
 }
 
 /* Returns the effective statement timeout. As with HTTP, only administrators may exceed the server's limit. */
-static int64_t allowed_timeout_ms(const struct kl_pg *s, int64_t asked_ms) {
-    int64_t most_ms = s->o.statement_timeout_ms;
-    bool is_free = most_ms == 0 || kl_role_is_admin(s->who.role);
-    return is_free || (asked_ms > 0 && asked_ms < most_ms) ? asked_ms : most_ms;
+static int64_t allowed_timeout_ms(const struct kl_pg *s, int64_t requested_ms) {
+    int64_t max_ms = s->o.statement_timeout_ms;
+    bool is_unlimited = max_ms == 0 || kl_role_is_admin(s->caller.role);
+    return is_unlimited || (requested_ms > 0 && requested_ms < max_ms) ? requested_ms : max_ms;
 }
 
 const struct kl_wire__current *kl_wire__current(struct kl_pg *s) {
@@ -49,7 +49,7 @@ const struct kl_wire__current *kl_wire__current(struct kl_pg *s) {
     uint64_t names = kl_slice_hash(role) * 31 + kl_slice_hash(path);
     s->changes += names != c->names;
     c->names = names;
-    c->role = kl_slice_eq_str(role, "none") || kl_slice_eq(role, s->who.user) ? KL_SLICE_NONE : role;
+    c->role = kl_slice_eq_str(role, "none") || kl_slice_eq(role, s->caller.user) ? KL_SLICE_NONE : role;
     read_path(c, path);
     c->read_committed = kl_slice_starts_with(level, KL_S("read "));
     c->read_only = kl_slice_eq_str(value_of(s, "transaction_read_only"), "on");
@@ -88,10 +88,10 @@ void kl_wire__report_settings(struct kl_pg *s) {
         KL_ASSERT(n < KL_LEN(s->reported));
         struct kl_slice value = value_of(s, d->name);
         if (all || s->reported[n] != kl_slice_hash(value)) {
-            size_t at = kl_wire__begin(&s->out, 'S');
+            size_t at = kl_wire__begin_message(&s->out, 'S');
             kl_wire__put_string(&s->out, kl_slice_str(d->name));
             kl_wire__put_string(&s->out, value);
-            kl_wire__finish(&s->out, at);
+            kl_wire__end_message(&s->out, at);
         }
         s->reported[n++] = kl_slice_hash(value);
     }

@@ -23,7 +23,7 @@ enum { AUTH_OK = 0, AUTH_CLEAR = 3, AUTH_SASL = 10, AUTH_SASL_CONTINUE = 11, AUT
 
 struct kl_wire__startup {
     struct kl_arena arena;
-    bool asked_tls, asked_gss;
+    bool tls_requested, gss_requested;
     struct kl_slice message; /* the parameter names and values of the StartupMessage */
     struct kl_pg_login login;
     /* State of the SCRAM exchange */
@@ -43,16 +43,16 @@ void kl_wire__startup_free(struct kl_wire__startup *u) {
 }
 
 static void put_authentication(struct kl_pg *s, uint32_t kind, struct kl_slice data) {
-    size_t at = kl_wire__begin(&s->out, 'R');
+    size_t at = kl_wire__begin_message(&s->out, 'R');
     kl_buf_be32(&s->out, kind);
     kl_buf_slice(&s->out, data);
-    kl_wire__finish(&s->out, at);
+    kl_wire__end_message(&s->out, at);
     kl_wire__flush(s);
 }
 
 /* Returns a NUL-terminated copy of `text` in the startup arena. This cannot fail, because messages before the login are
  * short. */
-static struct kl_slice keep(struct kl_pg *s, struct kl_slice text) {
+static struct kl_slice save_text(struct kl_pg *s, struct kl_slice text) {
     struct kl_slice copy = kl_arena_dup(&s->startup->arena, text);
     KL_ASSERT(copy.ptr != NULL);
     return copy;
@@ -74,7 +74,7 @@ static bool is_extension(struct kl_slice name) { return kl_slice_starts_with(nam
 static void negotiate(struct kl_pg *s, uint32_t n_extensions) {
     struct kl_reader r;
     struct kl_slice name, value;
-    size_t at = kl_wire__begin(&s->out, 'v');
+    size_t at = kl_wire__begin_message(&s->out, 'v');
     kl_buf_be32(&s->out, 3 << 16);
     kl_buf_be32(&s->out, n_extensions);
     for (kl_reader_init(&r, s->startup->message); next_parameter(&r, &name, &value);) {
@@ -82,17 +82,17 @@ static void negotiate(struct kl_pg *s, uint32_t n_extensions) {
             kl_wire__put_string(&s->out, name);
         }
     }
-    kl_wire__finish(&s->out, at);
+    kl_wire__end_message(&s->out, at);
 }
 
 /* Parses and validates a StartupMessage, and then starts the lookup of the user's account. Rejects replication
  * connections and pg_dump. */
-static void take_startup(struct kl_pg *s, uint32_t version, struct kl_slice message) {
+static void handle_startup(struct kl_pg *s, uint32_t version, struct kl_slice message) {
     struct kl_wire__startup *u = s->startup;
     struct kl_reader r;
     struct kl_slice name, value, replication = KL_S("0"), program = KL_S("");
     uint32_t n_extensions = 0;
-    u->message = keep(s, message);
+    u->message = save_text(s, message);
     for (kl_reader_init(&r, u->message); next_parameter(&r, &name, &value);) {
         u->login.user = kl_slice_eq_str(name, "user") ? value : u->login.user;
         s->connection.database = kl_slice_eq_str(name, "database") ? value : s->connection.database;
@@ -124,17 +124,17 @@ static void take_startup(struct kl_pg *s, uint32_t version, struct kl_slice mess
 
 /* Handles an SSLRequest or GSSENCRequest. Any data that arrived with the request ends the session, because it was
  * unencrypted and could have been injected by a man in the middle. */
-static void take_encryption_request(struct kl_pg *s, bool tls) {
-    bool *asked = tls ? &s->startup->asked_tls : &s->startup->asked_gss;
-    if (*asked || s->in_at < s->in.len || s->out_at < s->out.len) {
+static void handle_encryption_request(struct kl_pg *s, bool tls) {
+    bool *requested = tls ? &s->startup->tls_requested : &s->startup->gss_requested;
+    if (*requested || s->in_at < s->in.len || s->out_at < s->out.len) {
         kl_pg_end(s, "08P01", "received unexpected data with an encryption request");
     } else if (tls && s->o.ops->start_tls(s->o.ctx)) {
-        s->startup->asked_gss = true;
+        s->startup->gss_requested = true;
     } else {
         kl_buf_putc(&s->out, 'N');
         kl_wire__flush(s);
     }
-    *asked = true;
+    *requested = true;
 }
 
 void kl_wire__start(struct kl_pg *s, struct kl_reader *body) {
@@ -145,7 +145,7 @@ void kl_wire__start(struct kl_pg *s, struct kl_reader *body) {
         kl_arena_init(&s->startup->arena, 0);
     }
     if ((code == SSL_REQUEST || code == GSSENC_REQUEST) && rest.len == 0) {
-        take_encryption_request(s, code == SSL_REQUEST);
+        handle_encryption_request(s, code == SSL_REQUEST);
     } else if (code == CANCEL_REQUEST) {
         int32_t id = (int32_t)kl_read_be32(body);
         uint32_t key = kl_read_be32(body);
@@ -154,7 +154,7 @@ void kl_wire__start(struct kl_pg *s, struct kl_reader *body) {
             s->o.ops->cancel(s->o.ctx, id, key);
         }
     } else if (code >> 16 == 3) {
-        take_startup(s, code, rest);
+        handle_startup(s, code, rest);
     } else {
         kl_pg_end(s, "0A000", "unsupported frontend protocol: the server supports 3.0");
     }
@@ -169,7 +169,7 @@ void kl_pg_challenge(struct kl_pg *s, const struct kl_scram *verifier, struct kl
     } else if (s->phase == KL_WIRE__START) {
         s->phase = KL_WIRE__SCRAM_FIRST;
         s->startup->verifier = *verifier;
-        s->startup->binding = keep(s, binding);
+        s->startup->binding = save_text(s, binding);
         put_authentication(
             s, AUTH_SASL, binding.len > 0 ? KL_S("SCRAM-SHA-256-PLUS\0SCRAM-SHA-256\0\0") : KL_S("SCRAM-SHA-256\0\0"));
     }
@@ -207,18 +207,18 @@ static struct kl_slice nonce_of(struct kl_slice bare) {
 }
 
 /* Sends the server's first SCRAM message, and computes the prefix that the client's final message must have. */
-static void answer_first(struct kl_pg *s, struct kl_slice header, struct kl_slice bare) {
+static void send_server_first(struct kl_pg *s, struct kl_slice header, struct kl_slice bare) {
     struct kl_wire__startup *u = s->startup;
     struct kl_buf nonce = {0}, text = {0}, bound = {0};
-    uint8_t noise[NONCE_BYTES];
-    kl_random_bytes(noise, sizeof noise);
+    uint8_t random_bytes[NONCE_BYTES];
+    kl_random_bytes(random_bytes, sizeof random_bytes);
     kl_buf_slice(&nonce, nonce_of(bare));
-    kl_base64_encode(&nonce, kl_slice(noise, sizeof noise), false);
+    kl_base64_encode(&nonce, kl_slice(random_bytes, sizeof random_bytes), false);
     kl_buf_slice(&text, bare);
     kl_buf_printf(&text, ",r=%.*s,s=", KL_FMT(kl_buf_view(&nonce)));
     kl_base64_encode(&text, kl_slice(u->verifier.salt, sizeof u->verifier.salt), false);
     kl_buf_printf(&text, ",i=%d", KL_SCRAM_ITERATIONS);
-    u->exchange = keep(s, kl_buf_view(&text));
+    u->exchange = save_text(s, kl_buf_view(&text));
     put_authentication(s, AUTH_SASL_CONTINUE, kl_slice_from(u->exchange, bare.len + 1));
     kl_buf_slice(&bound, header);
     kl_buf_slice(&bound, header.ptr[0] == 'p' ? u->binding : KL_SLICE_NONE);
@@ -226,13 +226,13 @@ static void answer_first(struct kl_pg *s, struct kl_slice header, struct kl_slic
     kl_buf_puts(&text, "c=");
     kl_base64_encode(&text, kl_buf_view(&bound), false);
     kl_buf_printf(&text, ",r=%.*s,", KL_FMT(kl_buf_view(&nonce)));
-    u->expected = keep(s, kl_buf_view(&text));
+    u->expected = save_text(s, kl_buf_view(&text));
     kl_buf_deinit(&nonce);
     kl_buf_deinit(&text);
     kl_buf_deinit(&bound);
 }
 
-static void take_scram_first(struct kl_pg *s, struct kl_reader *body) {
+static void handle_scram_first(struct kl_pg *s, struct kl_reader *body) {
     struct kl_slice mechanism = kl_wire__read_string(body), first = kl_wire__read_field(body);
     struct kl_slice header = header_of(s->startup, mechanism, first);
     if (body->failed || body->ptr != body->end || header.len == 0 ||
@@ -240,7 +240,7 @@ static void take_scram_first(struct kl_pg *s, struct kl_reader *body) {
         kl_pg_end(s, "08P01", "malformed SCRAM message, or a mechanism or channel binding that was not offered");
         return;
     }
-    answer_first(s, header, kl_slice_from(first, header.len));
+    send_server_first(s, header, kl_slice_from(first, header.len));
     s->phase = KL_WIRE__SCRAM_FINAL;
 }
 
@@ -251,11 +251,11 @@ static void log_in(struct kl_pg *s) {
 
 /* Checks the nonce, channel binding and proof in the client's final SCRAM message, and then passes the login to the
  * session's owner. */
-static void take_scram_final(struct kl_pg *s, struct kl_slice final) {
+static void handle_scram_final(struct kl_pg *s, struct kl_slice final) {
     struct kl_wire__startup *u = s->startup;
     const size_t tail = 47; /* length of ",p=" followed by 32 bytes in base64 */
-    char room[64];
-    struct kl_buf proof = kl_buf_on(room, sizeof room), all = {0};
+    char storage[64];
+    struct kl_buf proof = kl_buf_on(storage, sizeof storage), all = {0};
     size_t n = final.len > tail ? final.len - tail : 0;
     if (n == 0 || memcmp(final.ptr + n, ",p=", 3) != 0 ||
         !kl_base64_decode(&proof, kl_slice_from(final, n + 3), false) || proof.len != 32) {
@@ -269,19 +269,19 @@ static void take_scram_final(struct kl_pg *s, struct kl_slice final) {
     kl_buf_slice(&all, u->exchange);
     kl_buf_putc(&all, ',');
     kl_buf_append(&all, final.ptr, n);
-    u->login.proven = kl_scram_verify(&u->verifier, kl_buf_view(&all), (const uint8_t *)room, u->signature);
+    u->login.proof_is_valid = kl_scram_verify(&u->verifier, kl_buf_view(&all), (const uint8_t *)storage, u->signature);
     kl_buf_deinit(&all);
     log_in(s);
 }
 
 void kl_wire__authenticate(struct kl_pg *s, struct kl_reader *body) {
     if (s->phase == KL_WIRE__SCRAM_FIRST) {
-        take_scram_first(s, body);
+        handle_scram_first(s, body);
     } else if (s->phase == KL_WIRE__SCRAM_FINAL) {
-        take_scram_final(s, kl_slice(body->ptr, (size_t)(body->end - body->ptr)));
+        handle_scram_final(s, kl_slice(body->ptr, (size_t)(body->end - body->ptr)));
     } else {
         struct kl_slice password = kl_wire__read_string(body);
-        s->startup->login.password = keep(s, password);
+        s->startup->login.password = save_text(s, password);
         OPENSSL_cleanse((char *)password.ptr, password.len);
         log_in(s);
     }
@@ -289,17 +289,17 @@ void kl_wire__authenticate(struct kl_pg *s, struct kl_reader *body) {
 
 /* ---- accepting and rejecting the login ---- */
 
-static void forget_password(struct kl_pg *s) {
+static void wipe_password(struct kl_pg *s) {
     struct kl_slice password = s->startup->login.password;
     if (password.len > 0) {
         OPENSSL_cleanse((char *)password.ptr, password.len);
     }
 }
 
-void kl_pg_refuse(struct kl_pg *s, enum kl_rc rc, const struct kl_err *err) {
+void kl_pg_reject(struct kl_pg *s, enum kl_rc rc, const struct kl_err *err) {
     char message[sizeof err->msg + sizeof err->hint + 2];
     snprintf(message, sizeof message, "%s%s%s", err->msg, err->hint[0] != '\0' ? ". " : "", err->hint);
-    forget_password(s);
+    wipe_password(s);
     kl_log_if_internal("postgres", "login", rc, err);
     kl_pg_end(s, kl_err_sqlstate(err, rc), message);
     kl_wire__resume(s);
@@ -317,8 +317,8 @@ static void set_at_start(struct kl_pg *s, struct kl_slice name, struct kl_slice 
 
 /* Applies the `options` startup parameter, which consists of arguments such as "-c name=value", "-cname=value" and
  * "--name=value". A backslash escapes the next character. */
-static void take_options(struct kl_pg *s, struct kl_slice options, unsigned *warnings) {
-    char *word = (char *)keep(s, options).ptr;
+static void apply_options(struct kl_pg *s, struct kl_slice options, unsigned *warnings) {
+    char *word = (char *)save_text(s, options).ptr;
     for (size_t at = 0; at < options.len; at++) {
         size_t n = 0;
         for (; at < options.len && options.ptr[at] != ' '; at++) {
@@ -341,19 +341,19 @@ static void set_by_server(struct kl_pg *s, const char *name, struct kl_slice val
 }
 
 /* Initializes the settings that the server controls, and then applies those from the StartupMessage. */
-static void take_settings(struct kl_pg *s) {
+static void apply_startup_settings(struct kl_pg *s) {
     struct kl_reader r;
     struct kl_slice name, value;
     unsigned warnings = 0;
     char timeout[24];
     snprintf(timeout, sizeof timeout, "%lld", (long long)s->o.statement_timeout_ms);
-    set_by_server(s, "session_authorization", s->who.user);
-    set_by_server(s, "is_superuser", kl_role_is_admin(s->who.role) ? KL_S("on") : KL_S("off"));
+    set_by_server(s, "session_authorization", s->caller.user);
+    set_by_server(s, "is_superuser", kl_role_is_admin(s->caller.role) ? KL_S("on") : KL_S("off"));
     set_by_server(s, "statement_timeout", kl_slice_str(timeout));
     kl_wire__current(s);
     for (kl_reader_init(&r, s->startup->message); next_parameter(&r, &name, &value);) {
         if (kl_slice_eq_str(name, "options")) {
-            take_options(s, value, &warnings);
+            apply_options(s, value, &warnings);
         } else if (!kl_slice_eq_str(name, "user") && !kl_slice_eq_str(name, "database") &&
                    !kl_slice_eq_str(name, "replication") && !is_extension(name)) {
             set_at_start(s, name, value, &warnings);
@@ -363,41 +363,41 @@ static void take_settings(struct kl_pg *s) {
 
 /* Completes a successful login. Sends the final SCRAM message if needed, then AuthenticationOk, the reported settings,
  * BackendKeyData and ReadyForQuery. */
-static void welcome(struct kl_pg *s) {
+static void finish_login(struct kl_pg *s) {
     if (s->startup->login.password.ptr == NULL) {
-        char room[64];
-        struct kl_buf final = kl_buf_on(room, sizeof room);
+        char storage[64];
+        struct kl_buf final = kl_buf_on(storage, sizeof storage);
         kl_buf_puts(&final, "v=");
         kl_base64_encode(&final, kl_slice(s->startup->signature, sizeof s->startup->signature), false);
         put_authentication(s, AUTH_SASL_FINAL, kl_buf_view(&final));
     }
     put_authentication(s, AUTH_OK, KL_SLICE_NONE);
-    take_settings(s);
+    apply_startup_settings(s);
     kl_wire__report_settings(s);
-    size_t at = kl_wire__begin(&s->out, 'K');
+    size_t at = kl_wire__begin_message(&s->out, 'K');
     kl_buf_be32(&s->out, (uint32_t)s->connection.id);
     kl_buf_be32(&s->out, s->activity.cancel_key);
-    kl_wire__finish(&s->out, at);
+    kl_wire__end_message(&s->out, at);
     kl_wire__ready(s);
 }
 
-void kl_pg_accept(struct kl_pg *s, const struct kl_session *who) {
-    forget_password(s);
+void kl_pg_accept(struct kl_pg *s, const struct kl_session *caller) {
+    wipe_password(s);
     if (s->phase < KL_WIRE__READY) {
         s->phase = KL_WIRE__READY;
-        s->who = *who;
-        s->who.actor = who->user;
-        s->who.actor_role = who->role;
-        s->who.connection = &s->connection;
+        s->caller = *caller;
+        s->caller.actor = caller->user;
+        s->caller.actor_role = caller->role;
+        s->caller.connection = &s->connection;
         snprintf(s->request_id, sizeof s->request_id, "pg-%d", s->connection.id);
-        s->who.request_id = kl_slice_str(s->request_id);
+        s->caller.request_id = kl_slice_str(s->request_id);
         if (s->o.budget != NULL) {
-            kl_charge_begin(&s->charge, s->o.budget, who->user);
-            kl_charge_begin(&s->in_charge, s->o.budget, who->user);
-            kl_charge_begin(&s->out_charge, s->o.budget, who->user);
+            kl_charge_begin(&s->charge, s->o.budget, caller->user);
+            kl_charge_begin(&s->in_charge, s->o.budget, caller->user);
+            kl_charge_begin(&s->out_charge, s->o.budget, caller->user);
             s->out_charge.forced = true;
         }
-        kl_wire__then(s, welcome);
+        kl_wire__push_step(s, finish_login);
     }
     kl_wire__resume(s);
 }

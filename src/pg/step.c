@@ -3,31 +3,31 @@
 
 #include <stdio.h>
 
-void kl_wire__then(struct kl_pg *s, kl_wire__step *step) {
+void kl_wire__push_step(struct kl_pg *s, kl_wire__step *step) {
     KL_ASSERT(s->n_steps < KL_LEN(s->steps));
     s->steps[s->n_steps++] = step;
 }
 
 void kl_wire__wait(struct kl_pg *s) {
-    KL_ASSERT(!s->waits);
-    s->waits = true;
+    KL_ASSERT(!s->is_waiting);
+    s->is_waiting = true;
 }
 
 void kl_wire__resume(struct kl_pg *s) {
-    KL_ASSERT(s->waits);
-    s->waits = false;
+    KL_ASSERT(s->is_waiting);
+    s->is_waiting = false;
     kl_pg_wake(s);
 }
 
 void kl_pg_wake(struct kl_pg *s) {
-    if (!s->runs) {
+    if (!s->is_running) {
         s->o.ops->wake(s->o.ctx);
     }
 }
 
-bool kl_pg_is_interrupted(const struct kl_pg *s) { return s->pauses && s->request.x.cancelled; }
+bool kl_pg_is_interrupted(const struct kl_pg *s) { return s->is_paused && s->request.x.cancelled; }
 
-bool kl_pg_waits(const struct kl_pg *s) { return s->waits; }
+bool kl_pg_is_waiting(const struct kl_pg *s) { return s->is_waiting; }
 
 enum kl_rc kl_wire__fail(struct kl_pg *s, const char *sqlstate, const char *fmt, ...) {
     char text[sizeof kl_wire__err(s)->msg * 2];

@@ -33,15 +33,15 @@ static void end_block(struct kl_pg *s, bool has_committed) {
     struct kl_wire__transaction *t = &s->transaction;
     kl_wire__drop_savepoints(s, NULL);
     kl_wire__portals_close_since(s, has_committed ? s->serial : t->serial);
-    kl_wire__portals_end(s);
+    kl_wire__portals_close_unheld(s);
     kl_wire__unlock_since(s, 0);
     t->serial = s->serial;
     t->block = KL_WIRE__IDLE;
-    t->spoiled = t->has_run = false;
+    t->has_error = t->has_run = false;
     t->started_us = 0;
 }
 
-static void committed(struct kl_pg *s) {
+static void on_committed(struct kl_pg *s) {
     if (s->rc == KL_OK) {
         kl_settings_commit(s->connection.settings);
     }
@@ -50,16 +50,16 @@ static void committed(struct kl_pg *s) {
 
 void kl_wire__commit(struct kl_pg *s) {
     if (s->transaction.id[0] == '\0') {
-        committed(s);
+        on_committed(s);
         return;
     }
-    kl_wire__then(s, committed);
-    kl_wire__exec_end(s, true);
+    kl_wire__push_step(s, on_committed);
+    kl_wire__end_engine_transaction(s, true);
 }
 
 /* Completes a rollback, and restores the settings. Errors are ignored: if the rollback could not reach the engine, the
  * engine aborts the transaction after its idle timeout. */
-static void rolled_back(struct kl_pg *s) {
+static void on_rolled_back(struct kl_pg *s) {
     if (s->rc == KL_E_CANCELLED && s->transaction.id[0] != '\0') { /* retry if a late cancel request hit the rollback */
         kl_wire__roll_back(s);
         return;
@@ -73,17 +73,17 @@ static void rolled_back(struct kl_pg *s) {
 
 void kl_wire__roll_back(struct kl_pg *s) {
     if (s->transaction.id[0] == '\0') {
-        rolled_back(s);
+        on_rolled_back(s);
         return;
     }
-    kl_wire__then(s, rolled_back);
-    kl_wire__exec_end(s, false);
+    kl_wire__push_step(s, on_rolled_back);
+    kl_wire__end_engine_transaction(s, false);
 }
 
 void kl_wire__report_error(struct kl_pg *s) {
     struct kl_wire__transaction *t = &s->transaction;
     kl_wire__put_error(s, "ERROR");
-    t->spoiled = true;
+    t->has_error = true;
     t->block = t->block == KL_WIRE__IDLE ? KL_WIRE__IDLE : KL_WIRE__FAILED;
 }
 
@@ -125,21 +125,21 @@ static void set_idle(struct kl_pg *s) {
 
 bool kl_pg_end_if_idle(struct kl_pg *s, int64_t now_us) {
     const struct kl_activity *a = &s->activity; /* no lock is needed, because only this thread modifies the activity */
-    bool inside = a->state != KL_ACTIVITY_IDLE;
-    int64_t most_ms = inside ? s->current.idle_in_transaction_ms : s->current.idle_ms;
-    if (s->phase != KL_WIRE__READY || a->state == KL_ACTIVITY_ACTIVE || most_ms == 0 ||
-        now_us - a->state_us < most_ms * 1000) {
+    bool in_transaction = a->state != KL_ACTIVITY_IDLE;
+    int64_t timeout_ms = in_transaction ? s->current.idle_in_transaction_ms : s->current.idle_ms;
+    if (s->phase != KL_WIRE__READY || a->state == KL_ACTIVITY_ACTIVE || timeout_ms == 0 ||
+        now_us - a->state_us < timeout_ms * 1000) {
         return false;
     }
-    kl_pg_end(s, inside ? "25P03" : "57P05",
-        inside ? "terminating connection due to idle-in-transaction timeout"
-               : "terminating connection due to idle-session timeout");
+    kl_pg_end(s, in_transaction ? "25P03" : "57P05",
+        in_transaction ? "terminating connection due to idle-in-transaction timeout"
+                       : "terminating connection due to idle-session timeout");
     return true;
 }
 
 /* ---- ReadyForQuery ---- */
 
-static void say_ready(struct kl_pg *s) {
+static void send_ready(struct kl_pg *s) {
     if (s->rc != KL_OK) { /* the implicit commit failed */
         kl_wire__report_error(s);
         kl_wire__ready(s);
@@ -155,12 +155,12 @@ static void say_ready(struct kl_pg *s) {
 }
 
 void kl_wire__ready(struct kl_pg *s) {
-    s->skips = false;
+    s->skip_until_sync = false;
     s->portal = NULL;
     s->text = (struct kl_wire__text){0};
-    kl_wire__then(s, say_ready);
+    kl_wire__push_step(s, send_ready);
     if (s->transaction.block == KL_WIRE__IDLE) {
-        if (s->transaction.spoiled) {
+        if (s->transaction.has_error) {
             kl_wire__roll_back(s);
         } else {
             kl_wire__commit(s);

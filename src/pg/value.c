@@ -48,7 +48,7 @@ enum kl_rc kl_pg_type_of_oid(uint32_t oid, struct kl_type *ret, struct kl_err *e
 }
 
 /* Returns whether the type is an unsigned 32-bit integer, such as oid or regclass. */
-static bool is_oid(uint8_t pg) { return kl_pg_types[pg].ours == KL_T_BIGINT && kl_pg_types[pg].len == 4; }
+static bool is_oid(uint8_t pg) { return kl_pg_types[pg].native_type == KL_T_BIGINT && kl_pg_types[pg].len == 4; }
 
 /* ---- writing ---- */
 
@@ -60,14 +60,14 @@ struct writer {
 };
 
 /* Writes a non-array value as the PostgreSQL type `pg`, casting it first if necessary. */
-static enum kl_rc write_scalar(struct writer *w, uint8_t pg, const struct kl_val *given) {
-    struct kl_val v = *given;
-    uint8_t ours = kl_pg_types[pg].ours;
+static enum kl_rc write_scalar(struct writer *w, uint8_t pg, const struct kl_val *input) {
+    struct kl_val v = *input;
+    uint8_t native_type = kl_pg_types[pg].native_type;
     if (!w->binary && is_oid(pg) && v.type == KL_T_TEXT) { /* a regclass value may be the relation's name */
-        ours = KL_T_TEXT;
+        native_type = KL_T_TEXT;
     }
-    if (v.type != ours) {
-        KL_TRY(kl_val_cast(given, (struct kl_type){.id = ours}, KL_CAST_EXPLICIT, &w->arena, &v, w->err));
+    if (v.type != native_type) {
+        KL_TRY(kl_val_cast(input, (struct kl_type){.id = native_type}, KL_CAST_EXPLICIT, &w->arena, &v, w->err));
     }
     if (!w->binary && pg == KL_PG_BOOL) {
         kl_buf_putc(w->out, v.b ? 't' : 'f');
@@ -149,7 +149,7 @@ static enum kl_rc write_element(struct writer *w, struct array *a, struct kl_sli
         return KL_OK;
     }
     struct kl_arena_mark mark = kl_arena_mark(&w->arena);
-    if (kind == KL_JSON_STRING && kl_pg_types[a->element].ours != KL_T_JSON) {
+    if (kind == KL_JSON_STRING && kl_pg_types[a->element].native_type != KL_T_JSON) {
         KL_TRY(kl_json_unquote(json, &w->arena, &text, w->err));
     }
     if (w->binary) {
@@ -194,9 +194,10 @@ static enum kl_rc write_dimension(struct writer *w, struct array *a, struct kl_s
 /* Writes a JSON array as a PostgreSQL array. The dimensions are taken from the first element at each nesting level. */
 static enum kl_rc write_array(struct writer *w, struct array a, const struct kl_val *v) {
     struct kl_slice json = kl_type_is_text(v->type) ? kl_val_slice(v) : KL_SLICE_NONE, first = json;
-    int most = kl_pg_types[a.element].ours == KL_T_JSON || a.element == KL_PG_VECTOR ? 1 : MAX_DIMENSIONS;
+    int max_dimensions =
+        kl_pg_types[a.element].native_type == KL_T_JSON || a.element == KL_PG_VECTOR ? 1 : MAX_DIMENSIONS;
     bool empty = false;
-    for (; a.n_dimensions < most && kl_json_kind(first) == KL_JSON_ARRAY; first = kl_json_element(first, 0)) {
+    for (; a.n_dimensions < max_dimensions && kl_json_kind(first) == KL_JSON_ARRAY; first = kl_json_element(first, 0)) {
         a.lengths[a.n_dimensions] = kl_json_length(first);
         empty = a.lengths[a.n_dimensions++] <= 0;
     }
@@ -251,11 +252,11 @@ static enum kl_rc bad_binary(uint8_t pg, struct kl_err *err) {
         kl_pg_types[pg & ~KL_PG_ARRAY].sql_name, pg & KL_PG_ARRAY ? "[]" : "");
 }
 
-static enum kl_rc read_open_text(struct kl_type t, struct kl_slice text, struct kl_val *ret, struct kl_err *err) {
+static enum kl_rc read_untyped_text(struct kl_type t, struct kl_slice text, struct kl_val *ret, struct kl_err *err) {
     if (!kl_utf8_valid(text) || (text.len > 0 && memchr(text.ptr, 0, text.len) != NULL)) {
         return kl_fail(err, KL_E_TYPE, "invalid byte sequence for encoding \"UTF8\"");
     }
-    *ret = kl_pg_open_text(t, text);
+    *ret = kl_pg_untyped_text(t, text);
     return KL_OK;
 }
 
@@ -268,7 +269,7 @@ static enum kl_rc read_oid(uint8_t pg, bool binary, struct kl_slice bytes, struc
         return bytes.len == 4 ? KL_OK : bad_binary(pg, err);
     }
     if (!kl_parse_i64(kl_slice_trim(bytes), &oid)) { /* a regclass may be specified by name */
-        return read_open_text(KL_TYPE(TEXT), bytes, ret, err);
+        return read_untyped_text(KL_TYPE(TEXT), bytes, ret, err);
     }
     *ret = kl_val_i64((uint32_t)oid);
     return oid >= INT32_MIN && oid <= UINT32_MAX ? KL_OK : kl_fail(err, KL_E_TYPE, "OID out of range");
@@ -293,7 +294,7 @@ static enum kl_rc read_scalar(struct kl_type t, bool binary, struct kl_slice byt
     if (binary && t.id != KL_T_TEXT && t.id != KL_T_NULL) {
         return kl_val_from_binary(t, bytes, arena, ret, err);
     }
-    KL_TRY(read_open_text(t, bytes, ret, err));
+    KL_TRY(read_untyped_text(t, bytes, ret, err));
     if (t.id == KL_T_TIMESTAMP) {
         bytes = kl_timestamp_without_zone(bytes);
     }
@@ -361,5 +362,5 @@ enum kl_rc kl_pg_read_value(struct kl_type t, bool binary, struct kl_slice bytes
     if (binary) {
         KL_TRY(read_binary_array(pg, bytes, arena, &bytes, err));
     }
-    return read_open_text(t, bytes, ret, err);
+    return read_untyped_text(t, bytes, ret, err);
 }

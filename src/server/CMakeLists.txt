@@ -3,13 +3,13 @@ file(GLOB sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/*.c)
 list(REMOVE_ITEM sources ${config_sources})
 list(FILTER sources EXCLUDE REGEX "(main|tsan)\\.c$")
 
-# Configuration needs nothing but base/: its unit tests and fuzz target stay small.
+# The configuration library depends only on base/, which keeps its unit tests and fuzz target small.
 add_library(kl_config STATIC ${config_sources})
 target_include_directories(kl_config PUBLIC ${CMAKE_SOURCE_DIR}/src)
 target_link_libraries(kl_config PUBLIC kl_base)
 
 if(sources)
-    # Wiring as a library too, so that unit tests reach it.
+    # The startup code is also a library, so that unit tests can link it.
     add_library(kl_server STATIC ${sources})
     target_link_libraries(kl_server PUBLIC kl_config kl_net kl_live kl_engine kl_oidc kl_auth kl_os kl_base)
 endif()

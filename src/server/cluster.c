@@ -37,7 +37,7 @@ static enum kl_rc read_peers(
     }
     kl_buf_putc(texts, '\0');
     for (char *save, *item = strtok_r(texts->data, ";", &save); item != NULL; item = strtok_r(NULL, ";", &save)) {
-        kl_autofree char *given = kl_xstrdup(item);
+        kl_autofree char *entry = kl_xstrdup(item);
         if (*ret_n == PEERS_MAX) {
             return kl_fail(err, KL_E_INVALID_INPUT, "cluster.peers lists more than %d servers", PEERS_MAX);
         }
@@ -45,7 +45,7 @@ static enum kl_rc read_peers(
             return kl_fail(err, KL_E_INVALID_INPUT,
                 "cluster.peers: invalid entry \"%s\": expected id@host:port@url, such as "
                 "2@10.0.0.2:9188@http://10.0.0.2:8080",
-                given);
+                entry);
         }
         /* Skip this node's entry; config_shared.c has already taken its addresses from it. */
         *ret_n += peers[*ret_n].node != c->cluster_node_id;
@@ -79,7 +79,7 @@ enum kl_rc kl_server_check_peers(const struct kl_config *c, struct kl_err *err) 
     return KL_OK;
 }
 
-static bool has(const struct kl_config *c, const char *name) {
+static bool data_dir_has(const struct kl_config *c, const char *name) {
     kl_autofree char *path = kl_xprintf("%s/%s", c->storage_data_path, name);
     return kl_path_exists(path);
 }
@@ -101,7 +101,7 @@ static enum kl_rc remove_derived(const struct kl_config *c, struct kl_err *err) 
 
 /* Opens and closes a standalone store with its write-ahead log enabled, which completes any large commit that a crash
  * interrupted. In a cluster, the store does not use that log. */
-static enum kl_rc end_own_log(struct kl_store_options o, struct kl_err *err) {
+static enum kl_rc recover_standalone_store(struct kl_store_options o, struct kl_err *err) {
     struct kl_store *store;
     o.no_log = false;
     KL_TRY(kl_store_open(&o, &store, err));
@@ -110,19 +110,20 @@ static enum kl_rc end_own_log(struct kl_store_options o, struct kl_err *err) {
 }
 
 enum kl_rc kl_server_prepare_store(const struct kl_config *c, const struct kl_store_options *o, struct kl_err *err) {
-    kl_autofree char *folder = kl_xprintf("%s/raft", c->storage_data_path);
-    if (kl_cluster_is_filled(folder)) {
+    kl_autofree char *raft_dir = kl_xprintf("%s/raft", c->storage_data_path);
+    if (kl_cluster_has_pending_snapshot(raft_dir)) {
         KL_TRY(remove_derived(c, err));
-        return kl_cluster_install(folder, o->path, err);
+        return kl_cluster_install_snapshot(raft_dir, o->path, err);
     }
-    if (o->no_log && !has(c, "rocksdb")) {
+    if (o->no_log && !data_dir_has(c, "rocksdb")) {
         /* A new node starts without a store. No erasure has waited for it, so leftover files may contain erased data.
          * The other nodes have the valid exports. */
         KL_TRY(remove_derived(c, err));
         return remove_old(c, "exports", err);
     }
-    if (o->no_log && has(c, "rocksdb/CURRENT") && !has(c, "raft/base") && !has(c, "raft/log-00000001")) {
-        return end_own_log(*o, err);
+    if (o->no_log && data_dir_has(c, "rocksdb/CURRENT") && !data_dir_has(c, "raft/base") &&
+        !data_dir_has(c, "raft/log-00000001")) {
+        return recover_standalone_store(*o, err);
     }
     return KL_OK;
 }
@@ -135,7 +136,7 @@ enum kl_rc kl_server_check_store(const struct kl_server *s, struct kl_err *err) 
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         return rc;
     }
-    if (!kl_server_is_clustered(s->config) && (rc == KL_OK || has(s->config, "raft/base"))) {
+    if (!kl_server_is_clustered(s->config) && (rc == KL_OK || data_dir_has(s->config, "raft/base"))) {
         return kl_fail(err, KL_E_INVALID_INPUT,
             "the data directory %s belongs to a cluster node; restore the previous value of cluster.peers",
             s->config->storage_data_path);
@@ -195,7 +196,7 @@ static struct kl_cluster_setting digest_providers(const struct kl_config *c) {
 enum kl_rc kl_server_join(struct kl_server *s, struct kl_err *err) {
     const struct kl_config *c = s->config;
     struct kl_cluster_peer peers[PEERS_MAX];
-    kl_autofree char *folder = kl_xprintf("%s/raft", c->storage_data_path);
+    kl_autofree char *raft_dir = kl_xprintf("%s/raft", c->storage_data_path);
     struct kl_buf texts = {0};
     struct kl_cluster_setting settings[KL_LEN(equal_settings) + 1];
     for (size_t i = 0; i < KL_LEN(equal_settings); i++) {
@@ -204,7 +205,7 @@ enum kl_rc kl_server_join(struct kl_server *s, struct kl_err *err) {
     settings[KL_LEN(equal_settings)] = digest_providers(c);
     char address[320];
     kl_server_address(s, address, sizeof(address));
-    struct kl_cluster_options o = {.folder = folder,
+    struct kl_cluster_options o = {.dir = raft_dir,
         .cluster_id = c->cluster_cluster_id,
         .self = {(uint16_t)c->cluster_node_id, c->cluster_rpc_addr, address},
         .peers = peers,
@@ -228,12 +229,12 @@ enum kl_rc kl_server_join(struct kl_server *s, struct kl_err *err) {
     return rc;
 }
 
-void kl_server_hand_over(struct kl_server *s) {
+void kl_server_transfer_leadership(struct kl_server *s) {
     struct kl_cluster *c = kl_engine_cluster(s->engine);
     struct kl_err err = {0};
     uint16_t leader;
-    kl_engine_share_streams(s->engine);
-    if (c != NULL && kl_cluster_hand_over(c, 0, &leader, &err) == KL_E_TIMEOUT) {
+    kl_engine_sync_streams(s->engine);
+    if (c != NULL && kl_cluster_transfer_leadership(c, 0, &leader, &err) == KL_E_TIMEOUT) {
         kl_log_warn("cluster", "stopping without having transferred leadership: %s", err.msg);
     }
 }
@@ -264,10 +265,10 @@ static void print_recovered(const struct kl_config *c, const struct kl_recovered
 
 enum kl_rc kl_server_recover_cluster(const struct kl_config *c, struct kl_err *err) {
     struct kl_cluster_peer peers[PEERS_MAX];
-    kl_autofree char *folder = kl_xprintf("%s/raft", c->storage_data_path);
+    kl_autofree char *raft_dir = kl_xprintf("%s/raft", c->storage_data_path);
     struct kl_buf texts = {0};
     struct kl_recovered r = {0};
-    struct kl_cluster_options o = {.folder = folder,
+    struct kl_cluster_options o = {.dir = raft_dir,
         .cluster_id = c->cluster_cluster_id,
         .self = {(uint16_t)c->cluster_node_id, c->cluster_rpc_addr, c->cluster_api_addr},
         .peers = peers,

@@ -248,8 +248,8 @@ static enum kl_rc load_defaults(struct kl_config_loader *l) {
 /* Scales the memory budgets that were not set explicitly. The defaults assume a memory limit of 4 GiB. With less
  * memory, all budgets shrink in proportion. With more, the partition, archive and block caches grow in proportion,
  * which is safe because they allocate memory only as they fill. */
-static void fit_memory(struct kl_config_loader *l, uint64_t memory_bytes) {
-    const int64_t enough_mib = 4096, all_mib = (int64_t)KL_MIN(memory_bytes >> 20, (uint64_t)1 << 20);
+static void scale_memory_defaults(struct kl_config_loader *l, uint64_t memory_bytes) {
+    const int64_t baseline_mib = 4096, limit_mib = (int64_t)KL_MIN(memory_bytes >> 20, (uint64_t)1 << 20);
     struct kl_config *c = l->config;
     const struct {
         int key;
@@ -267,9 +267,9 @@ static void fit_memory(struct kl_config_loader *l, uint64_t memory_bytes) {
     const struct kl_config_key *keys = kl_config_keys(&count);
     for (size_t i = 0; memory_bytes > 0 && i < KL_LEN(budgets); i++) {
         const struct kl_config_origin *origin = &l->origins[budgets[i].key];
-        int64_t mib = budgets[i].grows ? all_mib : KL_MIN(all_mib, enough_mib);
+        int64_t mib = budgets[i].grows ? limit_mib : KL_MIN(limit_mib, baseline_mib);
         if (!origin->file && !origin->name) {
-            *budgets[i].bytes = KL_MAX(*budgets[i].bytes / enough_mib * mib, keys[budgets[i].key].min);
+            *budgets[i].bytes = KL_MAX(*budgets[i].bytes / baseline_mib * mib, keys[budgets[i].key].min);
         }
     }
 }
@@ -284,7 +284,7 @@ static enum kl_rc load_layers(struct kl_config_loader *l, const struct kl_config
     KL_TRY(load_args(l, source));
     KL_TRY(kl_config__read_secret(l));
     KL_TRY(kl_config__find_self(l));
-    fit_memory(l, source->memory_bytes);
+    scale_memory_defaults(l, source->memory_bytes);
     return kl_config__check(l);
 }
 
@@ -312,7 +312,7 @@ void kl_config_deinit(struct kl_config *c) {
     *c = (struct kl_config){0};
 }
 
-static bool find_beside_program(const char *name, char *ret_path, size_t size) {
+static bool find_in_program_dir(const char *name, char *ret_path, size_t size) {
     ssize_t len = readlink("/proc/self/exe", ret_path, size);
     char *slash = len > 0 && (size_t)len < size ? memrchr(ret_path, '/', (size_t)len) : NULL;
     if (slash == NULL || (size_t)(slash + 1 - ret_path) + strlen(name) >= size) {
@@ -330,5 +330,5 @@ bool kl_config_find_file(char *ret_path, size_t size) {
             return true;
         }
     }
-    return find_beside_program(here[0], ret_path, size);
+    return find_in_program_dir(here[0], ret_path, size);
 }

@@ -81,16 +81,16 @@ static bool is_token(const char *text) {
 
 /* Checks that all CORS methods and header names are valid HTTP tokens. */
 static enum kl_rc check_tokens(struct kl_config_loader *l) {
-    static const int places[] = {KL_CONFIG_AT_security_cors_allowed_methods, KL_CONFIG_AT_security_cors_allowed_headers,
-        KL_CONFIG_AT_security_cors_expose_headers};
+    static const int key_indexes[] = {KL_CONFIG_AT_security_cors_allowed_methods,
+        KL_CONFIG_AT_security_cors_allowed_headers, KL_CONFIG_AT_security_cors_expose_headers};
     size_t count;
     const struct kl_config_key *keys = kl_config_keys(&count);
-    for (size_t i = 0; i < KL_LEN(places); i++) {
-        const struct kl_config_key *key = &keys[places[i]];
+    for (size_t i = 0; i < KL_LEN(key_indexes); i++) {
+        const struct kl_config_key *key = &keys[key_indexes[i]];
         const struct kl_config_list *list = (const void *)((const char *)l->config + key->offset);
         for (size_t j = 0; j < list->count; j++) {
             if (!is_token(list->items[j])) {
-                return kl_config__fail(l, key, list->items[j], &l->origins[places[i]],
+                return kl_config__fail(l, key, list->items[j], &l->origins[key_indexes[i]],
                     "must contain only valid HTTP method or header names");
             }
         }
@@ -108,11 +108,11 @@ static bool is_range(const char *text) {
     }
     memcpy(address, text, len);
     address[len] = '\0';
-    int64_t most;
+    int64_t max_bits;
     if (inet_pton(AF_INET, address, bytes) == 1) {
-        most = 32;
+        max_bits = 32;
     } else if (inet_pton(AF_INET6, address, bytes) == 1) {
-        most = 128;
+        max_bits = 128;
     } else {
         return false;
     }
@@ -121,7 +121,7 @@ static bool is_range(const char *text) {
         (text[len + 1] < '0' || text[len + 1] > '9' || !kl_parse_i64(kl_slice_str(text + len + 1), &bits))) {
         return false;
     }
-    return bits <= most;
+    return bits <= max_bits;
 }
 
 static enum kl_rc check_proxies(struct kl_config_loader *l) {
@@ -153,9 +153,9 @@ static enum kl_rc check_secret(struct kl_config_loader *l) {
     const struct kl_config *c = l->config;
     const char *secret = c->auth_jwt_secret;
     const char *previous = c->auth_jwt_previous_secret;
-    bool far = !kl_config_is_loopback(c->server_host);
+    bool is_public = !kl_config_is_loopback(c->server_host);
     bool weak = is_placeholder(secret) || strlen(secret) < MIN_SECRET;
-    bool reachable = far || c->server_public_origin[0] != '\0';
+    bool reachable = is_public || c->server_public_origin[0] != '\0';
     if (reachable && previous[0] != '\0' && (is_placeholder(previous) || strlen(previous) < MIN_SECRET)) {
         return FAIL(l, auth_jwt_previous_secret, NULL,
             "is short or well known, so anyone could sign tokens with it; remove it, and users will have to log in "
@@ -167,12 +167,12 @@ static enum kl_rc check_secret(struct kl_config_loader *l) {
         return FAIL(l, auth_jwt_secret, NULL,
             "%s requires a secret of at least %d bytes that is not a well-known placeholder; omit it to have one "
             "generated, or use the output of `openssl rand -hex 32`",
-            far ? "a non-loopback server.host" : "server.public_origin", MIN_SECRET);
+            is_public ? "a non-loopback server.host" : "server.public_origin", MIN_SECRET);
     }
     if (weak) {
         kl_config__warn(l, "auth.jwt_secret is short or well known: other users of this machine can forge tokens");
     }
-    if (far && c->security_cors_allowed_origins.count == 0) {
+    if (is_public && c->security_cors_allowed_origins.count == 0) {
         kl_config__warn(l, "security.cors.allowed_origins is empty: pages of any origin may call "
                            "this server from a browser");
     }

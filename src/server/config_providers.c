@@ -36,7 +36,7 @@ bool kl_config_provider_key(
 
 /* Returns true if `name` is a valid provider name. The characters are restricted because it becomes part of user
  * ids. */
-static bool is_name(struct kl_slice name) {
+static bool is_valid_name(struct kl_slice name) {
     bool is = name.len > 0 && name.len <= NAME_BYTES;
     for (size_t i = 0; is && i < name.len; i++) {
         is = name.ptr[i] != '\0' && strchr("abcdefghijklmnopqrstuvwxyz0123456789_-", name.ptr[i]) != NULL;
@@ -55,14 +55,14 @@ static enum kl_rc find_provider(
             return KL_OK;
         }
     }
-    bool fits = is_name(name) && c->n_providers < KL_CONFIG_PROVIDERS_MAX;
-    const char *kept = fits ? kl_arena_dup(&c->arena, name).ptr : NULL;
-    if (!kept) {
+    bool fits = is_valid_name(name) && c->n_providers < KL_CONFIG_PROVIDERS_MAX;
+    const char *copy = fits ? kl_arena_dup(&c->arena, name).ptr : NULL;
+    if (!copy) {
         return kl_config__fail(l, &(struct kl_config_key){.key = "oauth.providers"}, NULL, origin,
             "at most %d providers are allowed, each named with 1 to %d lowercase letters, digits, '_' or '-'",
             KL_CONFIG_PROVIDERS_MAX, NAME_BYTES);
     }
-    c->providers[c->n_providers++].name = kept;
+    c->providers[c->n_providers++].name = copy;
     for (size_t i = *ret * KL_LEN(provider_keys); kl_config_provider_key(c, i, text, &key); i++) {
         KL_TRY(kl_config__set_text(l, &key, key.def, origin));
     }
@@ -97,16 +97,17 @@ enum kl_rc kl_config__provider_toml(struct kl_config_loader *l, struct kl_slice 
 }
 
 enum kl_rc kl_config__provider_variable(struct kl_config_loader *l, struct kl_slice variable, const char *value) {
-    char name[KL_CONFIG_KEY_MAX], whole[KL_CONFIG_KEY_MAX], lower[KL_CONFIG_KEY_MAX];
+    char name[KL_CONFIG_KEY_MAX], variable_name[KL_CONFIG_KEY_MAX], lower[KL_CONFIG_KEY_MAX];
     struct kl_config_key key;
-    if (!kl_slice_starts_with(variable, KL_S(VARIABLES)) || variable.len >= sizeof whole) {
+    if (!kl_slice_starts_with(variable, KL_S(VARIABLES)) || variable.len >= sizeof variable_name) {
         return KL_E_NOT_FOUND;
     }
-    snprintf(whole, sizeof whole, "%.*s", KL_FMT(variable));
+    snprintf(variable_name, sizeof variable_name, "%.*s", KL_FMT(variable));
     for (size_t i = 0; i < variable.len; i++) {
-        lower[i] = whole[i] >= 'A' && whole[i] <= 'Z' ? (char)(whole[i] + 32) : whole[i];
+        lower[i] =
+            variable_name[i] >= 'A' && variable_name[i] <= 'Z' ? (char)(variable_name[i] + 32) : variable_name[i];
     }
-    const struct kl_config_origin origin = {.name = whole};
+    const struct kl_config_origin origin = {.name = variable_name};
     KL_TRY(find_key(l, kl_slice_from(kl_slice(lower, variable.len), strlen(VARIABLES)), '_', &origin, name, &key));
     return kl_config__set_text(l, &key, value, &origin);
 }

@@ -15,7 +15,7 @@
 
 /* Creates the secret file atomically, by writing a temporary file and linking it to `path`. If another server creates
  * the file concurrently, its file is used. */
-static enum kl_rc make_secret(const char *path, struct kl_err *err) {
+static enum kl_rc create_secret_file(const char *path, struct kl_err *err) {
     uint8_t bytes[SECRET_BYTES];
     char text[2 * SECRET_BYTES + 1];
     uint64_t name;
@@ -24,14 +24,14 @@ static enum kl_rc make_secret(const char *path, struct kl_err *err) {
     for (size_t i = 0; i < sizeof(bytes); i++) {
         snprintf(text + 2 * i, 3, "%02x", bytes[i]);
     }
-    kl_autofree char *fresh = kl_xprintf("%s.%016llx", path, (unsigned long long)name);
-    int fd = open(fresh, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+    kl_autofree char *temp_path = kl_xprintf("%s.%016llx", path, (unsigned long long)name);
+    int fd = open(temp_path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
     bool ok = fd >= 0 && write(fd, text, sizeof(text) - 1) == (ssize_t)sizeof(text) - 1 && fsync(fd) == 0;
-    ok = ok && (link(fresh, path) == 0 || errno == EEXIST);
+    ok = ok && (link(temp_path, path) == 0 || errno == EEXIST);
     int error = errno;
     if (fd >= 0) {
         close(fd);
-        unlink(fresh);
+        unlink(temp_path);
     }
     explicit_bzero(text, sizeof(text));
     return ok ? KL_OK : kl_fail(err, KL_E_IO, "auth.jwt_secret_file: %s cannot be created: %s", path, strerror(error));
@@ -45,7 +45,7 @@ enum kl_rc kl_config__read_secret(struct kl_config_loader *l) {
     }
     int fd = open(path, O_RDONLY | O_CLOEXEC);
     if (fd < 0 && errno == ENOENT) {
-        KL_TRY(make_secret(path, l->err));
+        KL_TRY(create_secret_file(path, l->err));
         fd = open(path, O_RDONLY | O_CLOEXEC);
     }
     ssize_t n = fd >= 0 ? read(fd, text, sizeof(text) - 1) : -1;
@@ -71,7 +71,7 @@ enum kl_rc kl_config__read_secret(struct kl_config_loader *l) {
 
 /* ---- cluster.peers ---- */
 
-static enum kl_rc set_unless_given(struct kl_config_loader *l, int at, const char *key, const char *text) {
+static enum kl_rc set_if_default(struct kl_config_loader *l, int at, const char *key, const char *text) {
     const struct kl_config_origin origin = {.name = "cluster.peers"}, *old = &l->origins[at];
     return old->file || old->name ? KL_OK : kl_config__set_text(l, kl_config__find(kl_slice_str(key)), text, &origin);
 }
@@ -89,8 +89,8 @@ enum kl_rc kl_config__find_self(struct kl_config_loader *l) {
                 continue;
             }
             *api = '\0';
-            KL_TRY(set_unless_given(l, KL_CONFIG_AT_cluster_rpc_addr, "cluster.rpc_addr", rpc + 1));
-            KL_TRY(set_unless_given(l, KL_CONFIG_AT_cluster_api_addr, "cluster.api_addr", api + 1));
+            KL_TRY(set_if_default(l, KL_CONFIG_AT_cluster_rpc_addr, "cluster.rpc_addr", rpc + 1));
+            KL_TRY(set_if_default(l, KL_CONFIG_AT_cluster_api_addr, "cluster.api_addr", api + 1));
         }
     }
     return KL_OK;

@@ -20,17 +20,18 @@ void kl_config__origin_text(const struct kl_config_origin *origin, char *out, si
 
 enum kl_rc kl_config__fail(struct kl_config_loader *l, const struct kl_config_key *key, const char *value,
     const struct kl_config_origin *origin, const char *fmt, ...) {
-    char where[160], what[240];
+    char where[160], detail[240];
     va_list ap;
     va_start(ap, fmt);
-    vsnprintf(what, sizeof(what), fmt, ap);
+    vsnprintf(detail, sizeof(detail), fmt, ap);
     va_end(ap);
     kl_config__origin_text(origin, where, sizeof(where));
     if (value == NULL) {
-        return kl_fail(l->err, KL_E_INVALID_INPUT, "%s: %s: %s", where, key->key, what);
+        return kl_fail(l->err, KL_E_INVALID_INPUT, "%s: %s: %s", where, key->key, detail);
     }
     bool is_secret = key->type == KL_CONFIG_TYPE_SECRET;
-    return kl_fail(l->err, KL_E_INVALID_INPUT, "%s: %s = %.80s: %s", where, key->key, is_secret ? "****" : value, what);
+    return kl_fail(
+        l->err, KL_E_INVALID_INPUT, "%s: %s = %.80s: %s", where, key->key, is_secret ? "****" : value, detail);
 }
 
 void kl_config__warn(struct kl_config_loader *l, const char *fmt, ...) {
@@ -79,11 +80,11 @@ static enum kl_rc copy_text(struct kl_config_loader *l, const struct kl_config_k
 /* Stores the index of the choice that equals `text`, or fails with a message that lists the choices. */
 static enum kl_rc set_enum(struct kl_config_loader *l, const struct kl_config_key *key, struct kl_slice text,
     const struct kl_config_origin *origin) {
-    int place = 0;
-    for (const char *at = key->choices;; place++) {
+    int choice_index = 0;
+    for (const char *at = key->choices;; choice_index++) {
         size_t len = strcspn(at, "|");
         if (kl_slice_eq(text, kl_slice(at, len))) {
-            *(int *)field_of(l->config, key) = place;
+            *(int *)field_of(l->config, key) = choice_index;
             return KL_OK;
         }
         if (at[len] == '\0') {
@@ -161,7 +162,7 @@ static enum kl_rc set_list_toml(struct kl_config_loader *l, const struct kl_conf
 
 /* ---- dispatch by type ---- */
 
-static void remember(
+static void record_origin(
     struct kl_config_loader *l, const struct kl_config_key *key, const struct kl_config_origin *origin) {
     size_t count;
     if (key->offset < offsetof(struct kl_config, providers)) { /* origins are not tracked for provider keys */
@@ -197,7 +198,7 @@ static enum kl_rc set_text(struct kl_config_loader *l, const struct kl_config_ke
 enum kl_rc kl_config__set_text(struct kl_config_loader *l, const struct kl_config_key *key, const char *text,
     const struct kl_config_origin *origin) {
     KL_TRY(set_text(l, key, text, origin));
-    remember(l, key, origin);
+    record_origin(l, key, origin);
     return KL_OK;
 }
 
@@ -239,7 +240,7 @@ enum kl_rc kl_config__set_toml(struct kl_config_loader *l, const struct kl_confi
     default:
         KL_TRY(copy_text(l, key, value->text, origin, field_of(l->config, key)));
     }
-    remember(l, key, origin);
+    record_origin(l, key, origin);
     return KL_OK;
 }
 

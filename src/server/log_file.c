@@ -28,7 +28,7 @@ static bool parse_json(struct kl_slice line, struct kl_arena *arena, struct kl_l
 
 /* Removes the text up to and including the next space from *rest, and returns it without the space. Returns an empty
  * slice if there is no space. */
-static struct kl_slice word(struct kl_slice *rest) {
+static struct kl_slice next_word(struct kl_slice *rest) {
     const char *blank = memchr(rest->ptr, ' ', rest->len);
     if (blank == NULL) {
         return KL_SLICE_NONE;
@@ -50,7 +50,7 @@ static bool is_level(struct kl_slice s) {
 }
 
 static bool parse_compact(struct kl_slice line, struct kl_log_line *ret) {
-    struct kl_slice rest = line, time = word(&rest), level = word(&rest), target = word(&rest);
+    struct kl_slice rest = line, time = next_word(&rest), level = next_word(&rest), target = next_word(&rest);
     if (time.len == 0 || target.len == 0 || !is_level(level)) {
         return false;
     }

@@ -64,20 +64,20 @@ struct signal_wait {
 static void *wait_for_signals(void *arg) {
     struct signal_wait *w = arg;
     sigset_t handled = handled_signals(), stop = stop_signals();
-    int which = 0;
+    int signo = 0;
     kl_thread_name("signals");
-    while (sigwait(&handled, &which) != 0 || (which == SIGHUP && (!w->ends_with_terminal || has_terminal()))) {
-        if (which == SIGHUP) {
+    while (sigwait(&handled, &signo) != 0 || (signo == SIGHUP && (!w->ends_with_terminal || has_terminal()))) {
+        if (signo == SIGHUP) {
             kl_server_reload(w->server, w->source);
         }
     }
-    w->restarts = which == KL_ENGINE_RESTART;
+    w->restarts = signo == KL_ENGINE_RESTART;
     if (w->restarts) {
         /* Stop signals stay blocked, so the restarted server receives any that arrive in the meantime. */
         kl_net_keep_listeners(w->server->net, &w->listeners);
         kl_buf_putc(&w->listeners, '\0');
     } else {
-        signal(which, SIG_DFL);
+        signal(signo, SIG_DFL);
         pthread_sigmask(SIG_UNBLOCK, &stop, NULL);
         kl_log_info("server", "stopping");
         kl_server_notify("STOPPING=1");
@@ -105,13 +105,13 @@ static enum kl_rc open_log(const struct kl_config *c, struct kl_err *err) {
 static void print_ready(const struct kl_server *s) {
     const char *host = s->config->server_host;
     printf(strchr(host, ':') ? "listening on http://[%s]:%d\n" : "listening on http://%s:%d\n", host, s->port);
-    if (s->root_token && kl_net_has_ui(s->net)) {
+    if (s->has_root_token && kl_net_has_ui(s->net)) {
         printf(s->port == 8080 ? "kalam ui opens the console\n" : "kalam ui -p %d opens the console\n", s->port);
     }
     fflush(stdout);
 }
 
-static int complain(const struct kl_err *err, int code) {
+static int report_error(const struct kl_err *err, int code) {
     fprintf(stderr, "kalamdb-server: %s\n", err->msg);
     if (err->hint[0] != '\0') {
         fprintf(stderr, "HINT: %s\n", err->hint);
@@ -126,7 +126,7 @@ static int serve(const struct kl_config *config, const struct kl_config_source *
     struct kl_err err = {0};
     pthread_t signals;
     if (open_log(config, &err) != KL_OK || kl_server_start(&server, config, &err) != KL_OK) {
-        return complain(&err, 1);
+        return report_error(&err, 1);
     }
     if (!kl_server_inherited()) {
         print_ready(&server);
@@ -139,11 +139,11 @@ static int serve(const struct kl_config *config, const struct kl_config_source *
     kl_server_notify("READY=1");
     kl_server_run(&server);
     pthread_join(signals, NULL);
-    int code = kl_engine_is_out(server.engine) ? 1 : 0;      /* status 1 makes a supervisor restart the server */
-    server.root_token = server.root_token && !wait.restarts; /* keep the token file across a restart */
+    int code = kl_engine_left_cluster(server.engine) ? 1 : 0; /* status 1 makes a supervisor restart the server */
+    server.has_root_token = server.has_root_token && !wait.restarts; /* keep the token file across a restart */
     kl_server_free(&server);
     if (wait.restarts && kl_server_exec(argv, wait.listeners.data, &err) != KL_OK) {
-        code = complain(&err, 1);
+        code = report_error(&err, 1);
     }
     kl_buf_deinit(&wait.listeners);
     kl_log_info("server", "stopped");
@@ -166,17 +166,17 @@ static int run(const struct kl_config_args *args, char **argv) {
         .listen = args->listen,
         .memory_bytes = kl_process_memory_limit()};
     if (kl_config_load(&source, &config, &err) != KL_OK) {
-        return complain(&err, 1);
+        return report_error(&err, 1);
     }
     int code = 0;
     if (args->action == KL_CONFIG_RUN) {
         code = serve(&config, &source, argv);
     } else if (args->action == KL_CONFIG_CHECK) {
         if (kl_server_check(&config, &err) != KL_OK) {
-            code = complain(&err, 1);
+            code = report_error(&err, 1);
         }
     } else if (kl_server_recover(&config, &err) != KL_OK) {
-        code = complain(&err, 1);
+        code = report_error(&err, 1);
     }
     kl_config_deinit(&config);
     return code;
@@ -187,7 +187,7 @@ int main(int argc, char **argv) {
     struct kl_err err = {0};
     sigset_t set = handled_signals();
     if (kl_config_args_parse(argc, argv, &args, &err) != KL_OK) {
-        return complain(&err, 2);
+        return report_error(&err, 2);
     }
     if (args.action == KL_CONFIG_HELP) {
         struct kl_buf text = {0};
@@ -201,9 +201,9 @@ int main(int argc, char **argv) {
         return 0;
     }
     kl_memory_init();
-    kl_thread_stacks(KL_SQL_STACK_BYTES);
+    kl_thread_set_stack_size(KL_SQL_STACK_BYTES);
     if (args.backup != NULL) {
-        return kl_server_verify_backup(args.backup, &err) == KL_OK ? 0 : complain(&err, 1);
+        return kl_server_verify_backup(args.backup, &err) == KL_OK ? 0 : report_error(&err, 1);
     }
     signal(SIGPIPE, SIG_IGN);
     signal(SIGUSR1, SIG_IGN);

@@ -16,7 +16,7 @@ static char *log_path(const struct kl_config *c) {
 
 enum kl_rc kl_server_open_log(const struct kl_config *c, struct kl_err *err) {
     if (c->logging_logs_path[0]) {
-        KL_TRY(kl_dir_make(c->logging_logs_path, 0700, err));
+        KL_TRY(kl_dir_create(c->logging_logs_path, 0700, err));
     }
     char *path = log_path(c);
     struct kl_log_config log = {.level = (enum kl_log_level)c->logging_level,
@@ -114,11 +114,11 @@ void kl_server_reload(struct kl_server *s, const struct kl_config_source *source
         rc = kl_server_open_log(&new, &err);
     }
     if (rc != KL_OK) {
-        struct kl_err again = {0};
+        struct kl_err reopen_err = {0};
         kl_config_deinit(&new);
         /* Reopen the log with the previous settings, because the file may have been rotated. */
-        if (kl_server_open_log(newest_config(s), &again) != KL_OK) {
-            kl_log_error(TARGET, "%s", again.msg);
+        if (kl_server_open_log(newest_config(s), &reopen_err) != KL_OK) {
+            kl_log_error(TARGET, "%s", reopen_err.msg);
         }
         kl_log_error(TARGET, "reload failed, keeping the previous configuration: %s", err.msg);
         return;

@@ -31,7 +31,7 @@
  * directories for temporary files and uploads. */
 static enum kl_rc open_data_dir(struct kl_server *s, struct kl_err *err) {
     const char *dir = s->config->storage_data_path;
-    KL_TRY(kl_dir_make(dir, 0700, err));
+    KL_TRY(kl_dir_create(dir, 0700, err));
     char *lock = kl_xprintf("%s/kalamdb.lock", dir);
     enum kl_rc rc = kl_file_lock(lock, &s->lock_fd, err);
     free(lock);
@@ -39,19 +39,19 @@ static enum kl_rc open_data_dir(struct kl_server *s, struct kl_err *err) {
         return kl_fail(err, rc, "the data directory %s is in use by another server", dir);
     }
     KL_TRY(rc);
-    char *whole = realpath(dir, NULL); /* DuckDB accepts only absolute paths */
-    if (!whole) {
+    char *absolute = realpath(dir, NULL); /* DuckDB accepts only absolute paths */
+    if (!absolute) {
         return kl_fail(err, KL_E_IO, "the data directory %s cannot be found", dir);
     }
-    s->temp_dir = kl_xprintf("%s/tmp", whole);
-    s->storage_dir = kl_xprintf("%s/storage", whole);
-    s->cache_dir = kl_xprintf("%s/cache", whole);
-    s->exports_dir = kl_xprintf("%s/exports", whole);
-    free(whole);
+    s->temp_dir = kl_xprintf("%s/tmp", absolute);
+    s->storage_dir = kl_xprintf("%s/storage", absolute);
+    s->cache_dir = kl_xprintf("%s/cache", absolute);
+    s->exports_dir = kl_xprintf("%s/exports", absolute);
+    free(absolute);
     if (kl_path_exists(s->temp_dir)) {
         KL_TRY(kl_dir_remove(s->temp_dir));
     }
-    KL_TRY(kl_dir_make(s->temp_dir, 0700, err));
+    KL_TRY(kl_dir_create(s->temp_dir, 0700, err));
     const char *staging = s->config->files_staging_path;
     if (!staging[0]) {
         s->staging_dir = kl_xstrdup(s->temp_dir);
@@ -59,7 +59,7 @@ static enum kl_rc open_data_dir(struct kl_server *s, struct kl_err *err) {
     }
     s->staging_dir = kl_xprintf("%s/uploads", staging);
     kl_dir_remove(s->staging_dir); /* remove uploads that the last shutdown interrupted */
-    return kl_dir_make(s->staging_dir, 0700, err);
+    return kl_dir_create(s->staging_dir, 0700, err);
 }
 
 /* Opens the store, initializes it if it is new, and loads the catalog. */
@@ -97,7 +97,7 @@ static enum kl_rc open_tokens(struct kl_server *s, struct kl_err *err) {
 }
 
 /* Sets up OIDC for the enabled identity providers. Leaves s->oidc NULL if there are none. */
-static enum kl_rc trust_providers(struct kl_server *s, struct kl_err *err) {
+static enum kl_rc start_oidc(struct kl_server *s, struct kl_err *err) {
     const struct kl_config *c = s->config;
     struct kl_oidc_provider providers[KL_CONFIG_PROVIDERS_MAX];
     struct kl_oidc_options o = {
@@ -120,17 +120,17 @@ static enum kl_rc trust_providers(struct kl_server *s, struct kl_err *err) {
 
 /* Creates the budget for memory that is allocated on behalf of users. By default, it is a quarter of the process's
  * memory limit, between 128 MiB and 1 GiB, and one user can use a quarter of it. */
-static void make_budget(struct kl_server *s) {
-    const size_t least = (size_t)128 << 20, most = (size_t)1 << 30;
+static void create_budget(struct kl_server *s) {
+    const size_t min_bytes = (size_t)128 << 20, max_bytes = (size_t)1 << 30;
     size_t bytes = (size_t)s->config->limits_memory_bytes;
     size_t user_bytes = (size_t)s->config->limits_user_memory_bytes;
     if (bytes == 0) {
-        bytes = KL_MIN(KL_MAX((size_t)kl_process_memory_limit() / 4, least), most);
+        bytes = KL_MIN(KL_MAX((size_t)kl_process_memory_limit() / 4, min_bytes), max_bytes);
     }
     s->budget = kl_budget_new(bytes, user_bytes ? user_bytes : bytes / 4);
 }
 
-static void make_live(struct kl_server *s) {
+static void create_live(struct kl_server *s) {
     const struct kl_config *c = s->config;
     struct kl_live_options o = {
         .max_per_user = (uint32_t)c->rate_limit_max_subscriptions_per_user,
@@ -160,7 +160,7 @@ static bool is_private(const struct kl_config *c) {
            c->security_trusted_proxy_ranges.count == 0;
 }
 
-static void start_links(struct kl_server *s) {
+static void start_file_links(struct kl_server *s) {
     uint8_t key[KL_FILE_KEY_BYTES], previous[KL_FILE_KEY_BYTES];
     const char *origin = s->config->server_public_origin;
     kl_tokens_derive(s->tokens, "links to files", key, previous);
@@ -182,9 +182,9 @@ static enum kl_rc start_engine(struct kl_server *s, struct kl_err *err) {
         .query_threads = query_threads,
         .job_threads = (unsigned)c->jobs_max_concurrent,
         .job_retries = (unsigned)c->jobs_max_retries,
-        .job_pause_ms = c->jobs_retry_backoff_ms,
+        .job_retry_delay_ms = c->jobs_retry_backoff_ms,
         .executor = executor_of(c),
-        .random_ways = (uint64_t)c->execution_random_ways,
+        .random_path_seed = (uint64_t)c->execution_random_ways,
         .query_memory_bytes = (size_t)c->execution_query_memory_bytes / query_threads,
         .data_dir = c->storage_data_path,
         .backups_dir = c->storage_backups_path,
@@ -222,12 +222,12 @@ static enum kl_rc start_engine(struct kl_server *s, struct kl_err *err) {
         .files = {.max_bytes = (uint64_t)c->files_max_size_bytes,
             .user_bytes = (uint64_t)c->files_user_bytes,
             .max_files = (uint32_t)c->files_max_files_per_request,
-            .folder_files = (uint32_t)c->files_max_files_per_folder,
+            .files_per_dir = (uint32_t)c->files_max_files_per_folder,
             .types = c->files_allowed_mime_types.items,
             .n_types = c->files_allowed_mime_types.count,
             .staging_dir = s->staging_dir},
         .passwords = {.min_len = c->auth_min_password_length > 0 ? (unsigned)c->auth_min_password_length : MIN_PASSWORD,
-            .takes_short = c->auth_min_password_length == 0 && is_private(c),
+            .allows_short = c->auth_min_password_length == 0 && is_private(c),
             .max_len = (unsigned)c->auth_max_password_length,
             .complexity = c->auth_enforce_password_complexity,
             .bcrypt_cost = (int)c->auth_bcrypt_cost},
@@ -252,7 +252,7 @@ static enum kl_rc start_engine(struct kl_server *s, struct kl_err *err) {
         .plan_cache_entries = (size_t)c->execution_sql_plan_cache_max_entries,
         .deleted_retention_hours = (uint32_t)c->retention_default_deleted_retention_hours,
         .listener = kl_live_listener(s->live),
-        .facts = kl_server_facts(s),
+        .server_info = kl_server_info_callbacks(s),
     };
     KL_TRY(kl_engine_start(&o, &s->engine, err));
     kl_live_attach(s->live, s->engine);
@@ -355,24 +355,24 @@ static enum kl_rc start_net(struct kl_server *s, struct kl_err *err) {
     };
     struct kl_net *net;
     KL_TRY(kl_net_start(&o, &net, &s->port, err));
-    __atomic_store_n(&s->net, net, __ATOMIC_RELEASE); /* the release store also publishes s->port; see facts.c */
+    __atomic_store_n(&s->net, net, __ATOMIC_RELEASE); /* the release store also publishes s->port; see server_info.c */
     return KL_OK;
 }
 
 /* Reuses the existing local root token after a restart, because requests that carry it may be waiting in the inherited
  * sockets. Returns false if the token cannot be read. */
-static bool keep_root_token(struct kl_server *s) {
+static bool reuse_root_token(struct kl_server *s) {
     struct kl_buf path = {0}, token = {0};
     struct kl_err err;
     enum kl_rc rc = kl_root_token_path(s->port, &path, false, &err);
     kl_buf_putc(&path, '\0');
-    s->root_token = rc == KL_OK && kl_file_read(path.data, 64, &token, &err) == KL_OK && token.len == 64;
-    if (s->root_token) {
+    s->has_root_token = rc == KL_OK && kl_file_read(path.data, 64, &token, &err) == KL_OK && token.len == 64;
+    if (s->has_root_token) {
         kl_net_set_root_token(s->net, kl_buf_view(&token));
     }
     kl_buf_deinit(&path);
     kl_buf_deinit(&token);
-    return s->root_token;
+    return s->has_root_token;
 }
 
 /* Creates the local root token and its file. A failure only logs a warning, because the token is needed only for local
@@ -384,7 +384,7 @@ static void write_root_token(struct kl_server *s) {
         kl_log_warn("server", "cannot write the local root token: %s", err.msg);
         return;
     }
-    s->root_token = true;
+    s->has_root_token = true;
     kl_net_set_root_token(s->net, kl_slice_str(token));
 }
 
@@ -397,14 +397,14 @@ static enum kl_rc start(struct kl_server *s, struct kl_err *err) {
     KL_TRY(open_store(s, err));
     KL_TRY(kl_server_check_store(s, err));
     KL_TRY(open_tokens(s, err));
-    KL_TRY(trust_providers(s, err));
+    KL_TRY(start_oidc(s, err));
     s->trimmer = kl_memory_trimmer_new();
-    make_budget(s);
-    make_live(s);
-    start_links(s);
+    create_budget(s);
+    create_live(s);
+    start_file_links(s);
     KL_TRY(start_engine(s, err));
     KL_TRY(start_net(s, err));
-    if (!kl_server_inherited() || !keep_root_token(s)) {
+    if (!kl_server_inherited() || !reuse_root_token(s)) {
         write_root_token(s);
     }
     return KL_OK;
@@ -431,14 +431,14 @@ static void print_problem(void *ctx, const char *problem) { printf("%s\n", probl
 
 /* Fails if the directory contains no database. Otherwise, opening it would create an empty one that passes every
  * check. */
-static enum kl_rc need_database(const char *folder, struct kl_err *err) {
-    char *path = kl_xprintf("%s/rocksdb/CURRENT", folder);
-    bool there = access(path, F_OK) == 0;
+static enum kl_rc require_database(const char *dir, struct kl_err *err) {
+    char *path = kl_xprintf("%s/rocksdb/CURRENT", dir);
+    bool exists = access(path, F_OK) == 0;
     int code = errno;
     free(path);
-    if (!there) {
+    if (!exists) {
         return kl_fail(err, KL_E_NOT_FOUND,
-            "there is no database in %s (%s); specify its location with --data or --config", folder, strerror(code));
+            "there is no database in %s (%s); specify its location with --data or --config", dir, strerror(code));
     }
     return KL_OK;
 }
@@ -458,8 +458,8 @@ static enum kl_rc print_digest(struct kl_store *store, struct kl_err *err) {
 /* Opens the data directory, checks it, and prints each problem and a summary. Returns KL_E_CORRUPT if there are
  * problems. */
 static enum kl_rc check(struct kl_server *s, struct kl_err *err) {
-    struct kl_check_report r = {.say = print_problem};
-    KL_TRY(need_database(s->config->storage_data_path, err));
+    struct kl_check_report r = {.on_problem = print_problem};
+    KL_TRY(require_database(s->config->storage_data_path, err));
     KL_TRY(open_data_dir(s, err));
     KL_TRY(open_store(s, err));
     const struct kl_engine_options o = {.store = s->store,
@@ -492,7 +492,7 @@ enum kl_rc kl_server_check(const struct kl_config *config, struct kl_err *err) {
 
 enum kl_rc kl_server_recover(const struct kl_config *config, struct kl_err *err) {
     struct kl_server s = {.config = config, .lock_fd = -1};
-    KL_TRY(need_database(config->storage_data_path, err));
+    KL_TRY(require_database(config->storage_data_path, err));
     pthread_mutex_init(&s.cpu_lock, NULL);
     pthread_mutex_init(&s.reload_lock, NULL);
     enum kl_rc rc = open_data_dir(&s, err);
@@ -504,7 +504,7 @@ enum kl_rc kl_server_recover(const struct kl_config *config, struct kl_err *err)
 void kl_server_run(struct kl_server *s) { kl_net_run(s->net); }
 
 void kl_server_stop(struct kl_server *s) {
-    kl_server_hand_over(s);
+    kl_server_transfer_leadership(s);
     kl_net_move(s->net);
     kl_oidc_stop(s->oidc);
     kl_net_stop(s->net);
@@ -513,7 +513,7 @@ void kl_server_stop(struct kl_server *s) {
 }
 
 void kl_server_free(struct kl_server *s) {
-    if (s->root_token) {
+    if (s->has_root_token) {
         kl_root_token_remove(s->port);
     }
     kl_oidc_free(s->oidc);

@@ -24,7 +24,7 @@ struct kl_server {
     struct kl_net *net;
     char *cors_methods, *cors_headers, *cors_expose;
     int port;
-    bool root_token; /* true if the local root token file exists and must be removed on exit */
+    bool has_root_token; /* true if the local root token file exists and must be removed on exit */
     int64_t started_us;
     /* most recent CPU usage sample; protected by cpu_lock */
     pthread_mutex_t cpu_lock;
@@ -62,7 +62,7 @@ enum kl_rc kl_server_join(struct kl_server *s, struct kl_err *err);
 enum kl_rc kl_server_recover_cluster(const struct kl_config *c, struct kl_err *err);
 /* Transfers leadership to another node if this node is the leader. Call it before the port is closed, because the other
  * nodes forward their writes to the leader through that port. */
-void kl_server_hand_over(struct kl_server *s);
+void kl_server_transfer_leadership(struct kl_server *s);
 /* Writes the URL at which clients and other nodes reach this server to `out`. */
 void kl_server_address(const struct kl_server *s, char *out, size_t size);
 
@@ -80,7 +80,7 @@ enum kl_rc kl_server_exec(char *const *argv, const char *listeners, struct kl_er
 void kl_server_notify(const char *state);
 
 /* Returns the callbacks through which system tables get information from outside the engine. Their context is `s`. */
-struct kl_engine_facts kl_server_facts(struct kl_server *s);
+struct kl_server_info kl_server_info_callbacks(struct kl_server *s);
 
 /* Opens or reopens the log file, and applies the configured log level and format. */
 enum kl_rc kl_server_open_log(const struct kl_config *c, struct kl_err *err);

@@ -17,14 +17,14 @@ struct parser {
 
 static enum kl_rc fail_at(struct parser *p, const char *at, const char *fmt, ...) KL_PRINTF(3, 4);
 static enum kl_rc fail_at(struct parser *p, const char *at, const char *fmt, ...) {
-    char what[320];
+    char detail[320];
     va_list ap;
     va_start(ap, fmt);
-    vsnprintf(what, sizeof(what), fmt, ap);
+    vsnprintf(detail, sizeof(detail), fmt, ap);
     va_end(ap);
     size_t column = 1 + kl_utf8_len(kl_slice(p->line_start, (size_t)(at - p->line_start)));
     return kl_fail_at(
-        p->err, KL_E_INVALID_INPUT, (int)(at - p->start) + 1, "line %d, column %zu: %s", p->line, column, what);
+        p->err, KL_E_INVALID_INPUT, (int)(at - p->start) + 1, "line %d, column %zu: %s", p->line, column, detail);
 }
 
 static bool is_at(const struct parser *p, const char *s) {
@@ -54,7 +54,7 @@ static bool skip_line_end(struct parser *p) {
 }
 
 /* Parses a quoted string into p->arena. The cursor must be at the opening quote. */
-static enum kl_rc read_text(struct parser *p, struct kl_slice *ret) {
+static enum kl_rc read_string(struct parser *p, struct kl_slice *ret) {
     static const char from[] = "btnfr\"\\", to[] = "\b\t\n\f\r\"\\";
     struct kl_buf text = {0};
     char quote = *p->cur;
@@ -96,7 +96,7 @@ static enum kl_rc read_path(struct parser *p) {
     for (;;) {
         struct kl_slice part = kl_slice(p->cur, 0);
         if (is_at(p, "\"") || is_at(p, "'")) {
-            KL_TRY(read_text(p, &part));
+            KL_TRY(read_string(p, &part));
         } else {
             while (p->cur < p->end && is_name_char(*p->cur)) {
                 p->cur++;
@@ -136,7 +136,7 @@ static enum kl_rc read_array(struct parser *p, struct kl_toml *ret) {
         if (ret->n_items == KL_TOML_MAX_ITEMS) {
             return fail_at(p, p->cur, "an array can have at most %d strings", KL_TOML_MAX_ITEMS);
         }
-        KL_TRY(read_text(p, &p->items[ret->n_items++]));
+        KL_TRY(read_string(p, &p->items[ret->n_items++]));
         while (skip_line_end(p)) {
         }
         if (!is_at(p, ",") && !is_at(p, "]")) {
@@ -180,7 +180,7 @@ static enum kl_rc read_word(struct parser *p, struct kl_toml *ret) {
 static enum kl_rc read_value(struct parser *p, struct kl_toml *ret) {
     if (is_at(p, "\"") || is_at(p, "'")) {
         ret->type = KL_TOML_STRING;
-        return read_text(p, &ret->text);
+        return read_string(p, &ret->text);
     }
     if (is_at(p, "[")) {
         ret->type = KL_TOML_ARRAY;

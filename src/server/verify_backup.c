@@ -29,7 +29,7 @@ static void print_progress(void *ctx, double done) {
 
 enum kl_rc kl_server_verify_backup(const char *path, struct kl_err *err) {
     int shown = -1;
-    const struct kl_backup_report to = {.say = print_line, .progress = print_progress, .ctx = &shown};
+    const struct kl_backup_report to = {.print_line = print_line, .progress = print_progress, .ctx = &shown};
     enum kl_rc rc = kl_engine_verify_backup(path, &to, err);
     clear_progress();
     return rc;

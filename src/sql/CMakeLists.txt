@@ -1,4 +1,5 @@
-# From the ground up: a folder may use only those above its line, and the files of this folder use them all. scripts/layers.ts checks it.
+# Listed from the lowest layer up. A directory may use only those before it, and the files directly in this directory
+# may use all of them. scripts/layers.ts checks this.
 set(folders settings lex regex expr func plan exec bind duckdb statement command)
 kl_library(sql FOLDERS ${folders} DEPS file text copy duck catalog auth store types os base
     LIBS pg_query OpenSSL::Crypto PkgConfig::PROTOBUFC m)

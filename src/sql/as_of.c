@@ -1,6 +1,6 @@
 /* Parses the AS OF clause at the end of a statement. The clause is removed before the statement reaches PostgreSQL's
  * parser. */
-#include "sql/command/moment.h"
+#include "sql/command/parse_time.h"
 #include "sql/stmt.h"
 
 #define TAIL_BYTES 128 /* maximum length of the clause in bytes */
@@ -12,8 +12,8 @@ static bool is_letter(char c) { return (c | 0x20) >= 'a' && (c | 0x20) <= 'z'; }
 static bool may_end_with_as_of(struct kl_slice stmt) {
     struct kl_slice tail = kl_slice_from(stmt, stmt.len - KL_MIN(stmt.len, (size_t)TAIL_BYTES));
     char last = tail.len > 0 ? tail.ptr[tail.len - 1] : 0;
-    bool ends_so = last == '\'' || last == '$' || (last >= '0' && last <= '9');
-    for (size_t i = 2; ends_so && i + 1 < tail.len; i++) {
+    bool ends_like_timestamp = last == '\'' || last == '$' || (last >= '0' && last <= '9');
+    for (size_t i = 2; ends_like_timestamp && i + 1 < tail.len; i++) {
         if ((tail.ptr[i] | 0x20) == 'f' && (tail.ptr[i - 1] | 0x20) == 'o' && !is_letter(tail.ptr[i - 2]) &&
             !is_letter(tail.ptr[i + 1])) {
             return true;
@@ -37,7 +37,7 @@ static const char *find_as_of(struct kl_parser *p) {
     return NULL;
 }
 
-enum kl_rc kl_sql__cut_as_of(const struct kl_sql_ctx *ctx, struct kl_slice *stmt, struct kl_params params,
+enum kl_rc kl_sql__strip_as_of(const struct kl_sql_ctx *ctx, struct kl_slice *stmt, struct kl_params params,
     struct kl_arena *arena, int64_t *ret_us, struct kl_err *err) {
     struct kl_parser p;
     *ret_us = 0;
@@ -49,16 +49,16 @@ enum kl_rc kl_sql__cut_as_of(const struct kl_sql_ctx *ctx, struct kl_slice *stmt
     p.params = params;
     const char *at = find_as_of(&p);
     if (at != NULL && !kl_sql__at_word(&p, "system") && !kl_sql__at_word(&p, "now")) {
-        KL_TRY(kl_sql__take_moment(&p, ret_us));
+        KL_TRY(kl_sql__take_timestamp(&p, ret_us));
         if (p.tok.kind != KL_TOK_END) {
-            return kl_sql__refuse_as_of(*stmt, false, KL_E_INVALID_SQL, err);
+            return kl_sql__reject_as_of(*stmt, false, KL_E_INVALID_SQL, err);
         }
         *stmt = kl_slice_trim(kl_slice(stmt->ptr, (size_t)(at - stmt->ptr)));
     }
     return KL_OK;
 }
 
-enum kl_rc kl_sql__refuse_as_of(struct kl_slice stmt, bool live, enum kl_rc rc, struct kl_err *err) {
+enum kl_rc kl_sql__reject_as_of(struct kl_slice stmt, bool live, enum kl_rc rc, struct kl_err *err) {
     struct kl_parser p;
     kl_sql__parser_init(&p, NULL, stmt, err);
     const char *at = find_as_of(&p);

@@ -22,11 +22,11 @@ static enum kl_rc check_write(const struct kl_session *s, const struct kl_plan *
     bool is_shared = kl_table_is_shared(p->table);
     char action[200];
     if (p->restart) {
-        KL_TRY(kl_agent_refuse(s, "RESTART IDENTITY, which cannot be undone,", err));
+        KL_TRY(kl_agent_reject(s, "RESTART IDENTITY, which cannot be undone,", err));
     }
     snprintf(action, sizeof(action), "writing to %.*s%s", KL_FMT(p->table->qualified),
         is_shared ? ", which other users can read," : "");
-    return kl_agent_need(s, is_shared ? KL_AGENT_WRITE_SHARED : KL_AGENT_WRITE, action, err);
+    return kl_agent_require_scope(s, is_shared ? KL_AGENT_WRITE_SHARED : KL_AGENT_WRITE, action, err);
 }
 
 /* ---- the scope `define` ----
@@ -39,7 +39,7 @@ static enum kl_rc check_new_table(const struct kl_session *s, const struct kl_ta
     if (def->type != KL_TABLE_SHARED && !def->options.shared_scope) {
         return KL_OK;
     }
-    enum kl_rc rc = kl_agent_refuse(s, "creating a shared table", err);
+    enum kl_rc rc = kl_agent_reject(s, "creating a shared table", err);
     kl_err_hint(err, "Use WITH (TYPE = 'USER') to give each user private rows.");
     return rc;
 }
@@ -50,10 +50,10 @@ static enum kl_rc check_new_view(const struct kl_session *s, const struct kl_pla
     const struct kl_table *t;
     KL_TRY(kl_auth_may_use_namespace(s->role, p->create->ns, err));
     if (p->replace) {
-        KL_TRY(kl_agent_refuse(s, "CREATE OR REPLACE VIEW", err));
+        KL_TRY(kl_agent_reject(s, "CREATE OR REPLACE VIEW", err));
     }
     if (p->query->uses & KL_USES_SEQUENCE) {
-        KL_TRY(kl_agent_refuse(s, "creating a view that advances a sequence", err));
+        KL_TRY(kl_agent_reject(s, "creating a view that advances a sequence", err));
     }
     for (size_t i = 0; (t = kl_plan_next_table(p->query, &i)) != NULL;) {
         if (!kl_auth_may_query(s, t)) {
@@ -82,7 +82,7 @@ static size_t max_entry_bytes(const struct kl_column *c) {
 static enum kl_rc check_new_index(const struct kl_session *s, const struct kl_plan *p, struct kl_err *err) {
     size_t bytes = sizeof(int64_t); /* every entry includes the row's _seq */
     if (p->index->unique) {
-        return kl_agent_refuse(s, "creating a unique index, which constrains the rows of all users,", err);
+        return kl_agent_reject(s, "creating a unique index, which constrains the rows of all users,", err);
     }
     for (size_t i = 0; i < p->index->n_cols; i++) {
         bytes += max_entry_bytes(&p->table->cols[kl_sql__column(p->table, p->index->cols[i])]);
@@ -90,7 +90,7 @@ static enum kl_rc check_new_index(const struct kl_session *s, const struct kl_pl
     if (p->index->method != KL_INDEX_BTREE || bytes <= KL_PK_MAX) {
         return KL_OK;
     }
-    enum kl_rc rc = kl_agent_refuse(s, "creating an index that could reject long values for all users", err);
+    enum kl_rc rc = kl_agent_reject(s, "creating an index that could reject long values for all users", err);
     kl_err_hint(err, "Index numbers, times, UUIDs, enums or VARCHAR(n) with n up to 250. For longer text, write USING "
                      "text.");
     return rc;
@@ -126,12 +126,12 @@ static enum kl_rc check_addition(const struct kl_session *s, const struct kl_pla
     if (p->kind == KL_PLAN_CREATE_INDEX) {
         KL_TRY(check_new_index(s, p, err));
     } else if (p->alter->op != KL_ALTER_ADD || p->text.len > 0 || !has_harmless_default(t, &p->alter->add)) {
-        return kl_agent_refuse(s, "ALTER TABLE, except ADD COLUMN with NULL or a short constant as default,", err);
+        return kl_agent_reject(s, "ALTER TABLE, except ADD COLUMN with NULL or a short constant as default,", err);
     }
     if (!kl_auth_may_query(s, t)) {
         KL_TRY(kl_auth_may_read(s->role, t, err));
     }
-    return kl_table_is_shared(t) ? kl_agent_refuse(s, "altering a shared table", err) : KL_OK;
+    return kl_table_is_shared(t) ? kl_agent_reject(s, "altering a shared table", err) : KL_OK;
 }
 
 /* ---- allowed kinds of plans ---- */
@@ -161,7 +161,7 @@ static enum kl_rc check_plan(const struct kl_session *s, const struct kl_plan *p
     snprintf(action, sizeof(action), "'%s'", kl_plan_kind_name(p->kind));
     unsigned scope = scope_for_role(p->kind);
     if (scope != 0) {
-        KL_TRY(kl_agent_need(s, scope, action, err));
+        KL_TRY(kl_agent_require_scope(s, scope, action, err));
     }
     switch (p->kind) {
     case KL_PLAN_SELECT:
@@ -178,16 +178,16 @@ static enum kl_rc check_plan(const struct kl_session *s, const struct kl_plan *p
     case KL_PLAN_ROLLBACK_TO:
     case KL_PLAN_RELEASE:
     case KL_PLAN_SET_CONSTRAINTS:
-        return kl_agent_need(s, KL_AGENT_READ, action, err);
+        return kl_agent_require_scope(s, KL_AGENT_READ, action, err);
     case KL_PLAN_INSERT:
     case KL_PLAN_UPDATE:
     case KL_PLAN_DELETE:
         return check_write(s, p, err);
     case KL_PLAN_UNDO: /* An agent can undo only its own changes, and the scopes of a token never change. */
-        return kl_agent_need(s, KL_AGENT_WRITE, action, err);
+        return kl_agent_require_scope(s, KL_AGENT_WRITE, action, err);
     /* The role `user` can create a standing query only for its own user, and only on a topic that allows this. */
     case KL_PLAN_STANDING:
-        return kl_agent_need(s, KL_AGENT_TOPIC, "a standing query", err);
+        return kl_agent_require_scope(s, KL_AGENT_TOPIC, "a standing query", err);
     case KL_PLAN_CREATE_TABLE:
         return check_new_table(s, p->create, err);
     case KL_PLAN_CREATE_VIEW:
@@ -201,7 +201,7 @@ static enum kl_rc check_plan(const struct kl_session *s, const struct kl_plan *p
     case KL_PLAN_PUBLISH:
         return KL_OK;
     default:
-        return kl_agent_refuse(s, action, err);
+        return kl_agent_reject(s, action, err);
     }
 }
 
@@ -209,16 +209,16 @@ static enum kl_rc check_plan(const struct kl_session *s, const struct kl_plan *p
  * allowed plan, the original error is preserved, unless the second attempt has a more specific one. */
 static enum kl_rc bind_with_role(const struct kl_sql_ctx *ctx, struct kl_slice stmt, struct kl_params params,
     struct kl_bound *ret, struct kl_err *err) {
-    struct kl_session raised = *ctx->session;
+    struct kl_session elevated = *ctx->session;
     struct kl_sql_ctx with_role = *ctx;
     struct kl_plan *plan;
     struct kl_err other = {0};
-    raised.role = raised.agent->user_role;
-    raised.acts_for_all = raised.agent->acts_for_all;
-    with_role.session = &raised;
+    elevated.role = elevated.agent->user_role;
+    elevated.acts_for_all = elevated.agent->acts_for_all;
+    with_role.session = &elevated;
     with_role.cache = NULL;
     enum kl_rc rc = kl_sql__bind_command(&with_role, stmt, params, &plan, &other);
-    if (rc != KL_OK && !(raised.agent->scopes & (KL_AGENT_DEFINE | KL_AGENT_TOPIC))) {
+    if (rc != KL_OK && !(elevated.agent->scopes & (KL_AGENT_DEFINE | KL_AGENT_TOPIC))) {
         return KL_E_PERMISSION_DENIED;
     }
     if (rc == KL_OK) {
@@ -239,10 +239,10 @@ static enum kl_rc bind_with_role(const struct kl_sql_ctx *ctx, struct kl_slice s
 enum kl_rc kl_sql__bind_for_agent(const struct kl_sql_ctx *ctx, struct kl_slice stmt, struct kl_params params,
     enum kl_rc bound, struct kl_bound *b, struct kl_err *err) {
     if (bound == KL_OK) {
-        return b->as_user.ptr != NULL ? kl_agent_refuse(ctx->session, "EXECUTE AS USER", err)
+        return b->as_user.ptr != NULL ? kl_agent_reject(ctx->session, "EXECUTE AS USER", err)
                                       : check_plan(ctx->session, b->plan, err);
     }
-    bool may_rise = bound == KL_E_PERMISSION_DENIED && b->plan == NULL && kl_sql_is_command(stmt) &&
-                    ctx->session->agent->user_role > ctx->session->role;
-    return may_rise ? bind_with_role(ctx, stmt, params, b, err) : bound;
+    bool may_elevate = bound == KL_E_PERMISSION_DENIED && b->plan == NULL && kl_sql_is_command(stmt) &&
+                       ctx->session->agent->user_role > ctx->session->role;
+    return may_elevate ? bind_with_role(ctx, stmt, params, b, err) : bound;
 }

@@ -7,21 +7,21 @@
 #include "sql/standing.h"
 #include "sql/stmt.h"
 
-#define HOLE '\x01' /* marks a literal in the stored text; the text of a fingerprint never contains this byte */
+#define PLACEHOLDER '\x01' /* marks a literal in the stored text; the text of a fingerprint never contains this byte */
 
-enum kl_rc kl_sql__live_text_keep(
-    struct kl_plan *p, struct kl_slice stmt, const struct kl_shape *shape, struct kl_err *err) {
+enum kl_rc kl_sql__store_live_text(
+    struct kl_plan *p, struct kl_slice stmt, const struct kl_fingerprint *fingerprint, struct kl_err *err) {
     char *text = kl_arena_alloc(&p->arena, stmt.len + 1), *out = text;
     const char *at = stmt.ptr, *end = stmt.ptr + stmt.len;
     if (!text) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
-    for (size_t i = 0; shape && i < shape->n_vals; i++) {
-        size_t before = (size_t)(shape->literals[i].ptr - at);
+    for (size_t i = 0; fingerprint && i < fingerprint->n_vals; i++) {
+        size_t before = (size_t)(fingerprint->literals[i].ptr - at);
         memcpy(out, at, before);
-        out[before] = HOLE;
+        out[before] = PLACEHOLDER;
         out += before + 1;
-        at += before + shape->literals[i].len;
+        at += before + fingerprint->literals[i].len;
     }
     memcpy(out, at, (size_t)(end - at));
     p->text = kl_slice(text, (size_t)(out - text) + (size_t)(end - at));
@@ -31,7 +31,7 @@ enum kl_rc kl_sql__live_text_keep(
 void kl_sql_live_text(const struct kl_plan *p, const struct kl_val *vals, size_t n_vals, struct kl_buf *out) {
     size_t n = 0;
     for (size_t i = 0; i < p->text.len; i++) {
-        if (p->text.ptr[i] == HOLE && n < n_vals) {
+        if (p->text.ptr[i] == PLACEHOLDER && n < n_vals) {
             kl_val_to_sql(&vals[n++], out);
         } else {
             kl_buf_putc(out, p->text.ptr[i]);
@@ -152,16 +152,16 @@ static enum kl_rc bind_text(const struct kl_sql_ctx *ctx, struct kl_slice query,
 
 enum kl_rc kl_sql_bind_live(const struct kl_sql_ctx *ctx, struct kl_slice query, const struct kl_params *params,
     struct kl_arena *arena, struct kl_bound *ret, struct kl_err *err) {
-    struct kl_slice whole = query;
-    KL_TRY(kl_sql_fill_params(query, params, arena, &whole, err));
+    struct kl_slice substituted = query;
+    KL_TRY(kl_sql_fill_params(query, params, arena, &substituted, err));
     struct kl_sql_budget *previous = kl_sql__budget_enter(ctx->budget);
-    enum kl_rc bound = bind_text(ctx, whole, arena, ret, err);
+    enum kl_rc bound = bind_text(ctx, substituted, arena, ret, err);
     enum kl_rc rc = kl_sql__budget_leave(previous, bound, err);
     if (bound == KL_OK && rc != KL_OK) {
         kl_bound_release(ret);
     }
-    rc = rc == KL_E_INVALID_SQL ? kl_sql__refuse_as_of(whole, true, rc, err) : rc;
-    if (rc != KL_OK && err && whole.ptr != query.ptr) {
+    rc = rc == KL_E_INVALID_SQL ? kl_sql__reject_as_of(substituted, true, rc, err) : rc;
+    if (rc != KL_OK && err && substituted.ptr != query.ptr) {
         err->position = 0; /* the position refers to the substituted text, which the caller does not have */
     }
     return rc;

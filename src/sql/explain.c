@@ -14,12 +14,12 @@
 #include "sql/explain_path.h"
 #include "sql/expr/node.h"
 #include "sql/expr/print.h"
-#include "sql/plan/guard.h"
+#include "sql/plan/policy_filter.h"
 #include "sql/stmt.h"
 
 /* ---- expressions and clauses ---- */
 
-#define GIVEN_BYTES 200 /* limit on the text of an outer parameter, which can contain other outer parameters */
+#define OUTER_PARAM_BYTES 200 /* limit on the text of an outer parameter, which can contain other outer parameters */
 
 struct print {
     struct kl_buf *out;
@@ -29,9 +29,9 @@ struct print {
     struct kl_slice *names; /* column name for each slot */
     size_t n_names;
     struct kl_arena *arena;
-    const struct kl_slice *given;      /* text of each outer parameter of the current query */
-    const struct kl_step_stats *stats; /* statistics indexed by step number, or NULL if the plan has not run */
-    const struct kl_ways *ways;        /* access path statistics, or NULL if the plan has not run */
+    const struct kl_slice *outer_params; /* text of each outer parameter of the current query */
+    const struct kl_step_stats *stats;   /* statistics indexed by step number, or NULL if the plan has not run */
+    const struct kl_path_stats_list *path_stats; /* access path statistics, or NULL if the plan has not run */
     /* Subqueries in the order of their first reference. Each is printed after the lines that refer to it. */
     const struct kl_expr *named[KL_PLAN_STEPS_MAX];
     size_t n_named;
@@ -45,27 +45,27 @@ static void line(struct print *p, const char *label) {
 
 static void text(struct print *p, const char *s) { kl_buf_puts(p->out, s); }
 
-static void outer_or_query(void *ctx, const struct kl_expr *e, struct kl_buf *out);
+static void put_outer_param_or_subquery(void *ctx, const struct kl_expr *e, struct kl_buf *out);
 
 static void put_expr(struct print *p, const struct kl_expr *e, struct kl_buf *out) {
-    kl_expr_print_with(e, &(struct kl_expr_names){p->names, p->n_names, outer_or_query, p}, out);
+    kl_expr_print_with(e, &(struct kl_expr_names){p->names, p->n_names, put_outer_param_or_subquery, p}, out);
 }
 
 static void expr(struct print *p, const struct kl_expr *e) { put_expr(p, e, p->out); }
 
 /* Prints an outer parameter or a subquery reference, as a callback of the expression printer. A subquery is numbered
  * and recorded so that its plan can be printed later. */
-static void outer_or_query(void *ctx, const struct kl_expr *e, struct kl_buf *out) {
+static void put_outer_param_or_subquery(void *ctx, const struct kl_expr *e, struct kl_buf *out) {
     struct print *p = ctx;
-    if (e->kind == KL_EXPR_KIND_GIVEN) {
-        kl_buf_slice(out, p->given != NULL ? p->given[e->index] : KL_S("?"));
+    if (e->kind == KL_EXPR_KIND_OUTER_PARAM) {
+        kl_buf_slice(out, p->outer_params != NULL ? p->outer_params[e->index] : KL_S("?"));
         return;
     }
     const struct kl_expr_query *q = e->query;
     const char *opening = q->n_left > 1 ? "((" : "(";
     for (size_t i = 0; i < q->n_left; i++) {
         kl_buf_puts(out, i > 0 ? ", " : opening);
-        put_expr(p, e->args[q->n_given + i], out);
+        put_expr(p, e->args[q->n_outer_params + i], out);
     }
     size_t n = 0;
     while (n < p->n_named && p->named[n]->query != q) {
@@ -100,13 +100,13 @@ static void set_names(
 }
 
 static void access_path(struct print *p, const struct kl_access_path *a) {
-    const struct kl_expr_names names = {p->names, p->n_names, outer_or_query, p};
-    kl_sql__explain_path(&(struct kl_path_print){p->out, p->indent, p->plan, p->table, &names, p->ways}, a);
+    const struct kl_expr_names names = {p->names, p->n_names, put_outer_param_or_subquery, p};
+    kl_sql__explain_path(&(struct kl_path_print){p->out, p->indent, p->plan, p->table, &names, p->path_stats}, a);
 }
 
 /* Prints the names of the policies in a policy filter, combining permissive policies with OR and restrictive policies
  * with AND. */
-static void guard_parts(struct print *p, const struct kl_guard *g) {
+static void policy_names(struct print *p, const struct kl_policy_filter *g) {
     size_t permissive = 0, n = 0;
     for (size_t i = 0; i < g->n_parts; i++) {
         permissive += !g->parts[i].restrictive;
@@ -130,11 +130,11 @@ static void guard_parts(struct print *p, const struct kl_guard *g) {
     }
 }
 
-static void guards(struct print *p, const char *label, const struct kl_guard *g) {
+static void policy_filters(struct print *p, const char *label, const struct kl_policy_filter *g) {
     for (; g; g = g->next) {
         line(p, label);
         kl_buf_printf(p->out, " for %s: ", kl_policy_command_name(g->command));
-        guard_parts(p, g);
+        policy_names(p, g);
     }
 }
 
@@ -148,7 +148,7 @@ static void filter(struct print *p, const struct kl_expr *e) {
 /* Prints the Order line, including whether the rows need sorting. `ordered` is true if the access path already returns
  * them in order. */
 static void order(struct print *p, const struct kl_select *s, bool ordered) {
-    for (size_t i = 0; i < s->n_order_asked; i++) {
+    for (size_t i = 0; i < s->n_order_requested; i++) {
         const struct kl_order_key *k = &s->order[i];
         if (i == 0) {
             line(p, "Order: ");
@@ -162,9 +162,9 @@ static void order(struct print *p, const struct kl_select *s, bool ordered) {
     }
     if (s->n_presorted > 0) {
         kl_buf_printf(p->out, "; rows come in the order of the first %zu, ties are sorted", s->n_presorted);
-    } else if (s->n_order_asked > 0 && ordered) {
+    } else if (s->n_order_requested > 0 && ordered) {
         text(p, "; rows come in this order");
-    } else if (s->n_order_asked > 0) {
+    } else if (s->n_order_requested > 0) {
         text(p, s->limit ? "; sorted, keeping the first" : "; sorted");
     }
 }
@@ -220,7 +220,8 @@ static void clauses(struct print *p, const struct kl_select *s, const struct kl_
 
 /* ---- steps ---- */
 
-static void query(struct print *p, const struct kl_select *s, const struct kl_expr *const *given, size_t n_given);
+static void query(
+    struct print *p, const struct kl_select *s, const struct kl_expr *const *outer_params, size_t n_outer_params);
 
 static struct kl_slice step_name(const struct kl_step *s) {
     if (s->name.len > 0) {
@@ -258,24 +259,24 @@ static void set_step_names(struct print *p, const struct kl_select *sel) {
 }
 
 /* Prints the row counts, number of executions and elapsed time of a step for EXPLAIN ANALYZE. */
-static void step_stats(struct print *p, const struct kl_step *s, const struct kl_step_stats *did) {
-    if (did->asked == 0) {
+static void step_stats(struct print *p, const struct kl_step *s, const struct kl_step_stats *stats) {
+    if (stats->loops == 0) {
         text(p, " (never executed)");
         return;
     }
-    uint64_t read = did->read;
+    uint64_t read = stats->read;
     if (s->table) {
-        read += kl_sql__rows_passed_over(p->ways, s->path) + kl_sql__rows_passed_over(p->ways, &s->whole);
+        read += kl_sql__discarded_rows(p->path_stats, s->path) + kl_sql__discarded_rows(p->path_stats, &s->fixed_path);
     }
     /* A step can return more rows than it reads, because of NULL-extended rows and materialized rows that match
      * repeatedly. */
-    kl_buf_printf(p->out, did->passed > read ? " (%llu rows from %llu read" : " (%llu of %llu rows",
-        (unsigned long long)did->passed, (unsigned long long)read);
-    if (did->asked > 1) {
-        kl_buf_printf(p->out, ", asked %llu times%s", (unsigned long long)did->asked,
-            did->is_kept ? ", read whole and kept" : "");
+    kl_buf_printf(p->out, stats->passed > read ? " (%llu rows from %llu read" : " (%llu of %llu rows",
+        (unsigned long long)stats->passed, (unsigned long long)read);
+    if (stats->loops > 1) {
+        kl_buf_printf(p->out, ", asked %llu times%s", (unsigned long long)stats->loops,
+            stats->is_materialized ? ", read whole and kept" : "");
     }
-    kl_buf_printf(p->out, "%s, %.3f ms)", s->table && did->in_memory ? ", in memory" : "", (double)did->ns / 1e6);
+    kl_buf_printf(p->out, "%s, %.3f ms)", s->table && stats->in_memory ? ", in memory" : "", (double)stats->ns / 1e6);
 }
 
 /* Prints the plans of the referenced subqueries that have not been printed yet, starting at index `first`. */
@@ -285,8 +286,8 @@ static void subqueries(struct print *p, size_t first) {
         if (!p->is_shown[i]) {
             p->is_shown[i] = true;
             line(p, "Subquery ");
-            kl_buf_printf(p->out, "%zu: %s", i + 1, e->query->n_given > 0 ? "for each row" : "once");
-            query(p, e->query->select, (const struct kl_expr *const *)e->args, e->query->n_given);
+            kl_buf_printf(p->out, "%zu: %s", i + 1, e->query->n_outer_params > 0 ? "for each row" : "once");
+            query(p, e->query->select, (const struct kl_expr *const *)e->args, e->query->n_outer_params);
         }
     }
 }
@@ -333,13 +334,13 @@ static void step(struct print *p, const struct kl_step *s, size_t number) {
         step_stats(p, s, &p->stats[s->number]);
     }
     for (size_t i = 0; s->query && !is_repeated && i <= s->n_more; i++) {
-        query(p, i == 0 ? s->query : s->more[i - 1], s->given, s->n_given);
+        query(p, i == 0 ? s->query : s->more[i - 1], s->outer_params, s->n_outer_params);
     }
     p->indent++;
     if (s->table) {
         p->table = s->table;
         access_path(p, s->path);
-        guards(p, "Policies", s->guard);
+        policy_filters(p, "Policies", s->policy_filter);
     }
     if (s->on && (s->left || s->query)) {
         line(p, "On: ");
@@ -354,7 +355,7 @@ static void step(struct print *p, const struct kl_step *s, size_t number) {
 
 /* Records the subqueries of an expression that does not appear in the output, such as an output column, so that their
  * plans are still printed. */
-static void name_subqueries(struct print *p, const struct kl_expr *e) {
+static void record_subqueries(struct print *p, const struct kl_expr *e) {
     struct kl_buf unseen = {0};
     if (e && e->flags & KL_EXPR_QUERY) {
         put_expr(p, e, &unseen);
@@ -363,10 +364,10 @@ static void name_subqueries(struct print *p, const struct kl_expr *e) {
 }
 
 static bool has_run(const struct print *p, const struct kl_select *s) {
-    return p->stats && s->n_steps > 0 && p->stats[s->steps[0].number].asked > 0;
+    return p->stats && s->n_steps > 0 && p->stats[s->steps[0].number].loops > 0;
 }
 
-static void one_order(struct print *p, const struct kl_select *s) {
+static void join_order(struct print *p, const struct kl_select *s) {
     size_t named = p->n_named;
     set_step_names(p, s);
     for (size_t i = 0; i < s->n_steps; i++) {
@@ -374,24 +375,24 @@ static void one_order(struct print *p, const struct kl_select *s) {
     }
     clauses(p, s, NULL, false);
     for (size_t i = 0; i < s->n_output; i++) {
-        name_subqueries(p, s->output[i]);
+        record_subqueries(p, s->output[i]);
     }
     for (size_t i = 0; i < s->n_aggs; i++) {
-        name_subqueries(p, s->aggs[i].arg);
+        record_subqueries(p, s->aggs[i].arg);
     }
     subqueries(p, named);
 }
 
 /* Prints the join order that ran, or the first order if none has run. For the other orders, prints only the names of
  * their steps. */
-static void orders(struct print *p, const struct kl_select *all) {
+static void join_orders(struct print *p, const struct kl_select *all) {
     const struct kl_select *shown = all;
-    for (const struct kl_select *s = all; s; s = s->other) {
-        bool is_later = has_run(p, s) && (!has_run(p, shown) || p->stats[shown->steps[0].number].gave_up);
+    for (const struct kl_select *s = all; s; s = s->alternative) {
+        bool is_later = has_run(p, s) && (!has_run(p, shown) || p->stats[shown->steps[0].number].abandoned);
         shown = is_later ? s : shown;
     }
-    one_order(p, shown);
-    for (const struct kl_select *s = all; s; s = s->other) {
+    join_order(p, shown);
+    for (const struct kl_select *s = all; s; s = s->alternative) {
         for (size_t i = 0; s != shown && i < s->n_steps; i++) {
             if (i > 0) {
                 text(p, ", ");
@@ -407,21 +408,22 @@ static void orders(struct print *p, const struct kl_select *all) {
 
 /* Prints a query that consists of steps. `outer_params` are the expressions for its outer parameters, which refer to
  * the row of the enclosing query. */
-static void query(struct print *p, const struct kl_select *s, const struct kl_expr *const *given, size_t n_given) {
-    struct kl_slice *texts = KL_ARENA_ARRAY(p->arena, struct kl_slice, n_given + 1), *names = p->names;
-    const struct kl_slice *outer = p->given;
+static void query(
+    struct print *p, const struct kl_select *s, const struct kl_expr *const *outer_params, size_t n_outer_params) {
+    struct kl_slice *texts = KL_ARENA_ARRAY(p->arena, struct kl_slice, n_outer_params + 1), *names = p->names;
+    const struct kl_slice *outer = p->outer_params;
     size_t n_names = p->n_names;
-    for (size_t i = 0; texts && i < n_given; i++) {
+    for (size_t i = 0; texts && i < n_outer_params; i++) {
         struct kl_buf one = {0};
-        put_expr(p, given[i], &one);
-        texts[i] = kl_arena_dup(p->arena, one.len <= GIVEN_BYTES ? kl_buf_view(&one) : KL_S("(..)"));
+        put_expr(p, outer_params[i], &one);
+        texts[i] = kl_arena_dup(p->arena, one.len <= OUTER_PARAM_BYTES ? kl_buf_view(&one) : KL_S("(..)"));
         kl_buf_deinit(&one);
     }
-    p->given = texts;
+    p->outer_params = texts;
     p->indent++;
-    orders(p, s);
+    join_orders(p, s);
     p->indent--;
-    p->given = outer;
+    p->outer_params = outer;
     p->names = names;
     p->n_names = n_names;
 }
@@ -443,7 +445,7 @@ static void select_plan(struct print *p, const struct kl_plan *plan, struct kl_a
     if (plan->table) {
         set_names(p, plan->table, s->slots, s->n_slots, arena);
         access_path(p, &plan->access);
-        guards(p, "Policies", plan->guard);
+        policy_filters(p, "Policies", plan->policy_filter);
     }
     clauses(p, s, &plan->access, plan->access.pk != NULL);
     p->indent--;
@@ -461,7 +463,7 @@ static void duck_plan(struct print *p, const struct kl_plan *plan, struct kl_are
         p->indent++;
         set_names(p, s->table, NULL, 0, arena);
         access_path(p, &s->access);
-        guards(p, "Policies", s->guard);
+        policy_filters(p, "Policies", s->policy_filter);
         p->indent--;
     }
     line(p, "SQL: ");
@@ -495,9 +497,9 @@ static void write_plan(struct print *p, const struct kl_plan *plan, struct kl_ar
         access_path(p, &plan->access);
         filter(p, plan->dml->filter);
     }
-    guards(p, "Policies", plan->guard);
-    guards(p, "New rows, policies", w ? w->insert_guard : NULL);
-    guards(p, "Changed rows, policies", w ? w->update_guard : NULL);
+    policy_filters(p, "Policies", plan->policy_filter);
+    policy_filters(p, "New rows, policies", w ? w->insert_policy_filter : NULL);
+    policy_filters(p, "Changed rows, policies", w ? w->update_policy_filter : NULL);
     if (w && w->query) {
         line(p, "Rows:");
         p->indent++;
@@ -528,10 +530,10 @@ static void any_plan(struct print *p, const struct kl_plan *plan, struct kl_aren
     }
 }
 
-void kl_sql_explain_run(
-    const struct kl_plan *p, const struct kl_step_stats *stats, const struct kl_ways *ways, struct kl_buf *out) {
+void kl_sql_explain_run(const struct kl_plan *p, const struct kl_step_stats *stats,
+    const struct kl_path_stats_list *path_stats, struct kl_buf *out) {
     struct kl_arena arena;
-    struct print print = {.out = out, .arena = &arena, .stats = stats, .ways = ways};
+    struct print print = {.out = out, .arena = &arena, .stats = stats, .path_stats = path_stats};
     kl_arena_init(&arena, 0);
     any_plan(&print, p, &arena);
     kl_arena_deinit(&arena);

@@ -3,7 +3,7 @@
 #include "sql/stmt.h"
 
 /* Parses the boolean value of an option. An omitted value means true. */
-static enum kl_rc take_switch(struct kl_parser *p, bool *ret) {
+static enum kl_rc parse_boolean(struct kl_parser *p, bool *ret) {
     static const struct {
         const char *word;
         bool on;
@@ -23,22 +23,22 @@ static enum kl_rc take_switch(struct kl_parser *p, bool *ret) {
 }
 
 /* Parses one option of EXPLAIN (...) and updates the mode in *ret. POLICIES takes precedence over ANALYZE. */
-static enum kl_rc take_option(struct kl_parser *p, enum kl_explain *ret) {
+static enum kl_rc parse_option(struct kl_parser *p, enum kl_explain *ret) {
     bool on;
     if (kl_sql__take(p, "analyze")) {
-        KL_TRY(take_switch(p, &on));
+        KL_TRY(parse_boolean(p, &on));
         if (*ret != KL_EXPLAIN_POLICIES) {
             *ret = on ? KL_EXPLAIN_ANALYZE : KL_EXPLAIN_PLAN;
         }
         return KL_OK;
     }
     if (kl_sql__take(p, "policies")) {
-        KL_TRY(take_switch(p, &on));
+        KL_TRY(parse_boolean(p, &on));
         *ret = on ? KL_EXPLAIN_POLICIES : *ret;
         return KL_OK;
     }
     if (kl_sql__take(p, "verbose")) {
-        return take_switch(p, &on); /* VERBOSE has no effect, because the full plan is always shown */
+        return parse_boolean(p, &on); /* VERBOSE has no effect, because the full plan is always shown */
     }
     bool format = kl_sql__take(p, "format");
     if (format && kl_sql__take(p, "text")) {
@@ -56,7 +56,7 @@ enum kl_rc kl_sql__explain_options(
     *ret = KL_EXPLAIN_PLAN;
     if (kl_sql__take_punct(&p, '(')) {
         do {
-            KL_TRY(take_option(&p, ret));
+            KL_TRY(parse_option(&p, ret));
         } while (kl_sql__take_punct(&p, ','));
         KL_TRY(kl_sql__need_punct(&p, ')'));
     } else {

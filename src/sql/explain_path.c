@@ -2,7 +2,7 @@
  * were not. */
 #include "sql/explain_path.h"
 #include "sql/expr/node.h"
-#include "sql/plan/guard.h"
+#include "sql/plan/policy_filter.h"
 #include "sql/plan/skip.h"
 
 static void line(const struct kl_path_print *p, const char *label) {
@@ -119,80 +119,82 @@ static void rows(const struct kl_path_print *p, const struct kl_access_path *a) 
 
 /* ---- alternatives of an access path ---- */
 
-static struct kl_way way_of(
-    const struct kl_ways *all, const struct kl_access_path *path, const struct kl_access_path *by) {
+static struct kl_path_stats find_stats(
+    const struct kl_path_stats_list *all, const struct kl_access_path *path, const struct kl_access_path *chosen) {
     for (size_t i = 0; all && i < all->n; i++) {
-        if (all->list[i].path == path && all->list[i].by == by) {
+        if (all->list[i].path == path && all->list[i].chosen == chosen) {
             return all->list[i];
         }
     }
-    return (struct kl_way){.path = path, .by = by};
+    return (struct kl_path_stats){.path = path, .chosen = chosen};
 }
 
 /* Returns the statistics for alternative i of an access path: 0 is the path itself, 1 to n_others are its `others`, and
  * n_others + 1 is the partition scan. */
-static struct kl_way nth_way(const struct kl_ways *all, const struct kl_access_path *a, size_t i) {
+static struct kl_path_stats alternative_stats(
+    const struct kl_path_stats_list *all, const struct kl_access_path *a, size_t i) {
     if (i == 0) {
-        return way_of(all, a, a);
+        return find_stats(all, a, a);
     }
-    return way_of(all, a, i <= a->n_others ? &a->others[i - 1] : NULL);
+    return find_stats(all, a, i <= a->n_alternatives ? &a->alternatives[i - 1] : NULL);
 }
 
-uint64_t kl_sql__rows_passed_over(const struct kl_ways *all, const struct kl_access_path *a) {
+uint64_t kl_sql__discarded_rows(const struct kl_path_stats_list *all, const struct kl_access_path *a) {
     uint64_t n = 0;
-    for (size_t i = 0; i < a->n_others + 2; i++) {
-        n += nth_way(all, a, i).passed_over;
+    for (size_t i = 0; i < a->n_alternatives + 2; i++) {
+        n += alternative_stats(all, a, i).discarded_rows;
     }
     for (size_t i = 0; i < a->n_ends; i++) {
-        n += kl_sql__rows_passed_over(all, &a->ends[i]);
+        n += kl_sql__discarded_rows(all, &a->ends[i]);
     }
     return n;
 }
 
 /* Prints the line for an alternative that was used. `all` is the total number of executions of the access path. */
-static void taken(const struct kl_path_print *p, const struct kl_way *w, const char *label, int64_t all) {
+static void used_alternative(
+    const struct kl_path_print *p, const struct kl_path_stats *w, const char *label, int64_t all) {
     line(p, label);
-    if (w->by) {
-        ranges(p, w->by);
+    if (w->chosen) {
+        ranges(p, w->chosen);
     } else {
         text(p, "rows by _seq");
     }
-    if (w->by != w->path && (w->path->ordered || w->path->n_ordered > 0)) {
+    if (w->chosen != w->path && (w->path->ordered || w->path->n_ordered > 0)) {
         text(p, "; sorted");
     }
     if (w->times < all) {
         kl_buf_printf(p->out, " (%lld of %lld times)", (long long)w->times, (long long)all);
     }
-    if (w->counted > 0) {
-        kl_buf_printf(p->out, "; %llu entries counted in place of rows", (unsigned long long)w->counted);
+    if (w->counted_entries > 0) {
+        kl_buf_printf(p->out, "; %llu entries counted in place of rows", (unsigned long long)w->counted_entries);
     }
 }
 
 /* Prints the alternatives that were used, followed by those that were not. If the path has not run, prints the planned
  * path followed by its possible alternatives. */
-static void ways(const struct kl_path_print *p, const struct kl_access_path *a, const char *label) {
+static void alternatives(const struct kl_path_print *p, const struct kl_access_path *a, const char *label) {
     int64_t all = 0;
-    uint64_t walked = 0;
-    for (size_t i = 0; i < a->n_others + 2; i++) {
-        all += nth_way(p->ways, a, i).times;
-        walked += nth_way(p->ways, a, i).walked;
+    uint64_t abandoned_entries = 0;
+    for (size_t i = 0; i < a->n_alternatives + 2; i++) {
+        all += alternative_stats(p->path_stats, a, i).times;
+        abandoned_entries += alternative_stats(p->path_stats, a, i).abandoned_entries;
     }
-    for (size_t i = 0; i < a->n_others + 2; i++) {
-        struct kl_way w = nth_way(p->ways, a, i);
+    for (size_t i = 0; i < a->n_alternatives + 2; i++) {
+        struct kl_path_stats w = alternative_stats(p->path_stats, a, i);
         if (w.times > 0 || (all == 0 && i == 0)) {
-            taken(p, &w, label, all);
+            used_alternative(p, &w, label, all);
         }
     }
-    if (walked > 0) {
+    if (abandoned_entries > 0) {
         line(p, "Given up");
-        kl_buf_printf(p->out, " after %llu entries: ", (unsigned long long)walked);
+        kl_buf_printf(p->out, " after %llu entries: ", (unsigned long long)abandoned_entries);
         ranges(p, a);
     }
-    for (size_t i = all == 0 || walked > 0; i <= a->n_others; i++) {
-        struct kl_way w = nth_way(p->ways, a, i);
+    for (size_t i = all == 0 || abandoned_entries > 0; i <= a->n_alternatives; i++) {
+        struct kl_path_stats w = alternative_stats(p->path_stats, a, i);
         if (w.times == 0) {
             line(p, all > 0 ? "Not taken: " : "Or, if that is less to read: ");
-            ranges(p, w.by);
+            ranges(p, w.chosen);
         }
     }
 }
@@ -206,15 +208,15 @@ void kl_sql__explain_path(const struct kl_path_print *p, const struct kl_access_
     }
     if (!a->pk && !a->search && !a->nearest && kl_access_reads_entries(a)) {
         for (size_t i = 0; i < a->n_ends; i++) {
-            ways(p, &a->ends[i], "Access: the first row of ");
+            alternatives(p, &a->ends[i], "Access: the first row of ");
         }
         if (a->n_ends == 0) {
-            ways(p, a, "Access: ");
+            alternatives(p, a, "Access: ");
         }
         return;
     }
-    if (!a->nearest && a->n_others > 0 && way_of(p->ways, a->others, a->others).times > 0) {
-        ways(p, a->others, "Access: "); /* a skip scan was used instead of the planned path */
+    if (!a->nearest && a->n_alternatives > 0 && find_stats(p->path_stats, a->alternatives, a->alternatives).times > 0) {
+        alternatives(p, a->alternatives, "Access: "); /* a skip scan was used instead of the planned path */
         return;
     }
     line(p, "Access: ");
@@ -239,8 +241,8 @@ void kl_sql__explain_path(const struct kl_path_print *p, const struct kl_access_
         return;
     }
     rows(p, a);
-    if (a->n_others > 0) {
-        line(p, p->ways ? "Not taken: " : "Or, if that is less to read: ");
-        ranges(p, a->others);
+    if (a->n_alternatives > 0) {
+        line(p, p->path_stats ? "Not taken: " : "Or, if that is less to read: ");
+        ranges(p, a->alternatives);
     }
 }

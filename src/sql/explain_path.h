@@ -11,12 +11,12 @@ struct kl_path_print {
     const struct kl_plan *plan; /* the plan that contains the subqueries to which the path refers */
     const struct kl_table *table;
     const struct kl_expr_names *names;
-    const struct kl_ways *ways; /* execution statistics, or NULL if the plan has not run */
+    const struct kl_path_stats_list *path_stats; /* execution statistics, or NULL if the plan has not run */
 };
 
 /* Appends the Partition and Access lines for an access path to p->out. Each line is preceded by a newline. */
 void kl_sql__explain_path(const struct kl_path_print *p, const struct kl_access_path *a);
 /* Returns the number of rows that were read but not returned, summed over all alternatives of an access path. */
-uint64_t kl_sql__rows_passed_over(const struct kl_ways *all, const struct kl_access_path *a);
+uint64_t kl_sql__discarded_rows(const struct kl_path_stats_list *all, const struct kl_access_path *a);
 
 #endif

@@ -7,8 +7,8 @@
 #include "sql/exec/reads.h"
 #include "sql/exec/stages.h"
 
-static enum kl_rc refuse_part(struct kl_err *err, const char *what, const char *hint) {
-    kl_fail(err, KL_E_UNSUPPORTED, "a standing query cannot %s", what);
+static enum kl_rc reject_feature(struct kl_err *err, const char *feature, const char *hint) {
+    kl_fail(err, KL_E_UNSUPPORTED, "a standing query cannot %s", feature);
     kl_err_hint(err, "%s", hint);
     return KL_E_UNSUPPORTED;
 }
@@ -18,10 +18,10 @@ bool kl_standing_is_grouped(const struct kl_plan *p) { return p->select->n_aggs 
 size_t kl_standing_n_keys(const struct kl_plan *p) { return p->select->stages ? p->select->stages->groups.n_keys : 0; }
 
 struct kl_eval kl_standing_eval(const struct kl_bound *b, struct kl_arena *arena, struct kl_steps *steps) {
-    static const struct kl_session nobody = {0};
+    static const struct kl_session empty_session = {0};
     *steps = kl_steps_brief();
     return (struct kl_eval){
-        .params = b->vals, .n_params = b->n_vals, .session = &nobody, .arena = arena, .steps = steps};
+        .params = b->vals, .n_params = b->n_vals, .session = &empty_session, .arena = arena, .steps = steps};
 }
 
 /* ---- binding ---- */
@@ -32,18 +32,18 @@ struct kl_eval kl_standing_eval(const struct kl_bound *b, struct kl_arena *arena
 static enum kl_rc check_table(const struct kl_plan *p, struct kl_err *err) {
     const struct kl_table *t = p->table;
     if (kl_plan_has_steps(p) || p->uses & KL_USES_SETS) {
-        return refuse_part(err, "have joins, subqueries, WITH or views", ONE_TABLE);
+        return reject_feature(err, "have joins, subqueries, WITH or views", ONE_TABLE);
     }
     if (t == NULL || !kl_table_is_stored(t) || kl_temporary_number(kl_slice_str(t->ns)) != 0) {
-        return refuse_part(err, "read from anything other than a USER or SHARED table",
+        return reject_feature(err, "read from anything other than a USER or SHARED table",
             "To publish the rows of a STREAM table to a topic, use ALTER TOPIC ... ADD SOURCE.");
     }
     if (t->n_pk == 0) {
-        return refuse_part(err, "read a table without a primary key",
+        return reject_feature(err, "read a table without a primary key",
             "Messages identify rows by their primary key. Add one with ALTER TABLE ... ADD PRIMARY KEY.");
     }
     if (p->select->tombstones) {
-        return refuse_part(
+        return reject_feature(
             err, "read deleted rows", "Deleting a row removes it from the result and publishes a message.");
     }
     return KL_OK;
@@ -52,9 +52,9 @@ static enum kl_rc check_table(const struct kl_plan *p, struct kl_err *err) {
 #define CLOCK_IN_WHERE                                                                                                 \
     "Select a timestamp column instead. Every message already includes the time at which it was written."
 
-static enum kl_rc check_timeless(const struct kl_expr *e, struct kl_err *err) {
+static enum kl_rc check_no_clock(const struct kl_expr *e, struct kl_err *err) {
     if (e != NULL && kl_sql__reads_clock(e)) {
-        return refuse_part(err, "read the clock outside of WHERE", CLOCK_IN_WHERE);
+        return reject_feature(err, "read the clock outside of WHERE", CLOCK_IN_WHERE);
     }
     return KL_OK;
 }
@@ -73,7 +73,7 @@ static enum kl_rc check_outputs(const struct kl_select *s, struct kl_err *err) {
             kl_err_hint(err, "Rename one of them with AS.");
             return KL_E_INVALID_SQL;
         }
-        KL_TRY(check_timeless(s->output[i], err));
+        KL_TRY(check_no_clock(s->output[i], err));
     }
     return KL_OK;
 }
@@ -84,32 +84,32 @@ static enum kl_rc check_aggregates(const struct kl_select *s, struct kl_err *err
     for (const struct kl_agg *a = s->aggs; a < s->aggs + s->n_aggs; a++) {
         bool sums = a->kind == KL_AGG_SUM || a->kind == KL_AGG_AVG;
         if (a->distinct || (!sums && a->kind != KL_AGG_COUNT && a->kind != KL_AGG_COUNT_STAR)) {
-            return refuse_part(err, "use DISTINCT aggregates, or aggregates other than count, sum and avg",
+            return reject_feature(err, "use DISTINCT aggregates, or aggregates other than count, sum and avg",
                 "Instead of max(x) > 5, write count(*) FILTER (WHERE x > 5) > 0.");
         }
         if (sums && a->type.id != KL_T_BIGINT && a->type.id != KL_T_DECIMAL) {
-            return refuse_part(err, "sum or average floating-point numbers or intervals",
+            return reject_feature(err, "sum or average floating-point numbers or intervals",
                 "Rounding errors would accumulate as rows are added and removed. Use sum(CAST(x AS DECIMAL(20, 6))).");
         }
-        KL_TRY(check_timeless(a->arg, err));
-        KL_TRY(check_timeless(a->filter, err));
+        KL_TRY(check_no_clock(a->arg, err));
+        KL_TRY(check_no_clock(a->filter, err));
     }
     return KL_OK;
 }
 
 static enum kl_rc check_stages(const struct kl_stages *s, struct kl_err *err) {
     if (s->n_windows > 0 || s->distinct.n_keys > 0) {
-        return refuse_part(err, "have DISTINCT or window functions", "Use GROUP BY to get distinct values.");
+        return reject_feature(err, "have DISTINCT or window functions", "Use GROUP BY to get distinct values.");
     }
     for (size_t i = 0; i < s->groups.n_keys; i++) {
         uint8_t type = s->groups.keys[i]->type.id;
         if (i >= KL_PK_COLS_MAX || type == KL_T_NULL || type == KL_T_INTERVAL || !kl_type_ops(type)->is_key) {
-            return refuse_part(err, "group by values that are not valid as a primary key",
+            return reject_feature(err, "group by values that are not valid as a primary key",
                 "GROUP BY accepts up to 8 expressions, and none can be of type JSON, FILE, EMBEDDING or INTERVAL.");
         }
-        KL_TRY(check_timeless(s->groups.keys[i], err));
+        KL_TRY(check_no_clock(s->groups.keys[i], err));
     }
-    return check_timeless(s->having, err);
+    return check_no_clock(s->having, err);
 }
 
 /* Checks that a bound SELECT uses only features that a standing query can maintain incrementally. */
@@ -118,13 +118,13 @@ static enum kl_rc check_query(const struct kl_bound *b, struct kl_arena *arena, 
     const struct kl_select *s = p->select;
     KL_TRY(check_table(p, err));
     if (s->limit != NULL || s->offset != NULL) {
-        return refuse_part(err, "have LIMIT or OFFSET", "Restrict the rows with WHERE instead.");
+        return reject_feature(err, "have LIMIT or OFFSET", "Restrict the rows with WHERE instead.");
     }
-    if (p->uses & KL_USES_CHANCE) {
-        return refuse_part(err, "use volatile functions", "Store the value in a column, and select that.");
+    if (p->uses & KL_USES_RANDOM) {
+        return reject_feature(err, "use volatile functions", "Store the value in a column, and select that.");
     }
     if (p->uses & KL_USES_SESSION) {
-        return refuse_part(err, "use session functions such as CURRENT_USER",
+        return reject_feature(err, "use session functions such as CURRENT_USER",
             "A standing query runs without a session. Each user's rows are evaluated separately, and each message "
             "identifies its user.");
     }
@@ -152,7 +152,7 @@ enum kl_rc kl_sql_bind_standing(const struct kl_sql_ctx *ctx, struct kl_slice qu
     kl_sql__scan_init(&scan, query);
     kl_sql__scan(&scan, &first);
     if (first.kind != KL_TOK_WORD || !kl_slice_ieq_str(first.text, "select")) {
-        return refuse_part(err, "begin with a keyword other than SELECT", ONE_TABLE);
+        return reject_feature(err, "begin with a keyword other than SELECT", ONE_TABLE);
     }
     native.executor = KL_EXECUTOR_NATIVE;
     enum kl_rc rc = kl_sql_bind(&native, query, NULL, 0, arena, &b, err);
@@ -162,7 +162,7 @@ enum kl_rc kl_sql_bind_standing(const struct kl_sql_ctx *ctx, struct kl_slice qu
     }
     KL_TRY(rc);
     rc = b.plan->kind != KL_PLAN_SELECT || b.as_of_us != 0
-             ? refuse_part(err, "be anything other than a plain SELECT without AS OF", ONE_TABLE)
+             ? reject_feature(err, "be anything other than a plain SELECT without AS OF", ONE_TABLE)
              : check_query(&b, arena, err);
     if (rc != KL_OK) {
         kl_bound_release(&b);
@@ -174,19 +174,19 @@ enum kl_rc kl_sql_bind_standing(const struct kl_sql_ctx *ctx, struct kl_slice qu
 
 /* ---- rows ---- */
 
-static bool is_steady(const struct kl_expr *e) { return e == NULL || !kl_sql__reads_clock(e); }
+static bool is_clock_free(const struct kl_expr *e) { return e == NULL || !kl_sql__reads_clock(e); }
 
 enum kl_rc kl_standing_ranges(const struct kl_plan *p, struct kl_eval *ev, const struct kl_range_values **ret) {
     const struct kl_range_values *list = NULL;
     for (size_t i = 0; i < p->access.n_filter_ranges; i++) {
         struct kl_predicate_range d = p->access.filter_ranges[i];
-        d.lo = is_steady(d.lo) ? d.lo : NULL;
-        d.hi = is_steady(d.hi) ? d.hi : NULL;
-        bool helps = d.null == KL_RANGE_VALUE && (d.n_in > 0 || d.lo != NULL || d.hi != NULL);
+        d.lo = is_clock_free(d.lo) ? d.lo : NULL;
+        d.hi = is_clock_free(d.hi) ? d.hi : NULL;
+        bool is_selective = d.null == KL_RANGE_VALUE && (d.n_in > 0 || d.lo != NULL || d.hi != NULL);
         for (size_t k = 0; k < d.n_in; k++) {
-            helps &= is_steady(d.in[k]);
+            is_selective &= is_clock_free(d.in[k]);
         }
-        if (!helps) {
+        if (!is_selective) {
             continue;
         }
         struct kl_range_values *v = KL_ARENA_NEW(ev->arena, struct kl_range_values);
@@ -225,10 +225,10 @@ enum kl_rc kl_standing_test(const struct kl_plan *p, struct kl_eval *ev, bool *r
         return KL_OK;
     }
     struct kl_steps steps = kl_steps_brief();
-    struct kl_eval of_ranges = *ev;
-    of_ranges.steps = &steps;
+    struct kl_eval range_ev = *ev;
+    range_ev.steps = &steps;
     *ret = false;
-    for (r = kl_standing_ranges(p, &of_ranges, &r) == KL_OK ? r : NULL; r != NULL; r = r->next) {
+    for (r = kl_standing_ranges(p, &range_ev, &r) == KL_OK ? r : NULL; r != NULL; r = r->next) {
         for (size_t i = 0; i < s->n_slots; i++) {
             if (s->slots[i] == r->col && !is_in_range(r, &ev->row[i])) {
                 return KL_OK;
@@ -266,7 +266,7 @@ enum kl_rc kl_standing_keys(const struct kl_plan *p, struct kl_eval *ev, struct 
 
 static struct kl_dec dec_of(const struct kl_val *sum) { return (struct kl_dec){kl_val_dec(sum), sum->scale}; }
 
-enum kl_rc kl_standing_count(
+enum kl_rc kl_standing_accumulate(
     const struct kl_plan *p, struct kl_eval *ev, int sign, struct kl_standing_sum *sums, struct kl_err *err) {
     for (size_t i = 0; i < p->select->n_aggs; i++) {
         const struct kl_agg *a = &p->select->aggs[i];
@@ -297,7 +297,7 @@ enum kl_rc kl_standing_having(
     struct kl_agg_state *states = KL_ARENA_ARRAY(ev->arena, struct kl_agg_state, s->n_aggs + 1);
     struct kl_val *results = KL_ARENA_ARRAY(ev->arena, struct kl_val, s->n_aggs + 1);
     if (states == NULL || results == NULL) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     for (size_t i = 0; i < s->n_aggs; i++) {
         states[i] = (struct kl_agg_state){.count = (uint64_t)sums[i].count};

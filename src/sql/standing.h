@@ -43,7 +43,7 @@ bool kl_standing_is_timed(const struct kl_plan *p);
 enum kl_rc kl_standing_check_time(const struct kl_expr *filter, struct kl_eval *ev, struct kl_err *err);
 /* Sets *ret to the first time after ev->now_us, in microseconds, at which the result of the filter may change for the
  * current row, or to 0 if there is none. Fails if the budget is exhausted. */
-enum kl_rc kl_standing_next_turn(const struct kl_plan *p, struct kl_eval *ev, int64_t *ret, struct kl_err *err);
+enum kl_rc kl_standing_next_transition(const struct kl_plan *p, struct kl_eval *ev, int64_t *ret, struct kl_err *err);
 
 /* ---- groups ---- */
 /* Returns true if the query has aggregates or GROUP BY. */
@@ -60,7 +60,7 @@ struct kl_standing_sum {
 };
 /* Adds the current row to the aggregates of its group if `sign` is 1, or removes it if `sign` is -1. `sums` has one
  * element per aggregate. */
-enum kl_rc kl_standing_count(
+enum kl_rc kl_standing_accumulate(
     const struct kl_plan *p, struct kl_eval *ev, int sign, struct kl_standing_sum *sums, struct kl_err *err);
 /* Computes the aggregate results into ev->results for kl_standing_project, and sets *ret to the result of HAVING. The
  * current row may be any row that is or was in the group. */

@@ -68,12 +68,12 @@ static bool is_monotone(const struct kl_expr *e, struct kl_eval *ev) {
 /* Returns true if `e` compares args[0] with its other arguments, and in each pair at most one side reads the clock and
  * that side is monotonic. */
 static bool is_timed_comparison(const struct kl_expr *e, struct kl_eval *ev) {
-    bool is = e->kind == KL_EXPR_KIND_CMP || e->kind == KL_EXPR_KIND_BETWEEN;
-    for (uint32_t i = 0; is && i < e->n_args; i++) {
-        is = !kl_sql__reads_clock(e->args[i]) ||
-             (is_monotone(e->args[i], ev) && (i == 0 || !kl_sql__reads_clock(e->args[0])));
+    bool is_timed = e->kind == KL_EXPR_KIND_CMP || e->kind == KL_EXPR_KIND_BETWEEN;
+    for (uint32_t i = 0; is_timed && i < e->n_args; i++) {
+        is_timed = !kl_sql__reads_clock(e->args[i]) ||
+                   (is_monotone(e->args[i], ev) && (i == 0 || !kl_sql__reads_clock(e->args[0])));
     }
-    return is;
+    return is_timed;
 }
 
 /* Checks that every clock reference in the expression is inside a comparison whose transitions can be computed. */
@@ -131,13 +131,13 @@ static int order_at(struct comparison *c, int64_t us) {
     return (order > 0) - (order < 0);
 }
 
-static bool is_moment(const struct kl_val *v) { return v->type == KL_T_TIMESTAMP || v->type == KL_T_DATETIME; }
+static bool is_timestamp(const struct kl_val *v) { return v->type == KL_T_TIMESTAMP || v->type == KL_T_DATETIME; }
 
 /* Lowers *transition_us to the next transition of this comparison, if that is earlier. */
-static void find_turn(struct comparison *c, int64_t *turn_us) {
-    int64_t same = c->ev.now_us, other = *turn_us, guess = 0;
+static void find_transition(struct comparison *c, int64_t *transition_us) {
+    int64_t same = c->ev.now_us, other = *transition_us, guess = 0;
     int order = order_at(c, same);
-    if (order < ORDER_NULL && is_moment(&c->moved) && is_moment(&c->fixed)) {
+    if (order < ORDER_NULL && is_timestamp(&c->moved) && is_timestamp(&c->fixed)) {
         /* Guess the transition first, assuming that the value advances at the same rate as the clock, as it usually
          * does. */
         guess = same + (KL_MAX(KL_MIN(c->fixed.i, 2 * END_US), -END_US) - c->moved.i);
@@ -149,17 +149,17 @@ static void find_turn(struct comparison *c, int64_t *turn_us) {
         int64_t at = probe <= guess + 1 && probe > same && probe < other ? probe : same + (other - same) / 2;
         *(order_at(c, at) == order ? &same : &other) = at;
     }
-    *turn_us = other;
+    *transition_us = other;
 }
 
 /* Lowers *transition_us to the earliest transition of any comparison in the expression. */
-static void find_turns(const struct kl_expr *e, struct kl_eval *ev, int64_t *turn_us) {
+static void find_transitions(const struct kl_expr *e, struct kl_eval *ev, int64_t *transition_us) {
     if (!kl_sql__reads_clock(e)) {
         return;
     }
     bool compares = is_timed_comparison(e, ev), is_left = compares && kl_sql__reads_clock(e->args[0]);
     for (uint32_t i = 0; !compares && i < e->n_args; i++) {
-        find_turns(e->args[i], ev, turn_us);
+        find_transitions(e->args[i], ev, transition_us);
     }
     for (uint32_t i = 1; compares && i < e->n_args; i++) {
         struct comparison c = {.moving = e->args[is_left ? 0 : i],
@@ -168,15 +168,15 @@ static void find_turns(const struct kl_expr *e, struct kl_eval *ev, int64_t *tur
             .ev = *ev};
         if (kl_sql__reads_clock(c.moving) && kl_expr_eval(e->args[is_left ? i : 0], ev, &c.fixed, NULL) == KL_OK &&
             !c.fixed.null) {
-            find_turn(&c, turn_us);
+            find_transition(&c, transition_us);
         }
     }
 }
 
-enum kl_rc kl_standing_next_turn(const struct kl_plan *p, struct kl_eval *ev, int64_t *ret, struct kl_err *err) {
-    int64_t turn_us = END_US;
-    find_turns(p->select->filter, ev, &turn_us);
+enum kl_rc kl_standing_next_transition(const struct kl_plan *p, struct kl_eval *ev, int64_t *ret, struct kl_err *err) {
+    int64_t transition_us = END_US;
+    find_transitions(p->select->filter, ev, &transition_us);
     KL_TRY(kl_eval_charge(ev, 0, err)); /* if the budget ran out during the search, its result is unreliable */
-    *ret = turn_us < END_US ? turn_us : 0;
+    *ret = transition_us < END_US ? transition_us : 0;
     return KL_OK;
 }

@@ -2,7 +2,7 @@
 #ifndef KL_SQL_STMT_H
 #define KL_SQL_STMT_H
 
-#include "sql/plan/shape.h"
+#include "sql/plan/fingerprint.h"
 #include "sql/sql.h"
 
 /* Binds a statement in PostgreSQL's grammar, using the plan cache. Tries the fingerprint first, and falls back to the
@@ -15,15 +15,15 @@ enum kl_rc kl_sql__explain_options(
     struct kl_slice stmt, enum kl_explain *ret, struct kl_slice *ret_inner, struct kl_err *err);
 /* Removes a trailing AS OF clause from *stmt. Sets *ret_us to its timestamp in microseconds, or to 0 if there is no
  * such clause. */
-enum kl_rc kl_sql__cut_as_of(const struct kl_sql_ctx *ctx, struct kl_slice *stmt, struct kl_params params,
+enum kl_rc kl_sql__strip_as_of(const struct kl_sql_ctx *ctx, struct kl_slice *stmt, struct kl_params params,
     struct kl_arena *arena, int64_t *ret_us, struct kl_err *err);
 /* Improves the error of a statement that has failed with `rc`. If the statement contains AS OF, returns
  * KL_E_INVALID_SQL with a message that explains where the clause is allowed. Otherwise returns `rc`. */
-enum kl_rc kl_sql__refuse_as_of(struct kl_slice stmt, bool live, enum kl_rc rc, struct kl_err *err);
+enum kl_rc kl_sql__reject_as_of(struct kl_slice stmt, bool live, enum kl_rc rc, struct kl_err *err);
 /* Stores the text of a live query in its plan with a placeholder for each literal of the fingerprint, so that each
  * subscription that shares the plan can be displayed with its own values. */
-enum kl_rc kl_sql__live_text_keep(
-    struct kl_plan *p, struct kl_slice stmt, const struct kl_shape *shape, struct kl_err *err);
+enum kl_rc kl_sql__store_live_text(
+    struct kl_plan *p, struct kl_slice stmt, const struct kl_fingerprint *fingerprint, struct kl_err *err);
 /* Applies the scopes of an agent's token after a statement was bound into `b` with the result `bound`. Rejects
  * statements that the token does not allow, and binds denied statements again if a scope allows them. On error, the
  * caller releases b->plan. */

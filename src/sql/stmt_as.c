@@ -2,11 +2,11 @@
 #include "sql/command/parse.h"
 #include "sql/sql.h"
 
-static enum kl_rc fail(const struct kl_parser *p, int at, const char *what) {
-    return kl_fail_at(p->err, KL_E_INVALID_INPUT, at, "EXECUTE AS USER %s", what);
+static enum kl_rc fail(const struct kl_parser *p, int at, const char *message) {
+    return kl_fail_at(p->err, KL_E_INVALID_INPUT, at, "EXECUTE AS USER %s", message);
 }
 
-static enum kl_rc take_user(struct kl_parser *p, struct kl_slice *ret) {
+static enum kl_rc parse_user(struct kl_parser *p, struct kl_slice *ret) {
     int at = kl_sql__here(p);
     *ret = KL_SLICE_NONE;
     if (p->tok.kind == KL_TOK_PARAM) {
@@ -22,7 +22,7 @@ static enum kl_rc take_user(struct kl_parser *p, struct kl_slice *ret) {
 
 /* Consumes the wrapped statement and its closing parenthesis; the opening one has already been consumed. Sets *ret to
  * the text from the first to the last token of the statement. */
-static enum kl_rc take_wrapped(struct kl_parser *p, struct kl_slice *ret) {
+static enum kl_rc parse_wrapped(struct kl_parser *p, struct kl_slice *ret) {
     const char *first = NULL, *last = NULL;
     bool ended = false; /* true after a semicolon */
     for (size_t depth = 1;; kl_sql__advance(p)) {
@@ -65,11 +65,11 @@ enum kl_rc kl_sql_execute_as(struct kl_slice stmt, struct kl_params params, stru
     if (!kl_sql__take(&p, "user")) {
         return kl_fail_at(err, KL_E_INVALID_INPUT, kl_sql__here(&p), "EXECUTE AS must be followed by USER");
     }
-    KL_TRY(take_user(&p, &user));
+    KL_TRY(parse_user(&p, &user));
     if (!kl_sql__take_punct(&p, '(')) {
         return fail(&p, kl_sql__here(&p), "must wrap SQL in parentheses");
     }
-    KL_TRY(take_wrapped(&p, &inner));
+    KL_TRY(parse_wrapped(&p, &inner));
     if (kl_sql__need_end(&p) != KL_OK) {
         return kl_fail_at(err, KL_E_INVALID_INPUT, kl_sql__here(&p),
             "EXECUTE AS USER: unexpected \"%.*s\" after the closing ')'", KL_FMT(kl_slice_head(p.tok.text, 60)));

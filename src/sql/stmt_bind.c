@@ -23,11 +23,11 @@ struct binding {
 };
 
 /* ---- statement classification ---- */
-enum form { FORM_SHAPE, FORM_PLAIN, FORM_WRAPPED, FORM_LIVE, FORM_EXPLAIN, FORM_COMMAND };
+enum form { FORM_FINGERPRINT, FORM_PLAIN, FORM_WRAPPED, FORM_LIVE, FORM_EXPLAIN, FORM_COMMAND };
 
 /* Returns true if the tokens after UPDATE are "system.users SET storage_mode" or "system.users SET storage_id". Some
  * clients send this statement instead of ALTER USER. */
-static bool moves_user(struct kl_lexer *s) {
+static bool updates_user_storage(struct kl_lexer *s) {
     static const char *const words[] = {"system", ".", "users", "set"};
     struct kl_tok t;
     for (size_t i = 0; i < KL_LEN(words); i++) {
@@ -46,9 +46,9 @@ static enum form form_of(struct kl_slice stmt) {
     static const struct {
         const char *word;
         enum form form;
-    } known[] = {{"select", FORM_SHAPE}, {"insert", FORM_SHAPE}, {"update", FORM_SHAPE}, {"delete", FORM_SHAPE},
-        {"with", FORM_SHAPE}, {"values", FORM_PLAIN}, {"table", FORM_PLAIN}, {"truncate", FORM_PLAIN},
-        {"execute", FORM_WRAPPED}, {"subscribe", FORM_LIVE}, {"explain", FORM_EXPLAIN}};
+    } known[] = {{"select", FORM_FINGERPRINT}, {"insert", FORM_FINGERPRINT}, {"update", FORM_FINGERPRINT},
+        {"delete", FORM_FINGERPRINT}, {"with", FORM_FINGERPRINT}, {"values", FORM_PLAIN}, {"table", FORM_PLAIN},
+        {"truncate", FORM_PLAIN}, {"execute", FORM_WRAPPED}, {"subscribe", FORM_LIVE}, {"explain", FORM_EXPLAIN}};
     struct kl_lexer s;
     struct kl_tok t;
     kl_sql__scan_init(&s, stmt);
@@ -57,7 +57,7 @@ static enum form form_of(struct kl_slice stmt) {
     } while (t.punct == '(');
     for (size_t i = 0; t.kind == KL_TOK_WORD && i < KL_LEN(known); i++) {
         if (kl_slice_ieq_str(t.text, known[i].word)) {
-            return kl_slice_ieq_str(t.text, "update") && moves_user(&s) ? FORM_COMMAND : known[i].form;
+            return kl_slice_ieq_str(t.text, "update") && updates_user_storage(&s) ? FORM_COMMAND : known[i].form;
         }
     }
     return FORM_COMMAND;
@@ -71,7 +71,7 @@ bool kl_sql_is_command(struct kl_slice stmt) {
 
 /* Returns true for a statement from a PostgreSQL protocol connection, other than a live query. In such a statement, `*`
  * expands to the declared columns only, and integer literals have the type INT. */
-static bool is_as_postgres(const struct kl_sql_ctx *ctx) { return ctx->session->connection && !ctx->live; }
+static bool uses_postgres_rules(const struct kl_sql_ctx *ctx) { return ctx->session->connection && !ctx->live; }
 
 /* Computes the derived values for each of `rows` rows, and stores the plan and its values in b->ret. `vals` has space
  * for `spare` more values after the first n_vals. */
@@ -79,7 +79,7 @@ static enum kl_rc finish(
     struct binding *b, struct kl_plan *plan, struct kl_val *vals, size_t n_vals, size_t spare, size_t rows) {
     size_t from = plan->n_values, width = from + plan->n_derived;
     size_t n = plan->n_derived > 0 ? KL_MAX(rows, (size_t)1) : 0;
-    for (size_t i = 0; is_as_postgres(b->ctx) && i < n_vals; i++) {
+    for (size_t i = 0; uses_postgres_rules(b->ctx) && i < n_vals; i++) {
         if (vals[i].flags & KL_VAL_UNKNOWN) {
             vals[i].flags |= KL_VAL_IGNORE_ZONE;
         }
@@ -87,14 +87,14 @@ static enum kl_rc finish(
     if (n > 1 || (n == 1 && spare < plan->n_derived)) {
         struct kl_val *wide = kl_arena_alloc(b->arena, n * width * sizeof(*wide));
         if (!wide) {
-            return kl_sql__no_room(b->err);
+            return kl_sql__no_memory(b->err);
         }
         for (size_t r = 0; r < n && from > 0; r++) {
             memcpy(wide + r * width, vals + r * from, from * sizeof(*wide));
         }
         vals = wide;
     }
-    KL_TRY(kl_sql__check_counts(plan, vals, b->err));
+    KL_TRY(kl_sql__check_limit_offset(plan, vals, b->err));
     for (size_t r = 0; r < n; r++) {
         KL_TRY(kl_sql__derive_row(plan, vals + r * width, b->arena, b->err));
     }
@@ -115,7 +115,7 @@ static const struct kl_cached *find_cached(const struct kl_sql_ctx *ctx, struct 
     if (!ctx->cache) {
         return NULL;
     }
-    kl_sql__cache_follow(ctx->cache, ctx->cat);
+    kl_sql__cache_sync(ctx->cache, ctx->cat);
     return kl_sql__cache_get(ctx->cache, kl_cat_version(ctx->cat), key);
 }
 
@@ -127,7 +127,7 @@ static enum kl_rc plain_key(struct binding *b, struct kl_slice prefix, struct kl
     }
     char *key = kl_arena_alloc(b->arena, prefix.len + 1 + b->n_params * 5 + b->stmt.len), *out = key;
     if (!key) {
-        return kl_sql__no_room(b->err);
+        return kl_sql__no_memory(b->err);
     }
     memcpy(out, prefix.ptr, prefix.len);
     out += prefix.len;
@@ -151,7 +151,7 @@ static enum kl_rc new_plain_plan(struct binding *b, struct kl_plan **ret) {
     struct kl_type *types = KL_ARENA_ARRAY(b->arena, struct kl_type, 2 * b->n_params + 1);
     char *text;
     if (!types) {
-        return kl_sql__no_room(b->err);
+        return kl_sql__no_memory(b->err);
     }
     for (size_t i = 0; i < b->n_params; i++) {
         types[i] = kl_sql__param_type(&b->params[i]);
@@ -159,19 +159,19 @@ static enum kl_rc new_plain_plan(struct binding *b, struct kl_plan **ret) {
     KL_TRY(kl_sql__plain_text(b->stmt, b->arena, &text, b->err));
     in.text = text;
     in.types = types;
-    in.declared = in.narrow = is_as_postgres(b->ctx);
+    in.declared = in.narrow = uses_postgres_rules(b->ctx);
     in.inferred = b->ctx->inferred ? types + b->n_params : NULL;
     enum kl_rc rc = kl_sql__bind_query(b->ctx, &in, ret, b->err);
     if (rc != KL_OK && b->err && b->err->position > 0) {
-        b->err->position = kl_sql__written_position(b->stmt, b->err->position);
+        b->err->position = kl_sql__original_position(b->stmt, b->err->position);
     }
     return rc;
 }
 
 /* Stores the text of a live query in its plan, because subscriptions are displayed with their text and are bound again
  * when a table changes. Releases the plan on failure. */
-static enum kl_rc keep_text(struct binding *b, struct kl_plan *plan, const struct kl_shape *shape) {
-    enum kl_rc rc = b->ctx->live ? kl_sql__live_text_keep(plan, b->stmt, shape, b->err) : KL_OK;
+static enum kl_rc store_live_text(struct binding *b, struct kl_plan *plan, const struct kl_fingerprint *fingerprint) {
+    enum kl_rc rc = b->ctx->live ? kl_sql__store_live_text(plan, b->stmt, fingerprint, b->err) : KL_OK;
     if (rc != KL_OK) {
         kl_plan_unref(plan);
     }
@@ -192,14 +192,14 @@ static enum kl_rc bind_plain(struct binding *b, struct kl_slice prefix) {
         kl_plan_ref(plan);
     } else {
         KL_TRY(new_plain_plan(b, &plan));
-        KL_TRY(keep_text(b, plan, NULL));
+        KL_TRY(store_live_text(b, plan, NULL));
         if (cache && key.ptr) {
             kl_sql__cache_put(cache, version, key, plan);
         }
     }
     b->ret->cache_key = cache ? key : KL_SLICE_NONE;
     for (unsigned i = 0; b->ctx->inferred && plan->inferred && i < b->n_params; i++) {
-        kl_expr_note_type(b->ctx->inferred, i, plan->inferred[i]);
+        kl_expr_infer_type(b->ctx->inferred, i, plan->inferred[i]);
     }
     struct kl_val *vals = KL_ARENA_ARRAY(b->arena, struct kl_val, b->n_params + plan->n_derived + 1);
     enum kl_rc rc = KL_E_TOO_LARGE;
@@ -209,7 +209,7 @@ static enum kl_rc bind_plain(struct binding *b, struct kl_slice prefix) {
         }
         rc = finish(b, plan, vals, b->n_params, plan->n_derived, 0);
     } else {
-        kl_sql__no_room(b->err);
+        kl_sql__no_memory(b->err);
     }
     if (rc != KL_OK) {
         kl_plan_unref(plan);
@@ -218,23 +218,24 @@ static enum kl_rc bind_plain(struct binding *b, struct kl_slice prefix) {
 }
 
 /* ---- binding by fingerprint ---- */
-static enum kl_rc new_shape_plan(struct binding *b, const struct kl_shape *shape, struct kl_plan **ret) {
-    struct kl_query_input in = {.n_types = shape->n_values};
+static enum kl_rc new_fingerprint_plan(
+    struct binding *b, const struct kl_fingerprint *fingerprint, struct kl_plan **ret) {
+    struct kl_query_input in = {.n_types = fingerprint->n_values};
     char *text;
     struct kl_type *types;
-    KL_TRY(kl_sql__shape_text(shape, b->arena, &text, &types, b->err));
+    KL_TRY(kl_sql__fingerprint_text(fingerprint, b->arena, &text, &types, b->err));
     in.text = text;
     in.types = types;
-    in.declared = in.narrow = is_as_postgres(b->ctx);
+    in.declared = in.narrow = uses_postgres_rules(b->ctx);
     return kl_sql__bind_query(b->ctx, &in, ret, b->err);
 }
 
 /* Binds the statement with the cached or a new plan for its fingerprint. Returns KL_E_DECLINED if the statement must be
  * planned from its original text. Sets *ret_new if a new fingerprint could not be planned. */
-static enum kl_rc bind_shape(struct binding *b, const struct kl_shape *shape, bool *ret_new) {
+static enum kl_rc bind_fingerprint(struct binding *b, const struct kl_fingerprint *fingerprint, bool *ret_new) {
     struct kl_plan_cache *cache = b->ctx->cache;
     uint64_t version = kl_cat_version(b->ctx->cat);
-    const struct kl_cached *known = find_cached(b->ctx, shape->key);
+    const struct kl_cached *known = find_cached(b->ctx, fingerprint->key);
     struct kl_plan *plan = NULL;
     if (known && !known->plan) {
         return KL_E_DECLINED;
@@ -244,37 +245,37 @@ static enum kl_rc bind_shape(struct binding *b, const struct kl_shape *shape, bo
         kl_plan_ref(plan);
     } else {
         *ret_new = true;
-        if (new_shape_plan(b, shape, &plan) != KL_OK || keep_text(b, plan, shape) != KL_OK) {
+        if (new_fingerprint_plan(b, fingerprint, &plan) != KL_OK || store_live_text(b, plan, fingerprint) != KL_OK) {
             return KL_E_DECLINED;
         }
         *ret_new = false;
         if (cache) {
-            kl_sql__cache_put(cache, version, shape->key, plan);
+            kl_sql__cache_put(cache, version, fingerprint->key, plan);
         }
     }
-    if (finish(b, plan, shape->vals, shape->n_vals, shape->spare, shape->n_rows) != KL_OK) {
+    if (finish(b, plan, fingerprint->vals, fingerprint->n_vals, fingerprint->spare, fingerprint->n_rows) != KL_OK) {
         kl_plan_unref(plan);
         return KL_E_DECLINED;
     }
-    b->ret->cache_key = cache ? shape->key : KL_SLICE_NONE;
+    b->ret->cache_key = cache ? fingerprint->key : KL_SLICE_NONE;
     return KL_OK;
 }
 
 /* Binds the statement by its fingerprint, and falls back to the original text. If only the fallback can be planned,
  * marks the fingerprint as unusable in the cache. */
-static enum kl_rc bind_by_shape(struct binding *b, struct kl_slice prefix) {
-    struct kl_shape_input in = {.stmt = b->stmt,
+static enum kl_rc bind_by_fingerprint(struct binding *b, struct kl_slice prefix) {
+    struct kl_fingerprint_input in = {.stmt = b->stmt,
         .prefix = prefix,
         .params = b->params,
         .n_params = b->n_params,
         .arena = b->arena,
-        .narrow = is_as_postgres(b->ctx),
+        .narrow = uses_postgres_rules(b->ctx),
         .literals = b->ctx->live};
-    struct kl_shape shape;
-    bool new_shape = false;
-    KL_TRY(kl_sql__shape(&in, &shape, b->err));
-    if (shape.usable) {
-        enum kl_rc rc = bind_shape(b, &shape, &new_shape);
+    struct kl_fingerprint fingerprint;
+    bool is_new_fingerprint = false;
+    KL_TRY(kl_sql__fingerprint(&in, &fingerprint, b->err));
+    if (fingerprint.usable) {
+        enum kl_rc rc = bind_fingerprint(b, &fingerprint, &is_new_fingerprint);
         if (rc != KL_E_DECLINED) {
             return rc;
         }
@@ -283,8 +284,8 @@ static enum kl_rc bind_by_shape(struct binding *b, struct kl_slice prefix) {
         KL_TRY(kl_sql__work(0, b->err));
     }
     enum kl_rc rc = bind_plain(b, prefix);
-    if (rc == KL_OK && new_shape && b->ctx->cache) {
-        kl_sql__cache_put(b->ctx->cache, kl_cat_version(b->ctx->cat), shape.key, NULL);
+    if (rc == KL_OK && is_new_fingerprint && b->ctx->cache) {
+        kl_sql__cache_put(b->ctx->cache, kl_cat_version(b->ctx->cat), fingerprint.key, NULL);
     }
     return rc;
 }
@@ -297,7 +298,7 @@ static enum kl_rc bind_by_shape(struct binding *b, struct kl_slice prefix) {
 static struct kl_slice key_prefix(const struct kl_sql_ctx *ctx, char *buf, size_t cap) {
     size_t n = KL_MIN(ctx->session->ns.len, cap - 3 - KL_TEMPORARY_NAME_BYTES - PATH_BYTES);
     uint64_t temporary = kl_session_temporary(ctx->session);
-    buf[0] = (char)((kl_auth_passes_policies(ctx->session) ? 'a' : '0') + ctx->session->role);
+    buf[0] = (char)((kl_auth_bypasses_policies(ctx->session) ? 'a' : '0') + ctx->session->role);
     buf[1] = (char)((ctx->live ? 'a' : '0') + ctx->executor + (ctx->session->connection ? 4 : 0) +
                     (ctx->inferred ? 8 : 0) + (ctx->as_of ? 16 : 0));
     if (n > 0) {
@@ -324,7 +325,7 @@ enum kl_rc kl_sql__bind_text(const struct kl_sql_ctx *ctx, struct kl_slice stmt,
     struct kl_bound *ret, struct kl_err *err) {
     struct binding b = {.ctx = ctx, .stmt = stmt, .arena = arena, .ret = ret, .err = err};
     char buf[PREFIX_BYTES];
-    return bind_by_shape(&b, key_prefix(ctx, buf, sizeof(buf)));
+    return bind_by_fingerprint(&b, key_prefix(ctx, buf, sizeof(buf)));
 }
 
 /* Removes an AS OF clause and binds the rest of the statement with `bind`. The timestamp is stored in the bound
@@ -333,21 +334,21 @@ static enum kl_rc bind_as_of(struct binding *b, enum kl_rc (*bind)(struct bindin
     struct kl_sql_ctx ctx = *b->ctx;
     struct binding cut = *b;
     char buf[PREFIX_BYTES];
-    int64_t moment_us;
+    int64_t as_of_us;
     KL_TRY(
-        kl_sql__cut_as_of(&ctx, &cut.stmt, (struct kl_params){b->params, b->n_params}, b->arena, &moment_us, b->err));
-    ctx.as_of = moment_us != 0;
+        kl_sql__strip_as_of(&ctx, &cut.stmt, (struct kl_params){b->params, b->n_params}, b->arena, &as_of_us, b->err));
+    ctx.as_of = as_of_us != 0;
     cut.ctx = &ctx;
     enum kl_rc rc = bind(&cut, key_prefix(&ctx, buf, sizeof(buf)));
-    if (rc != KL_OK || moment_us == 0) {
-        return rc == KL_E_INVALID_SQL ? kl_sql__refuse_as_of(cut.stmt, false, rc, b->err) : rc;
+    if (rc != KL_OK || as_of_us == 0) {
+        return rc == KL_E_INVALID_SQL ? kl_sql__reject_as_of(cut.stmt, false, rc, b->err) : rc;
     }
     const struct kl_plan *p = b->ret->plan;
     const struct kl_plan *query = p->kind == KL_PLAN_INSERT ? p->write->query : p;
-    if (query == NULL || (query->kind != KL_PLAN_SELECT && query->kind != KL_PLAN_DUCK) || ctx.given != NULL) {
-        return kl_sql__refuse_as_of(b->stmt, false, KL_E_INVALID_SQL, b->err);
+    if (query == NULL || (query->kind != KL_PLAN_SELECT && query->kind != KL_PLAN_DUCK) || ctx.cte_results != NULL) {
+        return kl_sql__reject_as_of(b->stmt, false, KL_E_INVALID_SQL, b->err);
     }
-    b->ret->as_of_us = moment_us;
+    b->ret->as_of_us = as_of_us;
     if (query->kind == KL_PLAN_SELECT && query->select->tombstones) {
         return kl_fail(
             b->err, KL_E_INVALID_SQL, "AS OF cannot be used in a query that reads deleted rows through _deleted");
@@ -381,7 +382,7 @@ static enum kl_rc bind_wrapped(struct binding *b) {
 
 /* Rejects a write to a SHARED table on behalf of another user, unless the table has row-level security. Impersonation
  * is meaningful only for rows that have an owner or are subject to policies. */
-static enum kl_rc check_as(struct binding *b) {
+static enum kl_rc check_impersonation(struct binding *b) {
     const struct kl_plan *p = b->ret->plan;
     const struct kl_session *s = b->ctx->session;
     bool dml =
@@ -406,7 +407,7 @@ static enum kl_rc bind_explain(struct binding *b) {
     KL_TRY(kl_auth_may(KL_MAX(ctx.session->role, ctx.session->actor_role), KL_MAY_EXPLAIN, b->err));
     KL_TRY(kl_sql__explain_options(b->stmt, &explain, &inner.stmt, b->err));
     enum form form = form_of(inner.stmt);
-    if (form != FORM_SHAPE && form != FORM_PLAIN) {
+    if (form != FORM_FINGERPRINT && form != FORM_PLAIN) {
         return kl_sql__unavailable(b->err, "EXPLAIN of this statement");
     }
     ctx.cache = NULL;
@@ -430,8 +431,8 @@ static enum kl_rc bind_explain(struct binding *b) {
 /* Classifies the statement and calls the binder for its form. */
 static enum kl_rc bind_any(struct binding *b) {
     switch (form_of(b->stmt)) {
-    case FORM_SHAPE:
-        return bind_as_of(b, b->ctx->inferred ? bind_plain : bind_by_shape);
+    case FORM_FINGERPRINT:
+        return bind_as_of(b, b->ctx->inferred ? bind_plain : bind_by_fingerprint);
     case FORM_PLAIN:
         return bind_as_of(b, bind_plain);
     case FORM_WRAPPED:
@@ -446,7 +447,7 @@ static enum kl_rc bind_any(struct binding *b) {
     struct kl_plan *plan;
     enum kl_rc rc = kl_sql__bind_command(b->ctx, b->stmt, (struct kl_params){b->params, b->n_params}, &plan, b->err);
     if (rc == KL_E_INVALID_SQL) {
-        return kl_sql__refuse_as_of(b->stmt, false, rc, b->err);
+        return kl_sql__reject_as_of(b->stmt, false, rc, b->err);
     }
     KL_TRY(rc);
     b->ret->plan = plan;
@@ -468,7 +469,7 @@ enum kl_rc kl_sql_bind(const struct kl_sql_ctx *ctx, struct kl_slice stmt, const
         rc = bind_any(&b);
     }
     if (rc == KL_OK) {
-        rc = check_as(&b);
+        rc = check_impersonation(&b);
     }
     if (ctx->session->agent != NULL) {
         rc = kl_sql__bind_for_agent(ctx, stmt, (struct kl_params){params, n_params}, rc, &bound, err);

@@ -85,7 +85,7 @@ void kl_batch_free(struct kl_batch *b) {
     }
 }
 
-void kl_batch_over(struct kl_batch *b, struct kl_snapshot *snap) { b->snap = snap; }
+void kl_batch_set_snapshot(struct kl_batch *b, struct kl_snapshot *snap) { b->snap = snap; }
 
 /* ---- the hash table ---- */
 static uint32_t hash_of(enum kl_cf cf, struct kl_slice key) { return (uint32_t)kl_slice_hash(key) * 4 + (uint32_t)cf; }
@@ -155,9 +155,9 @@ static char *put_bytes(struct kl_batch *b, char *p, struct kl_slice s, uint32_t 
 /* Appends an operation and returns it. Reserves value_len bytes for the value, which the caller fills in. A negative
  * value_len makes the operation a deletion. */
 static struct kl_batch__op *add(struct kl_batch *b, enum kl_cf cf, struct kl_slice key, int64_t value_len) {
-    size_t most = b->len + 1 + (size_t)3 * 5 + key.len + (size_t)KL_MAX(value_len, 0);
-    KL_ASSERT(most < UINT32_MAX);
-    KL_GROW(b->rep, b->cap, most);
+    size_t max_len = b->len + 1 + (size_t)3 * 5 + key.len + (size_t)KL_MAX(value_len, 0);
+    KL_ASSERT(max_len < UINT32_MAX);
+    KL_GROW(b->rep, b->cap, max_len);
     KL_GROW(b->ops, b->cap_ops, b->n_ops + 1);
     struct kl_batch__op *op = &b->ops[b->n_ops];
     *op = (struct kl_batch__op){.key_len = (uint32_t)key.len, .cf = (uint8_t)cf, .del = value_len < 0};
@@ -220,28 +220,28 @@ bool kl_batch__has_range(const struct kl_batch *b) {
 }
 
 /* ---- copying operations between batches ---- */
-static void take_number(char *end, const struct kl_snowflake_block *seqs) {
+static void resolve_seq(char *end, const struct kl_snowflake_block *seqs) {
     uint64_t be;
     memcpy(&be, end - sizeof(be), sizeof(be));
-    be = __builtin_bswap64((uint64_t)kl_seq_taken((int64_t)__builtin_bswap64(be), seqs));
+    be = __builtin_bswap64((uint64_t)kl_seq_resolve((int64_t)__builtin_bswap64(be), seqs));
     memcpy(end - sizeof(be), &be, sizeof(be));
 }
 
-static void take_row(struct kl_batch *to, const struct kl_batch *from, const struct kl_batch__op *op,
+static void append_row(struct kl_batch *to, const struct kl_batch *from, const struct kl_batch__op *op,
     const struct kl_snowflake_block *seqs) {
     char head[KL_ROW_HEAD_MAX];
     struct kl_slice key = kl_batch__key(from, op), body;
-    struct kl_slice first = kl_row_taken(kl_batch__value(from, op), kl_key_row_seq(key), seqs, head, &body);
+    struct kl_slice first = kl_row_resolve_seqs(kl_batch__value(from, op), kl_key_row_seq(key), seqs, head, &body);
     const struct kl_batch__op *taken = add(to, op->cf, key, (int64_t)(first.len + body.len));
     set_value(to, taken, 0, first);
     set_value(to, taken, first.len, body);
 }
 
-const struct kl_batch__op *kl_batch__take_op(struct kl_batch *to, const struct kl_batch *from,
+const struct kl_batch__op *kl_batch__append_op(struct kl_batch *to, const struct kl_batch *from,
     const struct kl_batch__op *op, const struct kl_snowflake_block *seqs) {
     struct kl_slice key = kl_batch__key(from, op);
     if (op->at & KL_SEQ_IN_ROW) {
-        take_row(to, from, op, seqs);
+        append_row(to, from, op, seqs);
     } else if (op->del) {
         add(to, op->cf, key, -1);
     } else {
@@ -250,27 +250,27 @@ const struct kl_batch__op *kl_batch__take_op(struct kl_batch *to, const struct k
     struct kl_batch__op *taken = &to->ops[to->n_ops - 1];
     taken->at = op->at;
     if (op->at & KL_SEQ_IN_KEY) {
-        take_number(to->rep + taken->key_at + taken->key_len, seqs);
+        resolve_seq(to->rep + taken->key_at + taken->key_len, seqs);
     }
     if (op->at & KL_SEQ_IN_VALUE) {
-        take_number(to->rep + taken->value_at + taken->value_len, seqs);
+        resolve_seq(to->rep + taken->value_at + taken->value_len, seqs);
     }
     return taken;
 }
 
-void kl_batch_take(struct kl_batch *to, const struct kl_batch *from, const struct kl_snowflake_block *seqs) {
+void kl_batch_append(struct kl_batch *to, const struct kl_batch *from, const struct kl_snowflake_block *seqs) {
     KL_GROW(to->rep, to->cap, to->len + from->len);
     KL_GROW(to->ops, to->cap_ops, to->n_ops + from->n_ops + 1);
     for (const struct kl_batch__op *op = from->ops; op < from->ops + from->n_ops; op++) {
         if (op->range) {
             kl_batch_del_range(to, op->cf, kl_batch__key(from, op), kl_batch__value(from, op));
         } else {
-            kl_batch__take_op(to, from, op, seqs);
+            kl_batch__append_op(to, from, op, seqs);
         }
     }
 }
 
-void kl_batch__carry(struct kl_batch *b, struct kl_bulk *bulk, struct kl_slice name) {
+void kl_batch__attach_bulk(struct kl_batch *b, struct kl_bulk *bulk, struct kl_slice name) {
     KL_ASSERT(b->bulk == NULL);
     b->bulk = bulk;
     b->bulk_op = b->n_ops;
@@ -284,7 +284,7 @@ struct kl_store *kl_batch__store(const struct kl_batch *b) {
     return b->store;
 }
 
-static void cut_off(struct kl_batch *b, size_t n_ops, size_t len) {
+static void truncate_batch(struct kl_batch *b, size_t n_ops, size_t len) {
     while (b->n_linked > n_ops) { /* the newest operation is always the head of its hash chain */
         const struct kl_batch__op *op = &b->ops[--b->n_linked];
         *head_of(b, op->hash) = op->chain;
@@ -297,7 +297,7 @@ static void cut_off(struct kl_batch *b, size_t n_ops, size_t len) {
 void kl_batch_clear(struct kl_batch *b) {
     b->n_saves = 0;
     if (b->cap <= KEEP_BYTES && b->n_heads <= KEEP_OPS) {
-        cut_off(b, 0, KL_BATCH__HEADER);
+        truncate_batch(b, 0, KL_BATCH__HEADER);
         return;
     }
     free(b->rep);
@@ -324,11 +324,11 @@ void kl_batch_save_point(struct kl_batch *b) {
 void kl_batch_rollback(struct kl_batch *b) {
     KL_ASSERT(b->n_saves > 0);
     struct save_point *s = &b->saves[b->n_saves - 1];
-    cut_off(b, s->n_ops, s->len);
+    truncate_batch(b, s->n_ops, s->len);
     b->n_saves -= --s->times == 0;
 }
 
-void kl_batch_forget(struct kl_batch *b) {
+void kl_batch_release_save_point(struct kl_batch *b) {
     KL_ASSERT(b->n_saves > 0);
     b->n_saves -= --b->saves[b->n_saves - 1].times == 0;
 }
@@ -380,7 +380,7 @@ static void sort_between_ranges(const struct kl_batch *b, const struct kl_batch_
 }
 
 void kl_batch_sort(struct kl_batch *b) {
-    struct kl_batch *sorted = kl_batch_new(b->store), was = *b;
+    struct kl_batch *sorted = kl_batch_new(b->store), old = *b;
     const struct kl_batch__op **order = kl_xcalloc(b->n_ops + 1, sizeof(*order));
     for (size_t i = 0; i < b->n_ops; i++) {
         order[i] = &b->ops[i];
@@ -393,15 +393,15 @@ void kl_batch_sort(struct kl_batch *b) {
         if (op->range) {
             kl_batch_del_range(sorted, op->cf, key, value);
         } else if (last || op->cf == KL_CF_ROW) {
-            struct kl_batch__op *kept = add(sorted, op->cf, key, op->del ? -1 : (int64_t)value.len);
-            set_value(sorted, kept, 0, value);
-            kept->at = op->at;
+            struct kl_batch__op *copy = add(sorted, op->cf, key, op->del ? -1 : (int64_t)value.len);
+            set_value(sorted, copy, 0, value);
+            copy->at = op->at;
         }
     }
     free(order);
     sorted->snap = b->snap;
     *b = *sorted;
-    *sorted = was;
+    *sorted = old;
     kl_batch_free(sorted);
 }
 

@@ -35,10 +35,10 @@
 #include <unistd.h>
 #include <xxhash.h>
 
-#define FOLDER "bulk"
+#define BULK_DIR "bulk"
 #define LARGE_BYTES ((size_t)16 << 20) /* a batch of this size is large even if it has few rows */
 /* a table gets its own file if it has at least 1/RUN_DIVISOR of the operations or bytes that make a batch large */
-#define FEW 20
+#define RUN_DIVISOR 20
 #define TABLE_BYTES ((uint64_t)32 << 20)
 #define PIECE_BYTES ((size_t)1 << 20)
 /* limit when reading a piece; a single large operation can make it exceed PIECE_BYTES */
@@ -55,16 +55,16 @@ struct kl_bulk {
     uint64_t number;
     char name[32]; /* key of the record in the "default" column family */
     enum state state;
-    uint64_t position;    /* a log position at or after the commit; set once the record is written */
-    struct kl_batch *few; /* the operations that are not written to table files */
+    uint64_t position;          /* a log position at or after the commit; set once the record is written */
+    struct kl_batch *remainder; /* the operations that are not written to table files */
     struct tables {
         char **paths;
         size_t n, cap;
     } tables[KL_CF_COUNT];
 };
 
-static char *path_of(const struct kl_store *s, uint64_t number) {
-    return kl_xprintf("%s/" FOLDER "/%llu.ops", s->path, (unsigned long long)number);
+static char *ops_file_path(const struct kl_store *s, uint64_t number) {
+    return kl_xprintf("%s/" BULK_DIR "/%llu.ops", s->path, (unsigned long long)number);
 }
 
 static enum kl_rc fail_file(const char *doing, struct kl_err *err) {
@@ -74,7 +74,7 @@ static enum kl_rc fail_file(const char *doing, struct kl_err *err) {
 
 /* ---- writing the files ---- */
 
-struct writing {
+struct bulk_writer {
     struct kl_bulk *bulk;
     const struct kl_batch *from;
     const struct kl_snowflake_block *seqs;
@@ -98,7 +98,7 @@ static enum kl_rc append(int fd, struct kl_slice bytes, struct kl_err *err) {
 }
 
 /* Appends the pending operations, if there are any, to the operations file as one piece. */
-static enum kl_rc end_piece(struct writing *w, struct kl_err *err) {
+static enum kl_rc end_piece(struct bulk_writer *w, struct kl_err *err) {
     struct kl_slice rep = kl_batch__rep(w->piece);
     uint64_t hash = XXH3_64bits(rep.ptr, rep.len);
     char head[PIECE_HEAD];
@@ -116,9 +116,9 @@ static enum kl_rc end_piece(struct writing *w, struct kl_err *err) {
     return KL_OK;
 }
 
-static enum kl_rc begin_table(struct writing *w, struct kl_err *err) {
+static enum kl_rc begin_table(struct bulk_writer *w, struct kl_err *err) {
     struct tables *t = &w->bulk->tables[w->cf];
-    char *error = NULL, *path = kl_xprintf("%s/" FOLDER "/%llu-%s-%zu.sst", w->bulk->store->path,
+    char *error = NULL, *path = kl_xprintf("%s/" BULK_DIR "/%llu-%s-%zu.sst", w->bulk->store->path,
                             (unsigned long long)w->bulk->number, kl_store__family_name(w->cf), t->n);
     KL_GROW(t->paths, t->cap, t->n + 1);
     t->paths[t->n++] = path;
@@ -127,14 +127,14 @@ static enum kl_rc begin_table(struct writing *w, struct kl_err *err) {
     return error ? kl_store__error(error, "cannot create a file of a large commit", err) : KL_OK;
 }
 
-static void drop_table(struct writing *w) {
+static void drop_table(struct bulk_writer *w) {
     if (w->table) {
         rocksdb_sstfilewriter_destroy(w->table);
         w->table = NULL;
     }
 }
 
-static enum kl_rc end_table(struct writing *w, struct kl_err *err) {
+static enum kl_rc end_table(struct bulk_writer *w, struct kl_err *err) {
     char *error = NULL;
     if (w->table) {
         rocksdb_sstfilewriter_finish(w->table, &error);
@@ -145,18 +145,18 @@ static enum kl_rc end_table(struct writing *w, struct kl_err *err) {
 
 /* Writes an operation to the current table file and adds it to the current piece. Finishes the table file or the piece
  * when it reaches its size limit. */
-static enum kl_rc write_op(struct writing *w, const struct kl_batch__op *op, struct kl_err *err) {
+static enum kl_rc write_op(struct bulk_writer *w, const struct kl_batch__op *op, struct kl_err *err) {
     if (kl_batch_count(w->piece) == 0) {
-        kl_batch_put(w->piece, KL_CF_COUNT, KL_S(KL_STORE__AGAIN), KL_SLICE_NONE);
+        kl_batch_put(w->piece, KL_CF_COUNT, KL_S(KL_STORE__REPLAY), KL_SLICE_NONE);
     }
-    const struct kl_batch__op *taken = kl_batch__take_op(w->piece, w->from, op, w->seqs);
-    struct kl_slice key = kl_batch__key(w->piece, taken), value = kl_batch__value(w->piece, taken);
+    const struct kl_batch__op *copy = kl_batch__append_op(w->piece, w->from, op, w->seqs);
+    struct kl_slice key = kl_batch__key(w->piece, copy), value = kl_batch__value(w->piece, copy);
     uint64_t bytes = 0;
     char *error = NULL;
     if (!w->table) {
         KL_TRY(begin_table(w, err));
     }
-    if (taken->del) {
+    if (copy->del) {
         rocksdb_sstfilewriter_delete(w->table, key.ptr, key.len, &error);
     } else {
         rocksdb_sstfilewriter_put(w->table, key.ptr, key.len, value.ptr, value.len, &error);
@@ -174,7 +174,7 @@ static enum kl_rc write_op(struct writing *w, const struct kl_batch__op *op, str
 /* Writes the sorted operations of one table or index to table files. Only the last operation for each key is
  * written. */
 static enum kl_rc write_run(
-    struct writing *w, const struct kl_batch__op *op, const struct kl_batch__op *end, struct kl_err *err) {
+    struct bulk_writer *w, const struct kl_batch__op *op, const struct kl_batch__op *end, struct kl_err *err) {
     enum kl_rc rc = KL_OK;
     w->cf = op->cf;
     w->options = kl_store__table_options(w->bulk->store, op->cf);
@@ -193,9 +193,9 @@ static const struct kl_batch__op *end_of_run(
     const struct kl_batch *b, const struct kl_batch__op *op, const struct kl_batch__op *end) {
     struct kl_slice key = kl_batch__key(b, op);
     size_t len = op->cf == KL_CF_META || op->cf == KL_CF_LOG || key.len < 4 ? 0 : 8 + (size_t)(uint8_t)key.ptr[3];
-    struct kl_slice place = kl_slice(key.ptr, KL_MIN(len, key.len));
+    struct kl_slice prefix = kl_slice(key.ptr, KL_MIN(len, key.len));
     enum kl_cf cf = op->cf;
-    while (op < end && op->cf == cf && kl_slice_starts_with(kl_batch__key(b, op), place)) {
+    while (op < end && op->cf == cf && kl_slice_starts_with(kl_batch__key(b, op), prefix)) {
         op++;
     }
     return op;
@@ -210,10 +210,10 @@ static bool is_large_run(const struct kl_store *s, const struct kl_batch__op *op
     for (; op < end; op++) {
         bytes += op->value_len;
     }
-    return n >= s->bulk_ops / FEW || bytes >= LARGE_BYTES / FEW;
+    return n >= s->bulk_ops / RUN_DIVISOR || bytes >= LARGE_BYTES / RUN_DIVISOR;
 }
 
-static enum kl_rc write_runs(struct writing *w, struct kl_err *err) {
+static enum kl_rc write_runs(struct bulk_writer *w, struct kl_err *err) {
     size_t n;
     const struct kl_batch__op *op = kl_batch__ops(w->from, &n), *end = op + n;
     while (op < end) {
@@ -223,7 +223,7 @@ static enum kl_rc write_runs(struct writing *w, struct kl_err *err) {
             op = next;
         }
         for (; op < next; op++) {
-            kl_batch__take_op(w->bulk->few, w->from, op, w->seqs);
+            kl_batch__append_op(w->bulk->remainder, w->from, op, w->seqs);
         }
     }
     return end_piece(w, err);
@@ -231,18 +231,18 @@ static enum kl_rc write_runs(struct writing *w, struct kl_err *err) {
 
 /* Flushes the column families that will ingest files. If a file's keys overlapped a memtable, the commit would have to
  * wait for that flush. */
-static enum kl_rc write_out_memtables(const struct kl_bulk *b, struct kl_err *err) {
+static enum kl_rc flush_memtables(const struct kl_bulk *b, struct kl_err *err) {
     for (int i = 0; i < KL_CF_COUNT; i++) {
         if (b->tables[i].n > 0) {
-            KL_TRY(kl_store_write_out(b->store, i, err));
+            KL_TRY(kl_store_flush(b->store, i, err));
         }
     }
     return KL_OK;
 }
 
 /* Writes and syncs the table files and the operations file of a large commit, and flushes the affected memtables. */
-static enum kl_rc write_files(struct writing *w, struct kl_err *err) {
-    kl_autofree char *path = path_of(w->bulk->store, w->bulk->number);
+static enum kl_rc write_files(struct bulk_writer *w, struct kl_err *err) {
+    kl_autofree char *path = ops_file_path(w->bulk->store, w->bulk->number);
     w->fd = open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
     if (w->fd < 0) {
         return fail_file("create", err);
@@ -255,46 +255,46 @@ static enum kl_rc write_files(struct writing *w, struct kl_err *err) {
     rocksdb_envoptions_destroy(w->env);
     close(w->fd);
     KL_TRY(rc);
-    KL_TRY(kl_file_sync_name(path, err));
-    return write_out_memtables(w->bulk, err);
+    KL_TRY(kl_file_sync_parent(path, err));
+    return flush_memtables(w->bulk, err);
 }
 
 /* ---- operations files retained for log readers ---- */
 
-static void keep_file(struct kl_store *s, uint64_t number, uint64_t position) {
-    pthread_mutex_lock(&s->kept_lock);
-    KL_GROW(s->kept, s->cap_kept, s->n_kept + 1);
-    s->kept[s->n_kept++] = (struct kl_store__kept){number, position};
-    pthread_mutex_unlock(&s->kept_lock);
+static void retain_file(struct kl_store *s, uint64_t number, uint64_t position) {
+    pthread_mutex_lock(&s->retained_lock);
+    KL_GROW(s->retained, s->cap_retained, s->n_retained + 1);
+    s->retained[s->n_retained++] = (struct kl_store__retained){number, position};
+    pthread_mutex_unlock(&s->retained_lock);
 }
 
-static uint64_t bytes_of(const struct kl_store *s, uint64_t number) {
-    kl_autofree char *path = path_of(s, number);
+static uint64_t ops_file_size(const struct kl_store *s, uint64_t number) {
+    kl_autofree char *path = ops_file_path(s, number);
     struct stat st;
     return stat(path, &st) == 0 ? (uint64_t)st.st_size : 0;
 }
 
-void kl_store__forget_bulks(struct kl_store *s, uint64_t before, uint64_t most) {
+void kl_store__trim_bulks(struct kl_store *s, uint64_t before, uint64_t most) {
     uint64_t bytes = 0;
-    size_t kept = 0;
-    s->log_is_read = before != UINT64_MAX;
-    pthread_mutex_lock(&s->kept_lock);
-    for (size_t i = s->n_kept; i > 0; i--) { /* newest first, so that the size limit removes the oldest files */
-        struct kl_store__kept k = s->kept[i - 1];
-        bytes += bytes_of(s, k.number);
+    size_t n_left = 0;
+    s->log_has_reader = before != UINT64_MAX;
+    pthread_mutex_lock(&s->retained_lock);
+    for (size_t i = s->n_retained; i > 0; i--) { /* newest first, so that the size limit removes the oldest files */
+        struct kl_store__retained k = s->retained[i - 1];
+        bytes += ops_file_size(s, k.number);
         if (k.position < before || bytes > most) {
-            kl_autofree char *path = path_of(s, k.number);
+            kl_autofree char *path = ops_file_path(s, k.number);
             unlink(path);
-            s->kept[i - 1].number = 0;
+            s->retained[i - 1].number = 0;
         }
     }
-    for (size_t i = 0; i < s->n_kept; i++) {
-        if (s->kept[i].number > 0) {
-            s->kept[kept++] = s->kept[i];
+    for (size_t i = 0; i < s->n_retained; i++) {
+        if (s->retained[i].number > 0) {
+            s->retained[n_left++] = s->retained[i];
         }
     }
-    s->n_kept = kept;
-    pthread_mutex_unlock(&s->kept_lock);
+    s->n_retained = n_left;
+    pthread_mutex_unlock(&s->retained_lock);
 }
 
 /* ---- creating and freeing ---- */
@@ -319,10 +319,10 @@ enum kl_rc kl_bulk_new(
     KL_TRY(kl_store_check_commit(s, kl_batch_bytes(from), err));
     struct kl_bulk *b = kl_xcalloc(1, sizeof(*b));
     b->store = s;
-    b->number = atomic_fetch_add(&s->bulks, 1) + 1;
+    b->number = atomic_fetch_add(&s->last_bulk, 1) + 1;
     snprintf(b->name, sizeof(b->name), KL_STORE__BULK "%llu", (unsigned long long)b->number);
-    b->few = kl_batch_new(s);
-    enum kl_rc rc = write_files(&(struct writing){.bulk = b, .from = from, .seqs = seqs}, err);
+    b->remainder = kl_batch_new(s);
+    enum kl_rc rc = write_files(&(struct bulk_writer){.bulk = b, .from = from, .seqs = seqs}, err);
     if (rc != KL_OK) {
         kl_bulk_free(b);
         return rc;
@@ -335,10 +335,10 @@ void kl_bulk_free(struct kl_bulk *b) {
     if (!b) {
         return;
     }
-    if (b->state == COMMITTED && b->store->log_is_read) {
-        keep_file(b->store, b->number, b->position);
+    if (b->state == COMMITTED && b->store->log_has_reader) {
+        retain_file(b->store, b->number, b->position);
     } else if (b->state != RECORDED) {
-        kl_autofree char *path = path_of(b->store, b->number);
+        kl_autofree char *path = ops_file_path(b->store, b->number);
         unlink(path);
     }
     for (int i = 0; i < KL_CF_COUNT; i++) {
@@ -348,19 +348,19 @@ void kl_bulk_free(struct kl_bulk *b) {
         }
         free(b->tables[i].paths);
     }
-    kl_batch_free(b->few);
+    kl_batch_free(b->remainder);
     free(b);
 }
 
-void kl_batch_take_bulk(struct kl_batch *to, struct kl_bulk *from) {
+void kl_batch_append_bulk(struct kl_batch *to, struct kl_bulk *from) {
     static const struct kl_snowflake_block none; /* the _seq values are already final */
-    kl_batch_take(to, from->few, &none);
-    kl_batch__carry(to, from, kl_slice_str(from->name));
+    kl_batch_append(to, from->remainder, &none);
+    kl_batch__attach_bulk(to, from, kl_slice_str(from->name));
 }
 
 /* ---- committing ---- */
 
-static enum kl_rc take_tables(
+static enum kl_rc ingest_tables(
     struct kl_store *s, enum kl_cf cf, const char *const *paths, size_t n, struct kl_err *err) {
     rocksdb_ingestexternalfileoptions_t *o = rocksdb_ingestexternalfileoptions_create();
     char *error = NULL;
@@ -370,7 +370,7 @@ static enum kl_rc take_tables(
     return error ? kl_store__error(error, "cannot ingest the files of a large commit", err) : KL_OK;
 }
 
-static enum kl_rc take_family(
+static enum kl_rc ingest_family(
     struct kl_store *s, enum kl_cf cf, struct kl_batch *const *batches, size_t n, struct kl_err *err) {
     const char **paths = NULL;
     size_t n_paths = 0, cap = 0;
@@ -381,21 +381,21 @@ static enum kl_rc take_family(
             paths[n_paths++] = b->tables[cf].paths[k];
         }
     }
-    enum kl_rc rc = n_paths > 0 ? take_tables(s, cf, paths, n_paths, err) : KL_OK;
+    enum kl_rc rc = n_paths > 0 ? ingest_tables(s, cf, paths, n_paths, err) : KL_OK;
     free(paths);
     return rc;
 }
 
-static enum kl_rc take_families(struct kl_store *s, struct kl_batch *const *batches, size_t n, struct kl_err *err) {
+static enum kl_rc ingest_families(struct kl_store *s, struct kl_batch *const *batches, size_t n, struct kl_err *err) {
     for (int i = 0; i < KL_CF_COUNT; i++) {
         KL_TRY(kl_fault_check("bulk.take", err));
-        KL_TRY(take_family(s, i, batches, n, err));
+        KL_TRY(ingest_family(s, i, batches, n, err));
     }
     return KL_OK;
 }
 
 /* Replays all operations in the operations file of a large commit as ordinary, unsynced writes. */
-static enum kl_rc write_ops(struct kl_store *s, struct kl_slice number, struct kl_err *err) {
+static enum kl_rc replay_ops(struct kl_store *s, struct kl_slice number, struct kl_err *err) {
     struct kl_store__pieces p;
     struct kl_slice piece;
     KL_TRY(kl_store__pieces_open(s, number, &p, err));
@@ -417,10 +417,10 @@ static enum kl_rc remove_record(struct kl_store *s, struct kl_slice name, struct
     return kl_store__end_write(s, error, "cannot commit", err);
 }
 
-static enum kl_rc end_bulk(struct kl_store *s, struct kl_bulk *b, bool taken, struct kl_err *err) {
+static enum kl_rc end_bulk(struct kl_store *s, struct kl_bulk *b, bool ingested, struct kl_err *err) {
     struct kl_slice name = kl_slice_str(b->name);
-    if (!taken) {
-        KL_TRY(write_ops(s, kl_slice_from(name, sizeof(KL_STORE__BULK) - 1), err));
+    if (!ingested) {
+        KL_TRY(replay_ops(s, kl_slice_from(name, sizeof(KL_STORE__BULK) - 1), err));
     }
     KL_TRY(kl_fault_check("bulk.end", err));
     KL_TRY(remove_record(s, name, err));
@@ -437,19 +437,19 @@ void kl_store__record_bulks(struct kl_batch *const *batches, size_t n, bool reco
     }
 }
 
-enum kl_rc kl_store__take_bulks(struct kl_store *s, struct kl_batch *const *batches, size_t n, struct kl_err *err) {
-    uint64_t position = kl_store_moment(s);
+enum kl_rc kl_store__ingest_bulks(struct kl_store *s, struct kl_batch *const *batches, size_t n, struct kl_err *err) {
+    uint64_t position = kl_store_last_position(s);
     struct kl_bulk *b;
     for (size_t i = 0; i < n; i++) {
         if ((b = kl_batch__bulk(batches[i])) != NULL) {
             b->position = position;
         }
     }
-    bool taken = take_families(s, batches, n, err) == KL_OK;
+    bool ingested = ingest_families(s, batches, n, err) == KL_OK;
     for (size_t i = 0; i < n; i++) {
         b = kl_batch__bulk(batches[i]);
         if (b != NULL) {
-            KL_TRY(end_bulk(s, b, taken, err));
+            KL_TRY(end_bulk(s, b, ingested, err));
         }
     }
     return KL_OK;
@@ -459,7 +459,7 @@ enum kl_rc kl_store__take_bulks(struct kl_store *s, struct kl_batch *const *batc
 
 enum kl_rc kl_store__pieces_open(
     struct kl_store *s, struct kl_slice number, struct kl_store__pieces *ret, struct kl_err *err) {
-    kl_autofree char *path = kl_xprintf("%s/" FOLDER "/%.*s.ops", s->path, KL_FMT(number));
+    kl_autofree char *path = kl_xprintf("%s/" BULK_DIR "/%.*s.ops", s->path, KL_FMT(number));
     *ret = (struct kl_store__pieces){.file = fopen(path, "re")};
     if (ret->file) {
         return KL_OK;
@@ -503,7 +503,7 @@ void kl_store__pieces_close(struct kl_store__pieces *p) {
 
 /* Replays every large commit whose record still exists, and deletes the record. Returns KL_E_CORRUPT if an operations
  * file is missing. */
-static enum kl_rc finish_all(struct kl_store *s, struct kl_err *err) {
+static enum kl_rc replay_unfinished(struct kl_store *s, struct kl_err *err) {
     static const struct kl_slice prefix = {KL_STORE__BULK, sizeof(KL_STORE__BULK) - 1};
     rocksdb_iterator_t *it = rocksdb_create_iterator_cf(s->db, s->read_latest, s->cf_default);
     enum kl_rc rc = KL_OK;
@@ -513,7 +513,7 @@ static enum kl_rc finish_all(struct kl_store *s, struct kl_err *err) {
         if (!kl_slice_starts_with(name, prefix)) {
             break;
         }
-        rc = write_ops(s, kl_slice_from(name, prefix.len), err);
+        rc = replay_ops(s, kl_slice_from(name, prefix.len), err);
         rc = rc == KL_OK ? remove_record(s, name, err) : rc;
         rc = rc == KL_E_NOT_FOUND ? KL_E_CORRUPT : rc;
     }
@@ -523,7 +523,7 @@ static enum kl_rc finish_all(struct kl_store *s, struct kl_err *err) {
 
 /* Retains the operations files in the directory, which log readers may need. Deletes the table files, which either were
  * ingested already or never will be. */
-static void sort_out(struct kl_store *s, DIR *dir) {
+static void clean_directory(struct kl_store *s, DIR *dir) {
     const struct dirent *en;
     while ((en = readdir(dir))) {
         char *end;
@@ -532,26 +532,26 @@ static void sort_out(struct kl_store *s, DIR *dir) {
             continue;
         }
         if (strcmp(end, ".ops") == 0) {
-            keep_file(s, number, kl_store_moment(s));
-            s->bulks = KL_MAX(s->bulks, number);
+            retain_file(s, number, kl_store_last_position(s));
+            s->last_bulk = KL_MAX(s->last_bulk, number);
         } else {
             unlinkat(dirfd(dir), en->d_name, 0);
         }
     }
 }
 
-enum kl_rc kl_store__finish_bulks(struct kl_store *s, struct kl_err *err) {
-    kl_autofree char *folder = kl_xprintf("%s/" FOLDER, s->path);
-    KL_TRY(kl_dir_make(folder, 0700, err));
-    KL_TRY(finish_all(s, err));
+enum kl_rc kl_store__recover_bulks(struct kl_store *s, struct kl_err *err) {
+    kl_autofree char *dir_path = kl_xprintf("%s/" BULK_DIR, s->path);
+    KL_TRY(kl_dir_create(dir_path, 0700, err));
+    KL_TRY(replay_unfinished(s, err));
     /* start above any number that the log may still reference, even if its file was deleted */
-    s->bulks = kl_store_moment(s);
-    DIR *dir = opendir(folder);
+    s->last_bulk = kl_store_last_position(s);
+    DIR *dir = opendir(dir_path);
     if (!dir) {
         return fail_file("list", err);
     }
-    sort_out(s, dir);
+    clean_directory(s, dir);
     closedir(dir);
-    s->log_is_read = true; /* assume that there is a reader until kl_store_forget_log reports otherwise */
+    s->log_has_reader = true; /* assume that there is a reader until kl_store_trim_log reports otherwise */
     return KL_OK;
 }

@@ -31,7 +31,7 @@ static enum kl_rc read_record(const char *path, struct kl_slice key, struct kl_b
 enum kl_rc kl_store_checkpoint(
     struct kl_store *s, const char *path, struct kl_slice key, struct kl_buf *out, struct kl_err *err) {
     char *error = NULL;
-    KL_TRY(kl_store__refuse_if_failed(s, err));
+    KL_TRY(kl_store__check_not_failed(s, err));
     rocksdb_checkpoint_t *c = rocksdb_checkpoint_object_create(s->db, &error);
     if (c) {
         rocksdb_checkpoint_create(c, path, 0, &error);

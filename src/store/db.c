@@ -44,7 +44,7 @@ static rocksdb_pinnableslice_t *get_latest(struct kl_store *s, enum kl_cf cf, st
 
 enum kl_rc kl_store_get(struct kl_store *s, struct kl_snapshot *snap, enum kl_cf cf, struct kl_slice key,
     struct kl_pinned *ret, struct kl_err *err) {
-    kl_store__no_counters();
+    kl_store__disable_counters();
     char *error = NULL;
     rocksdb_pinnableslice_t *pin = snap ? rocksdb_get_pinned_cf(s->db, snap->read, s->cf[cf], key.ptr, key.len, &error)
                                         : get_latest(s, cf, key, &error);
@@ -80,7 +80,7 @@ void kl_pinned_release(struct kl_pinned *p) {
 
 bool kl_store_failed(struct kl_store *s) { return atomic_load_explicit(&s->failed, memory_order_acquire); }
 
-enum kl_rc kl_store__refuse_if_failed(struct kl_store *s, struct kl_err *err) {
+enum kl_rc kl_store__check_not_failed(struct kl_store *s, struct kl_err *err) {
     if (kl_store_failed(s)) {
         return kl_fail(err, KL_E_IO, "the database is read-only after a failed write, until the server is restarted");
     }
@@ -94,7 +94,7 @@ static uint64_t property(struct kl_store *s, rocksdb_column_family_handle_t *cf,
 
 /* Creates and deletes a temporary checkpoint, because a checkpoint flushes all column families before it links their
  * files. rocksdb_flush_cf() flushes only one column family, even if atomic flushes are enabled. */
-char *kl_store__write_out_moment(struct kl_store *s) {
+char *kl_store__flush_atomically(struct kl_store *s) {
     static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER; /* protects the temporary directory */
     kl_autofree char *copy = kl_xprintf("%s-moment", s->path);
     char *error = NULL;
@@ -110,10 +110,10 @@ char *kl_store__write_out_moment(struct kl_store *s) {
     return error;
 }
 
-static char *write_out(struct kl_store *s, enum kl_cf cf) {
+static char *flush_family(struct kl_store *s, enum kl_cf cf) {
     char *error = NULL;
     if (s->no_log) {
-        return kl_store__write_out_moment(s);
+        return kl_store__flush_atomically(s);
     }
     rocksdb_flushoptions_t *o = rocksdb_flushoptions_create();
     rocksdb_flush_cf(s->db, o, s->cf[cf], &error);
@@ -121,9 +121,9 @@ static char *write_out(struct kl_store *s, enum kl_cf cf) {
     return error;
 }
 
-enum kl_rc kl_store_write_out(struct kl_store *s, enum kl_cf cf, struct kl_err *err) {
-    KL_TRY(kl_store__refuse_if_failed(s, err));
-    char *error = write_out(s, cf);
+enum kl_rc kl_store_flush(struct kl_store *s, enum kl_cf cf, struct kl_err *err) {
+    KL_TRY(kl_store__check_not_failed(s, err));
+    char *error = flush_family(s, cf);
     return error ? kl_store__error(error, "cannot flush the store", err) : KL_OK;
 }
 
@@ -135,7 +135,7 @@ uint64_t kl_store_range_bytes(struct kl_store *s, enum kl_cf cf, struct kl_slice
     return error ? 0 : bytes;
 }
 
-static bool has_old_levels(struct kl_store *s, enum kl_cf cf) {
+static bool has_files_below_level0(struct kl_store *s, enum kl_cf cf) {
     bool found = false;
     for (int level = 1; !found && level < LEVELS; level++) {
         char name[] = "rocksdb.num-files-at-level0", *files;
@@ -150,14 +150,14 @@ static bool has_old_levels(struct kl_store *s, enum kl_cf cf) {
 /* Deletions free no space until they are flushed and then compacted with the data that they delete. RocksDB ignores a
  * suggested compaction if all files are in level 0, so that case needs a blocking compaction. */
 enum kl_rc kl_store_reclaim(struct kl_store *s, enum kl_cf cf, uint64_t more, struct kl_err *err) {
-    uint64_t gone = atomic_fetch_add(&s->gone[cf], more) + more;
-    if (gone < RECLAIM_MIN_BYTES || gone < property(s, s->cf[cf], "rocksdb.live-sst-files-size") / 4) {
+    uint64_t deleted = atomic_fetch_add(&s->deleted_bytes[cf], more) + more;
+    if (deleted < RECLAIM_MIN_BYTES || deleted < property(s, s->cf[cf], "rocksdb.live-sst-files-size") / 4) {
         return KL_OK;
     }
-    KL_TRY(kl_store__refuse_if_failed(s, err));
-    atomic_store(&s->gone[cf], 0);
-    char *error = write_out(s, cf);
-    if (!error && !has_old_levels(s, cf)) {
+    KL_TRY(kl_store__check_not_failed(s, err));
+    atomic_store(&s->deleted_bytes[cf], 0);
+    char *error = flush_family(s, cf);
+    if (!error && !has_files_below_level0(s, cf)) {
         rocksdb_compact_range_cf(s->db, s->cf[cf], NULL, 0, NULL, 0);
     } else if (!error) {
         rocksdb_suggest_compact_range_cf(s->db, s->cf[cf], NULL, 0, NULL, 0, &error);
@@ -168,16 +168,17 @@ enum kl_rc kl_store_reclaim(struct kl_store *s, enum kl_cf cf, uint64_t more, st
 /* A full disk accepts no new rows, so nothing would trigger a compaction automatically. */
 void kl_store__reclaim_ranges(struct kl_store *s) {
     for (enum kl_cf cf = 0; cf < KL_CF_COUNT; cf++) {
-        if (s->ranges_gone[cf] >= RECLAIM_MIN_BYTES && kl_store_reclaim(s, cf, UINT64_MAX / 2, NULL) == KL_OK) {
-            s->ranges_gone[cf] = 0;
+        if (s->deleted_range_bytes[cf] >= RECLAIM_MIN_BYTES && kl_store_reclaim(s, cf, UINT64_MAX / 2, NULL) == KL_OK) {
+            s->deleted_range_bytes[cf] = 0;
         }
     }
 }
 
-uint64_t kl_store_moment(struct kl_store *s) { return rocksdb_get_latest_sequence_number(s->db); }
+uint64_t kl_store_last_position(struct kl_store *s) { return rocksdb_get_latest_sequence_number(s->db); }
 
-uint64_t kl_store_seen_from(struct kl_store *s) {
-    uint64_t now = kl_store_moment(s); /* read this first, so that a snapshot taken concurrently cannot be older */
+uint64_t kl_store_oldest_snapshot(struct kl_store *s) {
+    uint64_t now =
+        kl_store_last_position(s); /* read this first, so that a snapshot taken concurrently cannot be older */
     uint64_t oldest = property(s, s->cf_default, "rocksdb.oldest-snapshot-sequence");
     return oldest ? KL_MIN(oldest, now) : now;
 }
@@ -185,7 +186,7 @@ uint64_t kl_store_seen_from(struct kl_store *s) {
 /* ---- statistics ---- */
 
 /* Returns the total size of the files in a directory. RocksDB has no property that includes its log files. */
-static uint64_t folder_bytes(const char *path) {
+static uint64_t directory_bytes(const char *path) {
     DIR *dir = opendir(path);
     if (!dir) {
         return 0;
@@ -211,7 +212,7 @@ void kl_store_disk(const struct kl_store *s, uint64_t *ret_free_bytes, uint64_t 
 
 void kl_store_stats(struct kl_store *s, struct kl_store_stats *ret) {
     *ret = (struct kl_store_stats){
-        .disk_bytes = folder_bytes(s->path),
+        .disk_bytes = directory_bytes(s->path),
         .memtable_bytes = property(s, s->cf_default, "rocksdb.size-all-mem-tables"),
         .cache_bytes = rocksdb_cache_get_usage(s->cache),
     };

@@ -23,27 +23,27 @@ struct kl_store {
     char *path;
     size_t bulk_ops;         /* number of operations at which a batch counts as large */
     bool no_log;             /* the write-ahead log is disabled, so all column families must be flushed atomically */
-    uint64_t kept_bytes;     /* free disk space that commits must leave unused; see disk_space.c */
+    uint64_t headroom_bytes; /* free disk space that commits must leave unused; see disk_space.c */
     atomic_bool has_reserve; /* the reserve file exists, or the file system cannot allocate one */
     atomic_bool is_low;      /* free disk space was below twice headroom_bytes at the last check */
-    atomic_bool waits;       /* RocksDB rejected a write because it ran out of disk space for a table file */
+    atomic_bool is_stalled;  /* RocksDB rejected a write because it ran out of disk space for a table file */
     atomic_bool failed;      /* a write has failed and the store is read-only; set by any thread, never cleared */
-    _Atomic uint64_t gone[KL_CF_COUNT]; /* bytes that were deleted but may still occupy disk space */
+    _Atomic uint64_t deleted_bytes[KL_CF_COUNT]; /* bytes that were deleted but may still occupy disk space */
     /* bytes removed by range deletions that may still occupy disk space; counted only without a write-ahead log */
-    _Atomic uint64_t ranges_gone[KL_CF_COUNT];
-    _Atomic uint64_t bulks; /* the last number assigned to a large commit; see bulk.c */
-    /* false if the last call of kl_store_forget_log reported that the write-ahead log has no reader */
-    atomic_bool log_is_read;
-    pthread_mutex_t kept_lock;
+    _Atomic uint64_t deleted_range_bytes[KL_CF_COUNT];
+    _Atomic uint64_t last_bulk; /* the last number assigned to a large commit; see bulk.c */
+    /* false if the last call of kl_store_trim_log reported that the write-ahead log has no reader */
+    atomic_bool log_has_reader;
+    pthread_mutex_t retained_lock;
     /* operations files of large commits that readers of the write-ahead log still need, oldest first */
-    struct kl_store__kept {
+    struct kl_store__retained {
         uint64_t number, position;
-    } * kept; /* the array and its counters are protected by retained_lock */
-    size_t n_kept, cap_kept;
+    } * retained; /* the array and its counters are protected by retained_lock */
+    size_t n_retained, cap_retained;
     /* Ordinary commits hold this lock in shared mode. A large commit, which ingests files, holds it exclusively. */
     pthread_rwlock_t commits;
     /* odd while a large commit is in progress; reads of the latest state then use the snapshot `before` */
-    _Atomic uint64_t turn;
+    _Atomic uint64_t epoch;
     pthread_mutex_t before_lock;
     struct kl_snapshot *before; /* snapshot taken just before the large commit in progress; protected by before_lock */
 };
@@ -60,7 +60,7 @@ struct kl_snapshot {
 /* State of one read of the latest data. The read must be retried if kl_store__latest_end reports that a large commit
  * overlapped it, because such a commit is not applied atomically. */
 struct kl_store__latest {
-    uint64_t turn;
+    uint64_t epoch;
     struct kl_snapshot *snap; /* snapshot that the read must use, or NULL to read without a snapshot */
 };
 /* Begins a read of the latest state. The result holds a snapshot reference if a large commit is in progress. */
@@ -68,14 +68,15 @@ struct kl_store__latest kl_store__latest_begin(struct kl_store *s);
 /* Ends the read and releases its snapshot. Returns false if the read may have seen part of a large commit and must be
  * retried. */
 bool kl_store__latest_end(struct kl_store *s, struct kl_store__latest *l);
-/* Hides all further writes from readers until kl_store__show. The caller must hold the commits lock exclusively. */
-void kl_store__hide(struct kl_store *s);
-/* Makes the writes since kl_store__hide visible, all at once. */
-void kl_store__show(struct kl_store *s);
+/* Hides all further writes from readers until kl_store__publish_writes. The caller must hold the commits lock
+ * exclusively. */
+void kl_store__hide_writes(struct kl_store *s);
+/* Makes the writes since kl_store__hide_writes visible, all at once. */
+void kl_store__publish_writes(struct kl_store *s);
 
 /* Disables RocksDB's per-thread performance counters, which are unused and slow a scan down by 6%. Called by every
  * function that can be a thread's first use of the store. */
-static inline void kl_store__no_counters(void) {
+static inline void kl_store__disable_counters(void) {
     static __thread bool done;
     if (!done) {
         rocksdb_set_perf_level(rocksdb_disable);
@@ -85,9 +86,9 @@ static inline void kl_store__no_counters(void) {
 
 #define KL_STORE__MANIFEST_BYTES ((size_t)1 << 20) /* size at which RocksDB starts a new MANIFEST (its list of files) */
 /* Flushes all column families atomically. Returns RocksDB's error string, which the caller frees, or NULL. */
-char *kl_store__write_out_moment(struct kl_store *s);
+char *kl_store__flush_atomically(struct kl_store *s);
 /* Returns KL_E_IO if an earlier write has failed. Called before anything is written. */
-enum kl_rc kl_store__refuse_if_failed(struct kl_store *s, struct kl_err *err);
+enum kl_rc kl_store__check_not_failed(struct kl_store *s, struct kl_err *err);
 
 /* Compacts the column families that have large range deletions, regardless of the cost, to free disk space. */
 void kl_store__reclaim_ranges(struct kl_store *s);
@@ -98,7 +99,7 @@ void kl_store__reclaim_ranges(struct kl_store *s);
 enum kl_rc kl_store__use_reserve(const struct kl_store *s, struct kl_err *err);
 /* Creates the reserve file for the database at `path` if the disk has enough space. `headroom` is
  * kl_store.headroom_bytes. Returns true if the reserve exists or the file system cannot allocate one. */
-bool kl_store__keep_reserve(const char *path, uint64_t headroom);
+bool kl_store__create_reserve(const char *path, uint64_t headroom);
 
 /* Converts a RocksDB error string to a result code, sets err to "<doing>: <error>", and frees the string.
  * KL_E_DISK_FULL means that nothing was written and that RocksDB will recover by itself. */
@@ -108,7 +109,7 @@ enum kl_rc kl_store__error(char *rocks_error, const char *doing, struct kl_err *
 enum kl_rc kl_store__end_write(struct kl_store *s, char *error, const char *doing, struct kl_err *err);
 /* Writes a batch that is serialized in RocksDB's format. Errors are handled by kl_store__end_write. */
 enum kl_rc kl_store__write(
-    struct kl_store *s, struct kl_slice rep, const rocksdb_writeoptions_t *how, struct kl_err *err);
+    struct kl_store *s, struct kl_slice rep, const rocksdb_writeoptions_t *options, struct kl_err *err);
 
 /* ---- options.c ---- */
 #define KL_STORE__WRITE_BUFFER_BYTES ((size_t)64 << 20) /* default total size of the write buffers */
@@ -124,8 +125,8 @@ rocksdb_options_t *kl_store__db_options(const struct kl_store_options *options, 
 
 /* ---- bulk.c ---- */
 /* Keys in the "default" column family. They mark the commits that belong to a large commit. */
-#define KL_STORE__BULK "bulk "  /* followed by a number: the record of a large commit, which is deleted on completion */
-#define KL_STORE__AGAIN "again" /* first key of a batch that replays operations of a large commit */
+#define KL_STORE__BULK "bulk " /* followed by a number: the record of a large commit, which is deleted on completion */
+#define KL_STORE__REPLAY "again" /* first key of a batch that replays operations of a large commit */
 /* A reader for the operations file of a large commit, which consists of pieces that each hold one batch. */
 struct kl_store__pieces {
     FILE *file; /* the operations file, or NULL if it is not open */
@@ -142,16 +143,16 @@ enum kl_rc kl_store__pieces_next(struct kl_store__pieces *p, struct kl_slice *re
 void kl_store__pieces_close(struct kl_store__pieces *p); /* Closes the file, if it is open. */
 /* Deletes the retained operations files of commits before the position `before`, and then the oldest ones until the
  * rest total at most `most` bytes. */
-void kl_store__forget_bulks(struct kl_store *s, uint64_t before, uint64_t most);
+void kl_store__trim_bulks(struct kl_store *s, uint64_t before, uint64_t most);
 /* Marks whether the records of the batches' large commits may be on disk. Call it with true before committing, because
  * recovery may find a record even if the commit fails. Call it with false if the commit is known to have written
  * nothing. */
 void kl_store__record_bulks(struct kl_batch *const *batches, size_t n, bool recorded);
 /* Completes the large commits of the batches by ingesting their table files and deleting their records. Call it after
  * the batches are committed and before they become visible. */
-enum kl_rc kl_store__take_bulks(struct kl_store *s, struct kl_batch *const *batches, size_t n, struct kl_err *err);
+enum kl_rc kl_store__ingest_bulks(struct kl_store *s, struct kl_batch *const *batches, size_t n, struct kl_err *err);
 /* Completes the large commits that a crash interrupted, and deletes leftover table files. Called at startup. */
-enum kl_rc kl_store__finish_bulks(struct kl_store *s, struct kl_err *err);
+enum kl_rc kl_store__recover_bulks(struct kl_store *s, struct kl_err *err);
 
 /* Creates an iterator for kl_iter_new and kl_batch_iter. `overlay` is a batch to merge with the store, or NULL. */
 struct kl_iter *kl_iter__new(struct kl_store *s, const struct kl_iter_options *options, struct kl_batch *overlay);
@@ -182,10 +183,10 @@ struct kl_slice kl_batch__rep(struct kl_batch *b);
 bool kl_batch__has_range(const struct kl_batch *b);
 /* Appends a copy of an operation of `from`, replacing provisional _seq values with final ones from `seqs`. The
  * operation must not be a range deletion. Returns the copy. */
-const struct kl_batch__op *kl_batch__take_op(struct kl_batch *to, const struct kl_batch *from,
+const struct kl_batch__op *kl_batch__append_op(struct kl_batch *to, const struct kl_batch *from,
     const struct kl_batch__op *op, const struct kl_snowflake_block *seqs);
 /* Attaches a large commit to the batch and adds its record under the key `name`. The batch borrows `bulk`. */
-void kl_batch__carry(struct kl_batch *b, struct kl_bulk *bulk, struct kl_slice name);
+void kl_batch__attach_bulk(struct kl_batch *b, struct kl_bulk *bulk, struct kl_slice name);
 struct kl_bulk *kl_batch__bulk(const struct kl_batch *b); /* Returns the large commit attached to the batch, or NULL. */
 
 /* ---- overlay.c ---- */

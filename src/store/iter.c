@@ -61,7 +61,7 @@ struct kl_iter *kl_iter__new(struct kl_store *s, const struct kl_iter_options *o
     it->upper = it->failed ? it->lower : it->prefix;
     bool has_upper = it->failed || kl_key_next_prefix(&it->upper);
 
-    kl_store__no_counters();
+    kl_store__disable_counters();
     it->read = rocksdb_readoptions_create();
     rocksdb_readoptions_set_total_order_seek(it->read, 1);
     /* Let a background job, instead of the thread that frees the iterator, delete the files that only this iterator was

@@ -20,8 +20,8 @@ static struct kl_snapshot *take_snapshot(struct kl_store *s) {
 }
 
 struct kl_store__latest kl_store__latest_begin(struct kl_store *s) {
-    struct kl_store__latest l = {.turn = atomic_load(&s->turn)};
-    if (l.turn % 2 == 1) {
+    struct kl_store__latest l = {.epoch = atomic_load(&s->epoch)};
+    if (l.epoch % 2 == 1) {
         pthread_mutex_lock(&s->before_lock);
         l.snap = s->before; /* NULL if the large commit has finished in the meantime */
         if (l.snap != NULL) {
@@ -33,10 +33,10 @@ struct kl_store__latest kl_store__latest_begin(struct kl_store *s) {
 }
 
 bool kl_store__latest_end(struct kl_store *s, struct kl_store__latest *l) {
-    bool whole = l->snap != NULL || atomic_load(&s->turn) == l->turn;
+    bool consistent = l->snap != NULL || atomic_load(&s->epoch) == l->epoch;
     kl_snapshot_release(s, l->snap);
     l->snap = NULL;
-    return whole;
+    return consistent;
 }
 
 struct kl_snapshot *kl_snapshot_take(struct kl_store *s) {
@@ -64,16 +64,16 @@ void kl_snapshot_release(struct kl_store *s, struct kl_snapshot *snap) {
 
 /* ---- visibility of a large commit ---- */
 
-void kl_store__hide(struct kl_store *s) {
+void kl_store__hide_writes(struct kl_store *s) {
     struct kl_snapshot *before = take_snapshot(s);
     pthread_mutex_lock(&s->before_lock);
     s->before = before;
     pthread_mutex_unlock(&s->before_lock);
-    atomic_fetch_add(&s->turn, 1);
+    atomic_fetch_add(&s->epoch, 1);
 }
 
-void kl_store__show(struct kl_store *s) {
-    atomic_fetch_add(&s->turn, 1);
+void kl_store__publish_writes(struct kl_store *s) {
+    atomic_fetch_add(&s->epoch, 1);
     pthread_mutex_lock(&s->before_lock);
     struct kl_snapshot *before = s->before;
     s->before = NULL;

@@ -10,7 +10,7 @@
  * for flushes: with 5, p99 latency doubles while SELECTs use the remaining CPU. */
 #define BACKGROUND_LOWERED 2
 
-static rocksdb_cache_t *make_cache(size_t bytes) {
+static rocksdb_cache_t *create_cache(size_t bytes) {
     rocksdb_lru_cache_options_t *o = rocksdb_lru_cache_options_create();
     rocksdb_lru_cache_options_set_capacity(o, bytes);
     rocksdb_lru_cache_options_set_num_shard_bits(o, 4);
@@ -23,7 +23,7 @@ static rocksdb_cache_t *make_cache(size_t bytes) {
 static enum kl_rc open_families(struct kl_store *s, const struct kl_store_options *options, struct kl_err *err) {
     size_t write_buffer = options->write_buffer_bytes ? options->write_buffer_bytes : KL_STORE__WRITE_BUFFER_BYTES;
     write_buffer = KL_MAX(write_buffer, KL_STORE__WRITE_BUFFER_MIN);
-    s->kept_bytes = write_buffer;
+    s->headroom_bytes = write_buffer;
     KL_TRY(kl_store__use_reserve(s, err));
     rocksdb_options_t *db = kl_store__db_options(options, write_buffer);
     rocksdb_options_t *per_family[KL_CF_COUNT + 1];
@@ -62,7 +62,7 @@ static enum kl_rc open_families(struct kl_store *s, const struct kl_store_option
     return KL_OK;
 }
 
-struct opening {
+struct open_task {
     struct kl_store *s;
     const struct kl_store_options *options;
     struct kl_err *err;
@@ -70,15 +70,15 @@ struct opening {
 };
 
 static void *open_main(void *arg) {
-    struct opening *o = arg;
-    kl_thread_lower(BACKGROUND_LOWERED);
+    struct open_task *o = arg;
+    kl_thread_lower_priority(BACKGROUND_LOWERED);
     o->rc = open_families(o->s, o->options, o->err);
     return NULL;
 }
 
 /* Opens the database on a temporary thread with lowered priority, which the background threads that RocksDB starts
  * inherit. The calling thread cannot be used because a lowered priority cannot be raised again. */
-static enum kl_rc open_lowered(struct opening *o) {
+static enum kl_rc open_lowered(struct open_task *o) {
     pthread_t thread;
     if (pthread_create(&thread, NULL, open_main, o) != 0) {
         return kl_fail(o->err, KL_E_NOMEM, "cannot open the store: cannot start a thread");
@@ -88,7 +88,7 @@ static enum kl_rc open_lowered(struct opening *o) {
 }
 
 /* Initializes the commit lock with writer preference, so that a stream of small commits cannot starve a large one. */
-static void init_commits(pthread_rwlock_t *lock) {
+static void init_commit_lock(pthread_rwlock_t *lock) {
     pthread_rwlockattr_t attr;
     pthread_rwlockattr_init(&attr);
     pthread_rwlockattr_setkind_np(&attr, PTHREAD_RWLOCK_PREFER_WRITER_NONRECURSIVE_NP);
@@ -97,7 +97,7 @@ static void init_commits(pthread_rwlock_t *lock) {
 }
 
 enum kl_rc kl_store_open(const struct kl_store_options *options, struct kl_store **ret, struct kl_err *err) {
-    KL_TRY(kl_dir_make(options->path, 0700, err));
+    KL_TRY(kl_dir_create(options->path, 0700, err));
     struct kl_store *s = kl_xcalloc(1, sizeof(*s));
     s->path = kl_xstrdup(options->path);
     if (options->no_log) {
@@ -106,11 +106,11 @@ enum kl_rc kl_store_open(const struct kl_store_options *options, struct kl_store
         s->bulk_ops = options->bulk_ops > 0 ? options->bulk_ops : DEFAULT_BULK_OPS;
     }
     pthread_mutex_init(&s->before_lock, NULL);
-    pthread_mutex_init(&s->kept_lock, NULL);
-    init_commits(&s->commits);
+    pthread_mutex_init(&s->retained_lock, NULL);
+    init_commit_lock(&s->commits);
     s->no_log = options->no_log;
-    s->cache = make_cache(options->block_cache_bytes ? options->block_cache_bytes : DEFAULT_CACHE_BYTES);
-    struct opening o = {.s = s, .options = options, .err = err};
+    s->cache = create_cache(options->block_cache_bytes ? options->block_cache_bytes : DEFAULT_CACHE_BYTES);
+    struct open_task o = {.s = s, .options = options, .err = err};
     enum kl_rc rc = open_lowered(&o);
     if (rc != KL_OK) {
         kl_store_close(s);
@@ -129,7 +129,7 @@ enum kl_rc kl_store_open(const struct kl_store_options *options, struct kl_store
      * from the top. RocksDB shares one hint between keys and range deletions, although they are in different lists, so
      * batches with a range deletion use write_ranges, which has no hint. */
     rocksdb_writeoptions_set_memtable_insert_hint_per_batch(s->write_synced, 1);
-    rc = kl_store__finish_bulks(s, err);
+    rc = kl_store__recover_bulks(s, err);
     if (rc != KL_OK) {
         kl_store_close(s);
         return rc;
@@ -170,8 +170,8 @@ void kl_store_close(struct kl_store *s) {
     rocksdb_cache_destroy(s->cache);
     pthread_rwlock_destroy(&s->commits);
     pthread_mutex_destroy(&s->before_lock);
-    pthread_mutex_destroy(&s->kept_lock);
-    free(s->kept);
+    pthread_mutex_destroy(&s->retained_lock);
+    free(s->retained);
     free(s->path);
     free(s);
 }

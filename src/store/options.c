@@ -16,7 +16,7 @@
 #define DEFAULT_JOBS 2
 #define BLOOM_BITS_PER_KEY 10
 #define INFO_LOG_LEVEL_FATAL 4
-/* long retention time, so that log files remain until kl_store_forget_log deletes them */
+/* long retention time, so that log files remain until kl_store_trim_log deletes them */
 #define LOG_SECONDS ((uint64_t)30 * 86400)
 
 /* Settings that differ between column families. */

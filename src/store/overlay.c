@@ -29,7 +29,7 @@ static int by_key(const void *x, const void *y, void *ctx) {
 struct kl_overlay *kl_overlay__new(
     struct kl_batch *b, rocksdb_iterator_t *base, enum kl_cf cf, struct kl_slice prefix) {
     struct kl_overlay *o = kl_xcalloc(1, sizeof(*o));
-    size_t n, kept = 0;
+    size_t n, n_unique = 0;
     const struct kl_batch__op *ops = kl_batch__ops(b, &n);
     o->batch = b;
     o->base = base;
@@ -41,11 +41,11 @@ struct kl_overlay *kl_overlay__new(
     }
     qsort_r(o->ops, o->n, sizeof(const struct kl_batch__op *), by_key, b);
     for (size_t i = 0; i < o->n; i++) {
-        if (kept == 0 || !kl_slice_eq(kl_batch__key(b, o->ops[i]), kl_batch__key(b, o->ops[kept - 1]))) {
-            o->ops[kept++] = o->ops[i];
+        if (n_unique == 0 || !kl_slice_eq(kl_batch__key(b, o->ops[i]), kl_batch__key(b, o->ops[n_unique - 1]))) {
+            o->ops[n_unique++] = o->ops[i];
         }
     }
-    o->n = kept;
+    o->n = n_unique;
     return o;
 }
 
@@ -85,7 +85,7 @@ static bool base_failed(const struct kl_overlay *o) {
 }
 
 /* Chooses the current key from the two positioned inputs, skipping keys that the batch deletes. */
-static void settle(struct kl_overlay *o) {
+static void choose_current(struct kl_overlay *o) {
     for (;;) {
         bool base = rocksdb_iter_valid(o->base), batch = batch_valid(o);
         int c = base && batch ? kl_slice_cmp(base_key(o), kl_batch__key(o->batch, batch_op(o))) : 0;
@@ -114,7 +114,7 @@ static void advance(struct kl_overlay *o) {
     } else {
         step_base(o);
     }
-    settle(o);
+    choose_current(o);
 }
 
 /* Returns the index of the first batch operation whose key is >= key. */
@@ -135,7 +135,7 @@ void kl_overlay__seek(struct kl_overlay *o, struct kl_slice key) {
     o->backward = false;
     rocksdb_iter_seek(o->base, key.ptr, key.len);
     o->at = lower_bound(o, key);
-    settle(o);
+    choose_current(o);
 }
 
 static void seek_for_prev(struct kl_overlay *o, struct kl_slice key) {
@@ -145,14 +145,14 @@ static void seek_for_prev(struct kl_overlay *o, struct kl_slice key) {
     if (o->at < o->n && kl_slice_eq(kl_batch__key(o->batch, o->ops[o->at]), key)) {
         o->at++;
     }
-    settle(o);
+    choose_current(o);
 }
 
 void kl_overlay__seek_last(struct kl_overlay *o) {
     o->backward = true;
     rocksdb_iter_seek_to_last(o->base);
     o->at = o->n;
-    settle(o);
+    choose_current(o);
 }
 
 bool kl_overlay__valid(const struct kl_overlay *o) { return o->valid; }
@@ -170,7 +170,7 @@ struct kl_slice kl_overlay__value(const struct kl_overlay *o) {
     return s;
 }
 
-static void turn(struct kl_overlay *o, bool backward) {
+static void change_direction(struct kl_overlay *o, bool backward) {
     struct kl_slice here = kl_overlay__key(o);
     struct kl_key key = {.len = (uint16_t)here.len};
     KL_ASSERT(here.len <= sizeof(key.data));
@@ -184,14 +184,14 @@ static void turn(struct kl_overlay *o, bool backward) {
 
 void kl_overlay__next(struct kl_overlay *o) {
     if (o->backward) {
-        turn(o, false);
+        change_direction(o, false);
     }
     advance(o);
 }
 
 void kl_overlay__prev(struct kl_overlay *o) {
     if (!o->backward) {
-        turn(o, true);
+        change_direction(o, true);
     }
     advance(o);
 }

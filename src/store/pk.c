@@ -94,34 +94,34 @@ static void put_value(struct kl_buf *out, const struct kl_val *v) {
 }
 
 /* The differences between primary keys and index entries: error wording, size limit and NULL handling. */
-struct purpose {
-    const char *what, *refused;
+struct key_kind {
+    const char *name, *type_error;
     size_t max;
     bool nulls; /* values may be NULL, and each starts with a tag byte */
 };
-static const struct purpose primary_key = {"primary key", "cannot be part of a primary key", KL_PK_MAX, false};
-static const struct purpose index_entry = {"index entry", "cannot be indexed", KL_PK_MAX - sizeof(int64_t), true};
+static const struct key_kind primary_key = {"primary key", "cannot be part of a primary key", KL_PK_MAX, false};
+static const struct key_kind index_entry = {"index entry", "cannot be indexed", KL_PK_MAX - sizeof(int64_t), true};
 
 enum { TAG_VALUE = 1, TAG_NULL = 2 };
 
-static enum kl_rc too_long(const struct purpose *p, struct kl_err *err) {
-    return kl_fail(err, KL_E_TOO_LARGE, "%s is too long: the limit is %zu bytes", p->what, p->max);
+static enum kl_rc too_long(const struct key_kind *p, struct kl_err *err) {
+    return kl_fail(err, KL_E_TOO_LARGE, "%s is too long: the limit is %zu bytes", p->name, p->max);
 }
 
-static enum kl_rc check_type(const struct purpose *p, const struct kl_val *v, struct kl_err *err) {
+static enum kl_rc check_type(const struct key_kind *p, const struct kl_val *v, struct kl_err *err) {
     if (kl_type_ops(v->type)->is_key) {
         return KL_OK;
     }
     struct kl_buf name = {0};
     kl_type_sql_name((struct kl_type){.id = v->type}, &name);
-    enum kl_rc rc = kl_fail(err, KL_E_TYPE, "type %.*s %s", KL_FMT(kl_buf_view(&name)), p->refused);
+    enum kl_rc rc = kl_fail(err, KL_E_TYPE, "type %.*s %s", KL_FMT(kl_buf_view(&name)), p->type_error);
     kl_buf_deinit(&name);
     return rc;
 }
 
 /* Appends one key column, with a tag byte if NULLs are allowed. Fails if the value's type or length is not allowed. */
 static enum kl_rc encode_value(
-    const struct purpose *p, const struct kl_val *v, struct kl_buf *out, struct kl_err *err) {
+    const struct key_kind *p, const struct kl_val *v, struct kl_buf *out, struct kl_err *err) {
     if (p->nulls) {
         kl_buf_u8(out, v->null ? TAG_NULL : TAG_VALUE);
     }
@@ -139,13 +139,13 @@ static enum kl_rc encode_value(
 
 /* Appends the encoding of n key columns and enforces the size limit. On an error, `out` keeps its original length. */
 static enum kl_rc encode_values(
-    const struct purpose *p, const struct kl_val *vals, size_t n, struct kl_buf *out, struct kl_err *err) {
+    const struct key_kind *p, const struct kl_val *vals, size_t n, struct kl_buf *out, struct kl_err *err) {
     size_t start = out->len;
     enum kl_rc rc = KL_OK;
     for (size_t i = 0; i < n && rc == KL_OK; i++) {
         rc = encode_value(p, &vals[i], out, err);
         if (rc == KL_OK && out->failed) {
-            rc = kl_fail(err, KL_E_NOMEM, "out of memory for a %s", p->what);
+            rc = kl_fail(err, KL_E_NOMEM, "out of memory for a %s", p->name);
         }
         if (rc == KL_OK && out->len - start > p->max) {
             rc = too_long(p, err);

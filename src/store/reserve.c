@@ -13,10 +13,10 @@
 #include <sys/statvfs.h>
 #include <unistd.h>
 
-#define MORE ((uint64_t)8 << 20) /* amount by which the reserve exceeds the headroom of disk_space.c */
-#define FOR_START (MORE / 4)     /* space needed to start a store without a write-ahead log */
-#define LEAST (MORE / 32)        /* free space below which startup fails if there is no reserve file */
-#define SMALLEST_PART 8          /* on a small disk, the headroom is limited to 1/SMALL_DISK_DIVISOR of its size */
+#define EXTRA_BYTES ((uint64_t)8 << 20)   /* amount by which the reserve exceeds the headroom of disk_space.c */
+#define STARTUP_BYTES (EXTRA_BYTES / 4)   /* space needed to start a store without a write-ahead log */
+#define MIN_FREE_BYTES (EXTRA_BYTES / 32) /* free space below which startup fails if there is no reserve file */
+#define SMALL_DISK_DIVISOR 8 /* on a small disk, the headroom is limited to 1/SMALL_DISK_DIVISOR of its size */
 
 struct disk {
     uint64_t free, reserve;
@@ -24,13 +24,13 @@ struct disk {
 
 /* Gets the free space and the target size of the reserve file. Returns false if the size of the file system is
  * unknown. */
-static bool look_at_disk(const char *path, uint64_t kept, struct disk *ret) {
+static bool measure_disk(const char *path, uint64_t headroom, struct disk *ret) {
     struct statvfs fs;
     if (statvfs(path, &fs) != 0 || fs.f_blocks == 0) {
         return false;
     }
     ret->free = (uint64_t)fs.f_bavail * fs.f_frsize;
-    ret->reserve = KL_MIN(kept, (uint64_t)fs.f_blocks * fs.f_frsize / SMALLEST_PART) + MORE;
+    ret->reserve = KL_MIN(headroom, (uint64_t)fs.f_blocks * fs.f_frsize / SMALL_DISK_DIVISOR) + EXTRA_BYTES;
     return true;
 }
 
@@ -42,12 +42,12 @@ static uint64_t size_of(const char *file) {
 enum kl_rc kl_store__use_reserve(const struct kl_store *s, struct kl_err *err) {
     kl_autofree char *file = kl_xprintf("%s.reserve", s->path);
     struct disk d;
-    if (!look_at_disk(s->path, s->kept_bytes, &d) || d.free >= (s->no_log ? FOR_START : d.reserve)) {
+    if (!measure_disk(s->path, s->headroom_bytes, &d) || d.free >= (s->no_log ? STARTUP_BYTES : d.reserve)) {
         return KL_OK;
     }
-    uint64_t size = size_of(file), left = s->no_log ? size - KL_MIN(size, FOR_START) : 0;
+    uint64_t size = size_of(file), left = s->no_log ? size - KL_MIN(size, STARTUP_BYTES) : 0;
     (void)!(left > 0 ? truncate(file, (off_t)left) : unlink(file));
-    if (size > 0 || d.free >= LEAST) {
+    if (size > 0 || d.free >= MIN_FREE_BYTES) {
         return KL_OK;
     }
     kl_fail(err, KL_E_DISK_FULL, "the disk that holds \"%s\" is full, and its reserved space is used up", s->path);
@@ -55,17 +55,17 @@ enum kl_rc kl_store__use_reserve(const struct kl_store *s, struct kl_err *err) {
     return KL_E_DISK_FULL;
 }
 
-bool kl_store_spend_reserve(struct kl_store *s) {
+bool kl_store_release_reserve(struct kl_store *s) {
     kl_autofree char *file = kl_xprintf("%s.reserve", s->path);
-    bool spent = size_of(file) > 2 * FOR_START && truncate(file, 2 * FOR_START) == 0;
+    bool released = size_of(file) > 2 * STARTUP_BYTES && truncate(file, 2 * STARTUP_BYTES) == 0;
     s->has_reserve = false;
-    return spent;
+    return released;
 }
 
-bool kl_store__keep_reserve(const char *path, uint64_t kept) {
+bool kl_store__create_reserve(const char *path, uint64_t headroom) {
     kl_autofree char *file = kl_xprintf("%s.reserve", path);
     struct disk d;
-    if (!look_at_disk(path, kept, &d)) {
+    if (!measure_disk(path, headroom, &d)) {
         return false;
     }
     if (d.free < 4 * d.reserve) {

@@ -57,18 +57,18 @@ void kl_layout_init(struct kl_layout *l, uint32_t schema_version, const struct k
         .schema_version = schema_version,
         .n_cols = (uint16_t)n,
         .cols = cols,
-        .place = kl_xcalloc(n + 1, sizeof(*l->place)),
+        .slots = kl_xcalloc(n + 1, sizeof(*l->slots)),
     };
     for (size_t i = 0; i < n; i++) {
         uint8_t repr = kl_type_repr(cols[i].type.id);
         uint32_t width = fixed_width(cols[i].type);
-        l->place[i] = (struct kl_layout_place){is_variable(repr) ? l->n_var++ : l->fixed_size, repr};
+        l->slots[i] = (struct kl_layout_slot){is_variable(repr) ? l->n_var++ : l->fixed_size, repr};
         l->fixed_size += width;
     }
 }
 
 void kl_layout_deinit(struct kl_layout *l) {
-    free(l->place);
+    free(l->slots);
     *l = (struct kl_layout){0};
 }
 
@@ -83,7 +83,7 @@ static size_t put_varint(char *at, uint64_t v) {
     return n;
 }
 
-static size_t make_head(const struct kl_row_head *head, char at[KL_ROW_HEAD_MAX]) {
+static size_t encode_head(const struct kl_row_head *head, char at[KL_ROW_HEAD_MAX]) {
     KL_ASSERT(head->seq >= 0);
     KL_ASSERT(head->origin_seq >= 0 && head->origin_seq <= head->seq);
     KL_ASSERT(head->prev_seq >= 0 && head->prev_seq <= head->seq);
@@ -100,7 +100,7 @@ static size_t make_head(const struct kl_row_head *head, char at[KL_ROW_HEAD_MAX]
 
 void kl_row_put_head(const struct kl_row_head *head, struct kl_buf *out) {
     char bytes[KL_ROW_HEAD_MAX];
-    kl_buf_append(out, bytes, make_head(head, bytes));
+    kl_buf_append(out, bytes, encode_head(head, bytes));
 }
 
 static void store_le16(char *at, uint16_t v) {
@@ -183,17 +183,17 @@ static void put_body(char *at, const struct kl_layout *l, const struct kl_val *v
     uint32_t end = 0;
     /* Copy these pointers to locals, because the compiler must assume that a write to the row can change the layout. */
     const struct kl_layout_col *cols = l->cols;
-    const struct kl_layout_place *places = l->place;
+    const struct kl_layout_slot *slots = l->slots;
     for (unsigned i = 0, n = l->n_cols; i < n; i++) {
         const struct kl_val *v = &vals[i];
-        struct kl_layout_place place = places[i];
+        struct kl_layout_slot slot = slots[i];
         KL_ASSERT(v->null || v->type == cols[i].type.id);
         if (v->null) {
             nulls[i / 8] = (char)(nulls[i / 8] | 1 << i % 8);
         }
-        if (!is_variable(place.repr)) {
+        if (!is_variable(slot.repr)) {
             if (!v->null) {
-                put_fixed(fixed + place.at, place.repr, &cols[i].type, v);
+                put_fixed(fixed + slot.at, slot.repr, &cols[i].type, v);
             }
             continue;
         }
@@ -201,7 +201,7 @@ static void put_body(char *at, const struct kl_layout *l, const struct kl_val *v
             memcpy(var + end, v->s, v->len);
             end += v->len;
         }
-        store_le32(ends + 4 * place.at, end);
+        store_le32(ends + 4 * slot.at, end);
     }
 }
 
@@ -211,7 +211,7 @@ enum kl_rc kl_row_encode(const struct kl_layout *l, const struct kl_row_head *he
     size_t start = out->len;
     size_t body = (l->n_cols + 7u) / 8 + (size_t)l->fixed_size + 4u * l->n_var;
     for (unsigned i = 0; i < l->n_cols; i++) {
-        if (!vals[i].null && is_variable(l->place[i].repr)) {
+        if (!vals[i].null && is_variable(l->slots[i].repr)) {
             body += vals[i].len;
         }
     }
@@ -251,7 +251,7 @@ static uint64_t load_le64(const char *p) {
 }
 
 /* Decodes and validates any row header; this is the slow path of kl_row_split. */
-static enum kl_rc long_head(struct kl_slice row, int64_t seq, struct kl_row_head *ret, struct kl_slice *ret_body) {
+static enum kl_rc decode_head(struct kl_slice row, int64_t seq, struct kl_row_head *ret, struct kl_slice *ret_body) {
     struct kl_reader r;
     kl_reader_init(&r, row);
     uint8_t format = kl_read_u8(&r), flags = kl_read_u8(&r);
@@ -278,7 +278,7 @@ static enum kl_rc long_head(struct kl_slice row, int64_t seq, struct kl_row_head
 enum kl_rc kl_row_split(struct kl_slice row, int64_t seq, struct kl_row_head *ret, struct kl_slice *ret_body) {
     /* Fast path for most rows: never updated, and a schema version below 128. */
     if (row.len < 3 || row.ptr[0] != ROW_FORMAT || row.ptr[1] != 0 || row.ptr[2] < 0 || seq < 0) {
-        return long_head(row, seq, ret, ret_body);
+        return decode_head(row, seq, ret, ret_body);
     }
     *ret = (struct kl_row_head){.schema_version = (uint8_t)row.ptr[2], .seq = seq, .origin_seq = seq};
     *ret_body = kl_slice(row.ptr + 3, row.len - 3);
@@ -290,18 +290,18 @@ enum kl_rc kl_row_head(struct kl_slice row, int64_t seq, struct kl_row_head *ret
     return kl_row_split(row, seq, ret, &body);
 }
 
-struct kl_slice kl_row_taken(struct kl_slice row, int64_t seq, const struct kl_snowflake_block *seqs,
+struct kl_slice kl_row_resolve_seqs(struct kl_slice row, int64_t seq, const struct kl_snowflake_block *seqs,
     char head[KL_ROW_HEAD_MAX], struct kl_slice *ret_body) {
     struct kl_row_head h;
     enum kl_rc rc = kl_row_split(row, seq, &h, ret_body);
     KL_ASSERT(rc == KL_OK);
-    h.seq = kl_seq_taken(h.seq, seqs);
-    h.origin_seq = kl_seq_taken(h.origin_seq, seqs);
-    h.prev_seq = kl_seq_taken(h.prev_seq, seqs);
-    return kl_slice(head, make_head(&h, head));
+    h.seq = kl_seq_resolve(h.seq, seqs);
+    h.origin_seq = kl_seq_resolve(h.origin_seq, seqs);
+    h.prev_seq = kl_seq_resolve(h.prev_seq, seqs);
+    return kl_slice(head, encode_head(&h, head));
 }
 
-static bool ends_are_sound(const struct kl_row_view *v) {
+static bool offsets_are_valid(const struct kl_row_view *v) {
     uint32_t last = 0;
     for (unsigned i = 0; i < v->layout->n_var; i++) {
         uint32_t end = load_le32(v->var_ends + 4 * i);
@@ -327,7 +327,7 @@ enum kl_rc kl_row_open_body(
     ret->var_ends = ret->fixed + l->fixed_size;
     ret->var = ret->var_ends + ends;
     ret->var_len = (uint32_t)(body.ptr + body.len - ret->var);
-    return ends_are_sound(ret) ? KL_OK : KL_E_CORRUPT;
+    return offsets_are_valid(ret) ? KL_OK : KL_E_CORRUPT;
 }
 
 enum kl_rc kl_row_open(const struct kl_layout *l, struct kl_slice row, int64_t seq, struct kl_row_view *ret) {
@@ -340,9 +340,9 @@ enum kl_rc kl_row_open(const struct kl_layout *l, struct kl_slice row, int64_t s
     return KL_OK;
 }
 
-static void get_variable(const struct kl_row_view *v, unsigned place, struct kl_val *ret) {
-    uint32_t start = place > 0 ? load_le32(v->var_ends + 4 * (place - 1)) : 0;
-    ret->len = load_le32(v->var_ends + 4 * place) - start;
+static void get_variable(const struct kl_row_view *v, unsigned index, struct kl_val *ret) {
+    uint32_t start = index > 0 ? load_le32(v->var_ends + 4 * (index - 1)) : 0;
+    ret->len = load_le32(v->var_ends + 4 * index) - start;
     ret->s = v->var + start;
 }
 
@@ -363,17 +363,17 @@ static double load_double(const char *p) {
 void kl_row_get(const struct kl_row_view *v, unsigned index, struct kl_val *ret) {
     KL_ASSERT(index < v->layout->n_cols);
     struct kl_type t = v->layout->cols[index].type;
-    struct kl_layout_place place = v->layout->place[index];
-    const char *at = v->fixed + place.at; /* unused for a variable-length column */
+    struct kl_layout_slot slot = v->layout->slots[index];
+    const char *at = v->fixed + slot.at; /* unused for a variable-length column */
     *ret = (struct kl_val){.type = t.id};
     if (v->nulls[index / 8] >> index % 8 & 1) {
         ret->null = true;
         return;
     }
-    switch ((enum kl_repr)place.repr) {
+    switch ((enum kl_repr)slot.repr) {
     case KL_REPR_TEXT:
     case KL_REPR_BYTES:
-        get_variable(v, place.at, ret);
+        get_variable(v, slot.at, ret);
         return;
     case KL_REPR_BOOL:
         ret->b = *at != 0;
@@ -396,7 +396,7 @@ void kl_row_get(const struct kl_row_view *v, unsigned index, struct kl_val *ret)
     case KL_REPR_UUID:
     case KL_REPR_FLOATS:
         ret->s = at;
-        ret->len = place.repr == KL_REPR_UUID ? 16 : 4u * t.dim;
+        ret->len = slot.repr == KL_REPR_UUID ? 16 : 4u * t.dim;
         return;
     case KL_REPR_DECIMAL:
         ret->scale = t.scale;

@@ -19,9 +19,9 @@
 #include <time.h>
 
 #define POLL_MS 20
-#define AGAIN_MS 1000     /* interval between attempts to make RocksDB delete the old files */
-#define PATIENCE_MS 60000 /* maximum time to wait for readers of the deleted data */
-#define FORCE 2           /* RocksDB compaction option that also rewrites the bottommost level */
+#define RETRY_MS 1000    /* interval between attempts to make RocksDB delete the old files */
+#define TIMEOUT_MS 60000 /* maximum time to wait for readers of the deleted data */
+#define FORCE 2          /* RocksDB compaction option that also rewrites the bottommost level */
 
 /* Paths of the files that may contain deleted data. */
 struct files {
@@ -81,9 +81,9 @@ static void add_tables(
 }
 
 static void drop_file(struct files *f, const struct kl_store *s, const char *name) {
-    size_t folder = strlen(s->path) + 1;
+    size_t dir_len = strlen(s->path) + 1;
     for (size_t i = 0; i < f->n; i++) {
-        if (strcmp(f->paths[i] + folder, name + (name[0] == '/')) == 0) {
+        if (strcmp(f->paths[i] + dir_len, name + (name[0] == '/')) == 0) {
             free(f->paths[i]);
             f->paths[i--] = f->paths[--f->n];
         }
@@ -92,7 +92,7 @@ static void drop_file(struct files *f, const struct kl_store *s, const char *nam
 
 /* Removes from the list the live files that span the whole range. Called after the range was compacted, when such files
  * cannot contain any of its keys. */
-static void drop_tables_around(struct files *f, const struct kl_store *s, struct kl_slice from, struct kl_slice to) {
+static void drop_spanning_tables(struct files *f, const struct kl_store *s, struct kl_slice from, struct kl_slice to) {
     const rocksdb_livefiles_t *live = rocksdb_livefiles(s->db);
     for (int i = 0; i < rocksdb_livefiles_count(live); i++) {
         struct kl_slice first, last;
@@ -121,9 +121,9 @@ static enum kl_rc pause_ms(int64_t ms, const _Atomic bool *stop, struct kl_err *
 }
 
 static enum kl_rc wait_for_snapshots(struct kl_store *s, const _Atomic bool *stop, struct kl_err *err) {
-    uint64_t moment = kl_store_moment(s);
-    for (int64_t ms = 0; kl_store_seen_from(s) < moment; ms += POLL_MS) {
-        if (ms >= PATIENCE_MS) {
+    uint64_t position = kl_store_last_position(s);
+    for (int64_t ms = 0; kl_store_oldest_snapshot(s) < position; ms += POLL_MS) {
+        if (ms >= TIMEOUT_MS) {
             return kl_fail(err, KL_E_TIMEOUT, "timed out waiting for readers of the deleted data");
         }
         KL_TRY(pause_ms(POLL_MS, stop, err));
@@ -133,7 +133,7 @@ static enum kl_rc wait_for_snapshots(struct kl_store *s, const _Atomic bool *sto
 
 static enum kl_rc flush_all(struct kl_store *s, struct kl_err *err) {
     rocksdb_flushoptions_t *o = rocksdb_flushoptions_create();
-    char *error = s->no_log ? kl_store__write_out_moment(s) : NULL;
+    char *error = s->no_log ? kl_store__flush_atomically(s) : NULL;
     rocksdb_flushoptions_set_wait(o, 1);
     for (int i = 0; i <= KL_CF_COUNT && !error && !s->no_log; i++) {
         rocksdb_flush_cf(s->db, o, i < KL_CF_COUNT ? s->cf[i] : s->cf_default, &error);
@@ -158,10 +158,10 @@ static void compact(struct kl_store *s, rocksdb_column_family_handle_t *cf, stru
 }
 
 /* Writes the key that pushes the MANIFEST over its size limit, or deletes that key if `present` is false. */
-static enum kl_rc put_large_key(struct kl_store *s, bool there, struct kl_err *err) {
+static enum kl_rc put_large_key(struct kl_store *s, bool present, struct kl_err *err) {
     size_t len = KL_STORE__MANIFEST_BYTES / 2;
     char *error = NULL, *key = kl_xcalloc(1, len);
-    if (there) {
+    if (present) {
         rocksdb_put_cf(s->db, s->write_unsynced, s->cf_default, key, len, "", 0, &error);
     } else {
         rocksdb_delete_cf(s->db, s->write_unsynced, s->cf_default, key, len, &error);
@@ -183,7 +183,7 @@ static enum kl_rc renew_manifest(struct kl_store *s, struct kl_err *err) {
 }
 
 /* Makes RocksDB delete unused files now instead of at its next periodic cleanup. */
-static enum kl_rc let_go(struct kl_store *s, struct kl_err *err) {
+static enum kl_rc delete_unused_files(struct kl_store *s, struct kl_err *err) {
     char *error = NULL;
     rocksdb_disable_file_deletions(s->db, &error);
     if (!error) {
@@ -194,15 +194,15 @@ static enum kl_rc let_go(struct kl_store *s, struct kl_err *err) {
 
 static enum kl_rc wait_for_files(
     struct kl_store *s, const struct files *f, const _Atomic bool *stop, struct kl_err *err) {
-    KL_TRY(let_go(s, err));
+    KL_TRY(delete_unused_files(s, err));
     for (int64_t ms = POLL_MS; any_left(f); ms += POLL_MS) {
-        if (ms >= PATIENCE_MS) {
+        if (ms >= TIMEOUT_MS) {
             return kl_fail(err, KL_E_TIMEOUT, "timed out waiting for old files of the store to be released");
         }
         KL_TRY(pause_ms(POLL_MS, stop, err));
-        if (ms % AGAIN_MS == 0) {
+        if (ms % RETRY_MS == 0) {
             KL_TRY(renew_manifest(s, err));
-            KL_TRY(let_go(s, err));
+            KL_TRY(delete_unused_files(s, err));
         }
     }
     return KL_OK;
@@ -235,12 +235,12 @@ static enum kl_rc scrub(struct kl_store *s, struct kl_slice from, struct kl_slic
     if (count_failures(s) != failures) {
         return kl_fail(err, KL_E_IO, "cannot rewrite the files of the store that contain deleted data");
     }
-    drop_tables_around(old, s, from, to);
+    drop_spanning_tables(old, s, from, to);
     add_logs(old, s);
     KL_TRY(renew_manifest(s, err));
     KL_TRY(wait_for_files(s, old, stop, err));
     /* delete the old log files, which are now archived; log readers must start over */
-    kl_store_forget_log(s, UINT64_MAX);
+    kl_store_trim_log(s, UINT64_MAX);
     return KL_OK;
 }
 

@@ -12,9 +12,9 @@
  *   idx    scope | index id u32 | ...                         -> data of a text index (engine/index/text.c)
  *   seg    scope | table id u32 | last _seq i64               -> a segment of archived rows (cold/segment.c)
  *   dead   scope | table id u32 | _seq i64                    -> empty: this archived version was replaced or deleted
- *   dead   scope | KL_ANSWERS_ID u32 | name                   -> stored response of an idempotent request
- *                                                                (engine/request/once.c)
- *   dead   scope | KL_PAST_ID or KL_CHANGES_ID u32 | ...      -> row history (engine/history/history.h)
+ *   dead   scope | KL_IDEMPOTENCY_ID u32 | name                   -> stored response of an idempotent request
+ *                                                                (engine/request/idempotency.c)
+ *   dead   scope | KL_HISTORY_ID or KL_CHANGES_ID u32 | ...      -> row history (engine/history/history.h)
  *   dead   scope | KL_CHANGES_BY_USER_ID u32 | ...            -> index of the history by user (same file)
  *   dead   scope | KL_ERASED_ROWS_ID u32 | ...                -> rows whose history an erasure removes (same file)
  *   dead   scope | KL_CALLS_ID u32 | ...                      -> tool calls of agents (engine/agents/call_log.c)
@@ -130,10 +130,10 @@ struct kl_layout {
     uint16_t n_cols, n_var;
     uint32_t fixed_size;
     const struct kl_layout_col *cols; /* the columns in layout order; borrowed from the caller of kl_layout_init */
-    struct kl_layout_place {
+    struct kl_layout_slot {
         uint32_t at;  /* byte offset in the fixed part, or index among the variable-length columns */
         uint8_t repr; /* enum kl_repr of the column's type */
-    } * place;        /* one entry per column */
+    } * slots;        /* one entry per column */
 };
 #define KL_ROW_MAX_COLS 1024
 #define KL_ROW_MAX_BYTES (16u << 20)
@@ -182,19 +182,20 @@ enum kl_rc kl_row_to_tombstone(
     struct kl_slice row, const struct kl_row_head *old_head, int64_t seq, struct kl_buf *out);
 
 /* ---- provisional _seq values of a transaction ---- */
-/* Uncommitted rows have the provisional _seq KL_OWN_SEQ + i, which is greater than every final _seq and therefore newer
- * than every snapshot. The writer thread assigns final values when it copies the batch (kl_batch_take). */
-#define KL_OWN_SEQ (INT64_MAX / 16 * 15 + 1)
+/* Uncommitted rows have the provisional _seq KL_PROVISIONAL_SEQ + i, which is greater than every final _seq and
+ * therefore newer than every snapshot. The writer thread assigns final values when it copies the batch
+ * (kl_batch_append). */
+#define KL_PROVISIONAL_SEQ (INT64_MAX / 16 * 15 + 1)
 /* Returns the final value of a _seq: the provisional value i maps to id i of the block. Other values, including 0, are
  * returned unchanged. */
-static inline int64_t kl_seq_taken(int64_t seq, const struct kl_snowflake_block *seqs) {
-    return seq < KL_OWN_SEQ ? seq : kl_snowflake_at(seqs, (uint32_t)(seq - KL_OWN_SEQ));
+static inline int64_t kl_seq_resolve(int64_t seq, const struct kl_snowflake_block *seqs) {
+    return seq < KL_PROVISIONAL_SEQ ? seq : kl_snowflake_at(seqs, (uint32_t)(seq - KL_PROVISIONAL_SEQ));
 }
 /* Maximum size of an encoded row header. */
 #define KL_ROW_HEAD_MAX 32
-/* Applies kl_seq_taken to the _seq values in a row's header. The row must be well-formed. Writes the new header to
+/* Applies kl_seq_resolve to the _seq values in a row's header. The row must be well-formed. Writes the new header to
  * `head` and returns it, and sets *ret_body to the unchanged rest of the row. */
-struct kl_slice kl_row_taken(struct kl_slice row, int64_t seq, const struct kl_snowflake_block *seqs,
+struct kl_slice kl_row_resolve_seqs(struct kl_slice row, int64_t seq, const struct kl_snowflake_block *seqs,
     char head[KL_ROW_HEAD_MAX], struct kl_slice *ret_body);
 
 /* ---- snapshots and reads ---- */
@@ -275,12 +276,12 @@ struct kl_batch *kl_batch_copy(const struct kl_batch *b);
 void kl_batch_clear(struct kl_batch *b);
 /* Makes reads through the batch use this snapshot instead of the latest state. The snapshot must outlive those
  * reads. */
-void kl_batch_over(struct kl_batch *b, struct kl_snapshot *snap);
+void kl_batch_set_snapshot(struct kl_batch *b, struct kl_snapshot *snap);
 /* Adds an operation that sets a key. The key and the value are copied. */
 void kl_batch_put(struct kl_batch *b, enum kl_cf cf, struct kl_slice key, struct kl_slice value);
 /* Adds an operation that deletes a key. The key is copied. */
 void kl_batch_del(struct kl_batch *b, enum kl_cf cf, struct kl_slice key);
-/* Flags for where an operation contains a _seq, so that kl_batch_take can replace provisional values. */
+/* Flags for where an operation contains a _seq, so that kl_batch_append can replace provisional values. */
 enum kl_seq_at {
     KL_SEQ_IN_KEY = 1,   /* in the last eight bytes of the key, big-endian */
     KL_SEQ_IN_VALUE = 2, /* in the last eight bytes of the value, big-endian */
@@ -291,11 +292,11 @@ void kl_batch_put_seq(struct kl_batch *b, enum kl_cf cf, struct kl_slice key, st
 /* Works like kl_batch_del for a key that ends with a _seq. */
 void kl_batch_del_seq(struct kl_batch *b, enum kl_cf cf, struct kl_slice key);
 /* Appends the operations of `from` to `to`, replacing provisional _seq values with final ones from `seqs`. */
-void kl_batch_take(struct kl_batch *to, const struct kl_batch *from, const struct kl_snowflake_block *seqs);
+void kl_batch_append(struct kl_batch *to, const struct kl_batch *from, const struct kl_snowflake_block *seqs);
 /* Adds an operation that deletes the keys in [from, to). An empty `to` means the end of the column family. Keys that
  * the batch writes later are not affected. Reads through the batch do not see the deletion. */
 void kl_batch_del_range(struct kl_batch *b, enum kl_cf cf, struct kl_slice from, struct kl_slice to);
-/* Sets a save point, which kl_batch_rollback or kl_batch_forget removes. Save points can be nested. */
+/* Sets a save point, which kl_batch_rollback or kl_batch_release_save_point removes. Save points can be nested. */
 void kl_batch_save_point(struct kl_batch *b);
 /* Sorts the operations by key, which makes committing a large batch much faster, and discards all save points. Only the
  * last operation for each key is kept, except in the row column family, so that a row version that was replaced within
@@ -304,7 +305,8 @@ void kl_batch_sort(struct kl_batch *b);
 /* Rolls back to the newest save point and removes it. The cost is at most linear in the size of the batch, and zero if
  * nothing was written since the save point. */
 void kl_batch_rollback(struct kl_batch *b);
-void kl_batch_forget(struct kl_batch *b); /* Removes the newest save point and keeps the operations added since. */
+void kl_batch_release_save_point(
+    struct kl_batch *b); /* Removes the newest save point and keeps the operations added since. */
 size_t kl_batch_count(const struct kl_batch *b); /* Returns the number of operations in the batch. */
 struct kl_op;
 /* Sets *ret to operation i. Its key and value are valid until the batch changes. */
@@ -324,7 +326,7 @@ struct kl_iter *kl_batch_iter(struct kl_batch *b, const struct kl_iter_options *
 struct kl_bulk;
 /* Returns true if the batch is large enough for kl_bulk_new and has no range deletion. */
 bool kl_batch_is_large(const struct kl_batch *b);
-/* Prepares a large commit from a sorted, large batch, replacing provisional _seq values as kl_batch_take does. It is
+/* Prepares a large commit from a sorted, large batch, replacing provisional _seq values as kl_batch_append does. It is
  * slow, and can run on any thread. The caller frees *ret with kl_bulk_free. Returns KL_E_DISK_FULL if the files do not
  * fit on the disk. */
 enum kl_rc kl_bulk_new(
@@ -333,7 +335,7 @@ enum kl_rc kl_bulk_new(
 void kl_bulk_free(struct kl_bulk *b);
 /* Adds a prepared large commit to a batch. `from` can be committed only once, and must outlive that commit. Reads
  * through the batch do not see the operations in its files. */
-void kl_batch_take_bulk(struct kl_batch *to, struct kl_bulk *from);
+void kl_batch_append_bulk(struct kl_batch *to, struct kl_bulk *from);
 
 /* Applies all the batches in one atomic write. If `sync` is set, they are durable on return.
  *
@@ -346,10 +348,10 @@ enum kl_rc kl_store_commit(
 bool kl_store_failed(struct kl_store *s);
 /* Checks the disk space before a write that adds data. Returns KL_E_DISK_FULL if the remaining space is reserved for
  * deletions. */
-enum kl_rc kl_store_check_room(struct kl_store *s, struct kl_err *err);
-/* Works like kl_store_check_room for file uploads, which must leave more space free because they fill a disk
+enum kl_rc kl_store_check_space(struct kl_store *s, struct kl_err *err);
+/* Works like kl_store_check_space for file uploads, which must leave more space free because they fill a disk
  * quickly. */
-enum kl_rc kl_store_check_files(struct kl_store *s, struct kl_err *err);
+enum kl_rc kl_store_check_file_space(struct kl_store *s, struct kl_err *err);
 /* Returns true if the store has not failed and the disk has space for new data. */
 bool kl_store_is_writable(struct kl_store *s);
 /* Returns KL_E_DISK_FULL if the disk has no space for a commit of this size. This is the final check, and applies to
@@ -358,14 +360,14 @@ enum kl_rc kl_store_check_commit(struct kl_store *s, size_t bytes, struct kl_err
 bool kl_store_is_full(struct kl_store *s); /* Returns true if the disk is too full even for a deletion. */
 /* Releases the reserve file's space to a full disk, except for the space needed to restart without a write-ahead log.
  * Returns false if there was nothing left to release. */
-bool kl_store_spend_reserve(struct kl_store *s);
+bool kl_store_release_reserve(struct kl_store *s);
 /* Resumes writes if a full disk has space again, and creates the reserve file (reserve.c). One thread calls it about
  * once a second. If a store without a write-ahead log is low on space, it also reclaims the space of deleted ranges,
  * which can block like kl_store_reclaim. */
-void kl_store_try_again(struct kl_store *s);
+void kl_store_poll_disk(struct kl_store *s);
 /* Flushes the memtables of a column family, so that reads use sorted files. This is useful after many keys were
  * inserted out of order. */
-enum kl_rc kl_store_write_out(struct kl_store *s, enum kl_cf cf, struct kl_err *err);
+enum kl_rc kl_store_flush(struct kl_store *s, enum kl_cf cf, struct kl_err *err);
 /* Creates the directory `path` with a consistent copy of the store, taken at some point during the call. Appends the
  * value that the meta key `key` has in the copy to `out`. While a store stays open, *.sst files with the same name are
  * identical in all of its checkpoints. */
@@ -382,11 +384,11 @@ enum kl_rc kl_store_reclaim(struct kl_store *s, enum kl_cf cf, uint64_t more, st
  * files, so call it only from background jobs. Returns KL_E_TIMEOUT if a reader holds the data for more than a minute,
  * and KL_E_CANCELLED if *stop is set. `stop` may be NULL. */
 enum kl_rc kl_store_scrub(struct kl_store *s, struct kl_slice prefix, const _Atomic bool *stop, struct kl_err *err);
-/* Returns the position of the last committed operation. Once kl_store_seen_from() reaches this position, no snapshot
- * can see data that was deleted or replaced before the call. */
-uint64_t kl_store_moment(struct kl_store *s);
+/* Returns the position of the last committed operation. Once kl_store_oldest_snapshot() reaches this position, no
+ * snapshot can see data that was deleted or replaced before the call. */
+uint64_t kl_store_last_position(struct kl_store *s);
 /* Returns the position of the oldest snapshot, or the last committed position if there is no snapshot. */
-uint64_t kl_store_seen_from(struct kl_store *s);
+uint64_t kl_store_oldest_snapshot(struct kl_store *s);
 
 /* ---- reading commits from the write-ahead log (tail.c) ---- */
 /* Returns the position that the next committed operation will have. Operations are numbered consecutively in commit
@@ -421,7 +423,7 @@ enum kl_rc kl_tail_op(struct kl_tail *t, struct kl_op *ret, struct kl_err *err);
 /* Deletes the log files that contain only commits before the position `before`, which all readers must have reached.
  * UINT64_MAX means that there are no readers. It also deletes the oldest unread files if they total more than 4 GiB.
  * Log files are retained until it is called. It can be called from any thread. */
-void kl_store_forget_log(struct kl_store *s, uint64_t before);
+void kl_store_trim_log(struct kl_store *s, uint64_t before);
 
 struct kl_store_stats {
     uint64_t disk_bytes, memtable_bytes, cache_bytes, keys_estimate[KL_CF_COUNT];

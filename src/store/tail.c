@@ -1,7 +1,7 @@
 /* Reads commits from RocksDB's write-ahead log, and retains the log files until they have been read.
  *
  * Once the contents of a log file are flushed, RocksDB moves it to the archive/ directory of the database, where it
- * remains until kl_store_forget_log deletes it. The log iterator resumes at its position when more commits arrive.
+ * remains until kl_store_trim_log deletes it. The log iterator resumes at its position when more commits arrive.
  * After a switch to a new log file, RocksDB may require a new iterator, which reads its file from the beginning.
  *
  * The "default" column family contains only internal keys of src/store, so its operations are skipped. The exception is
@@ -21,7 +21,8 @@
 /* size of a log record header: u32 checksum | u16 length | u8 type; the record's first position follows */
 #define RECORD_HEADER 7
 #define NEW_ITERATORS 100
-#define KEPT_MAX ((uint64_t)4 << 30) /* maximum total size of the log files retained for a reader that falls behind */
+#define RETAINED_BYTES_MAX                                                                                             \
+    ((uint64_t)4 << 30) /* maximum total size of the log files retained for a reader that falls behind */
 
 /* Operation tags of RocksDB's batch format (see batch.c). Operations on the "default" column family have no family
  * id. */
@@ -39,7 +40,7 @@ struct kl_tail {
     struct kl_reader rest; /* the operations that follow the large commit's record in the current commit */
 };
 
-uint64_t kl_store_next_position(struct kl_store *s) { return kl_store_moment(s) + 1; }
+uint64_t kl_store_next_position(struct kl_store *s) { return kl_store_last_position(s) + 1; }
 
 struct kl_tail *kl_tail_new(struct kl_store *s, uint64_t from) {
     struct kl_tail *t = kl_xcalloc(1, sizeof(*t));
@@ -125,13 +126,13 @@ static bool follows_bulk(struct kl_reader ops) {
     uint64_t family = tag == PUT ? kl_read_varint(&ops) : 0;
     struct kl_slice key = kl_read_lstr(&ops);
     return !ops.failed && family == 0 &&
-           (tag == PUT ? kl_slice_eq(key, KL_S(KL_STORE__AGAIN))
+           (tag == PUT ? kl_slice_eq(key, KL_S(KL_STORE__REPLAY))
                        : tag == DEFAULT_DELETE && kl_slice_starts_with(key, KL_S(KL_STORE__BULK)));
 }
 
 /* Makes the batch at the log iterator the current commit and sets *ret to its positions. Returns KL_E_NOT_FOUND if
  * commits before it are missing from the log. */
-static enum kl_rc take_batch(struct kl_tail *t, struct kl_commit_at *ret, struct kl_err *err) {
+static enum kl_rc load_batch(struct kl_tail *t, struct kl_commit_at *ret, struct kl_err *err) {
     uint64_t position;
     size_t len;
     t->batch = rocksdb_wal_iter_get_batch(t->it, &position);
@@ -165,7 +166,7 @@ enum kl_rc kl_tail_next(struct kl_tail *t, struct kl_commit_at *ret, struct kl_e
         KL_TRY(sync_log(t, end, err));
         enum kl_rc rc = advance(t, &again, err);
         if (rc == KL_OK && !again) {
-            KL_TRY(take_batch(t, ret, err));
+            KL_TRY(load_batch(t, ret, err));
             if (ret->next <= t->next) {
                 /* skip commits that a new iterator repeats from the start of its file, and empty commits */
                 drop_batch(t);
@@ -245,7 +246,7 @@ static enum kl_rc read_op(struct kl_tail *t, struct kl_op *ret, struct kl_err *e
         }
         if (puts && family == 0 && kl_slice_starts_with(ret->key, KL_S(KL_STORE__BULK))) {
             KL_TRY(open_bulk(t, kl_slice_from(ret->key, sizeof(KL_STORE__BULK) - 1), err));
-        } else if (!t->bulk.file && puts && family == 0 && kl_slice_eq(ret->key, KL_S(KL_STORE__AGAIN))) {
+        } else if (!t->bulk.file && puts && family == 0 && kl_slice_eq(ret->key, KL_S(KL_STORE__REPLAY))) {
             /* skip a replayed batch: its operations were already returned with the large commit's record */
             kl_reader_init(r, KL_SLICE_NONE);
         }
@@ -273,10 +274,10 @@ struct log_files {
     size_t n, cap;
 };
 
-static void look_at(int folder, const char *name, struct log_file *ret) {
+static void inspect_log_file(int dir_fd, const char *name, struct log_file *ret) {
     char head[RECORD_HEADER + sizeof(ret->first)];
     struct stat st;
-    int fd = openat(folder, name, O_RDONLY | O_CLOEXEC);
+    int fd = openat(dir_fd, name, O_RDONLY | O_CLOEXEC);
     if (fd >= 0 && read(fd, head, sizeof(head)) == (ssize_t)sizeof(head)) {
         memcpy(&ret->first, head + RECORD_HEADER, sizeof(ret->first));
     }
@@ -297,7 +298,7 @@ static void list_archive(DIR *dir, struct log_files *ret) {
         char *end;
         struct log_file f = {.number = strtoull(en->d_name, &end, 10)};
         if (end != en->d_name && strcmp(end, ".log") == 0) {
-            look_at(dirfd(dir), en->d_name, &f);
+            inspect_log_file(dirfd(dir), en->d_name, &f);
             KL_GROW(ret->all, ret->cap, ret->n + 1);
             ret->all[ret->n++] = f;
         }
@@ -307,11 +308,11 @@ static void list_archive(DIR *dir, struct log_files *ret) {
     }
 }
 
-void kl_store_forget_log(struct kl_store *s, uint64_t before) {
+void kl_store_trim_log(struct kl_store *s, uint64_t before) {
     kl_autofree char *path = kl_xprintf("%s/" ARCHIVE, s->path);
     /* If disk space is low, retain nothing: writes take priority over log readers. */
-    uint64_t bytes = 0, most = atomic_load_explicit(&s->is_low, memory_order_relaxed) ? 0 : KEPT_MAX;
-    kl_store__forget_bulks(s, before, most);
+    uint64_t bytes = 0, most = atomic_load_explicit(&s->is_low, memory_order_relaxed) ? 0 : RETAINED_BYTES_MAX;
+    kl_store__trim_bulks(s, before, most);
     DIR *dir = opendir(path);
     struct log_files f = {0};
     if (!dir) {

@@ -13,7 +13,7 @@
 
 /* Makes the store read-only and stops RocksDB's background work. Otherwise, RocksDB would try to recover once there is
  * space again, using files that it must no longer write to. The next startup has to read what is actually on disk. */
-static void give_up(struct kl_store *s) {
+static void mark_failed(struct kl_store *s) {
     if (!atomic_exchange_explicit(&s->failed, true, memory_order_acq_rel)) {
         rocksdb_cancel_all_background_work(s->db, 0);
     }
@@ -22,18 +22,18 @@ static void give_up(struct kl_store *s) {
 enum kl_rc kl_store__end_write(struct kl_store *s, char *error, const char *doing, struct kl_err *err) {
     enum kl_rc rc = error ? kl_store__error(error, doing, err) : KL_OK;
     if (rc == KL_E_DISK_FULL) {
-        atomic_store(&s->waits, true);
+        atomic_store(&s->is_stalled, true);
     } else if (rc != KL_OK) {
-        give_up(s);
+        mark_failed(s);
     }
     return rc;
 }
 
 enum kl_rc kl_store__write(
-    struct kl_store *s, struct kl_slice rep, const rocksdb_writeoptions_t *how, struct kl_err *err) {
+    struct kl_store *s, struct kl_slice rep, const rocksdb_writeoptions_t *options, struct kl_err *err) {
     char *error = NULL;
     rocksdb_writebatch_t *wb = rocksdb_writebatch_create_from(rep.ptr, rep.len);
-    rocksdb_write(s->db, how, wb, &error);
+    rocksdb_write(s->db, options, wb, &error);
     rocksdb_writebatch_destroy(wb);
     return kl_store__end_write(s, error, "cannot commit", err);
 }
@@ -66,11 +66,11 @@ static enum kl_rc merge(struct kl_batch *const *batches, size_t n, struct kl_buf
 }
 
 static enum kl_rc write_merged(struct kl_store *s, struct kl_batch *const *batches, size_t n,
-    const rocksdb_writeoptions_t *how, struct kl_err *err) {
+    const rocksdb_writeoptions_t *options, struct kl_err *err) {
     struct kl_buf all;
     enum kl_rc rc = merge(batches, n, &all, err);
     if (rc == KL_OK) {
-        rc = kl_store__write(s, kl_buf_view(&all), how, err);
+        rc = kl_store__write(s, kl_buf_view(&all), options, err);
     }
     kl_buf_deinit(&all);
     return rc;
@@ -83,7 +83,7 @@ static void count_ranges(struct kl_store *s, struct kl_batch *const *batches, si
         for (size_t k = 0; kl_batch__has_range(batches[i]) && k < kl_batch_count(batches[i]); k++) {
             kl_batch_op(batches[i], k, &op);
             if (op.kind == KL_OP_RANGE) {
-                s->ranges_gone[op.cf] += kl_store_range_bytes(s, op.cf, op.key, op.value);
+                s->deleted_range_bytes[op.cf] += kl_store_range_bytes(s, op.cf, op.key, op.value);
             }
         }
     }
@@ -112,14 +112,14 @@ static enum kl_rc commit(struct kl_store *s, struct kl_batch *const *batches, si
     if (kl_fault("store.commit")) {
         return kl_fail(err, KL_E_IO, "cannot commit: fault point");
     }
-    const rocksdb_writeoptions_t *how = s->write_unsynced;
+    const rocksdb_writeoptions_t *options = s->write_unsynced;
     if (sync) {
-        how = ranges ? s->write_ranges : s->write_synced;
+        options = ranges ? s->write_ranges : s->write_synced;
     }
     if (dirty == 1) {
-        KL_TRY(kl_store__write(s, kl_batch__rep(last), how, err));
+        KL_TRY(kl_store__write(s, kl_batch__rep(last), options, err));
     } else {
-        KL_TRY(write_merged(s, batches, n, how, err));
+        KL_TRY(write_merged(s, batches, n, options, err));
     }
     if (ranges && s->no_log) {
         count_ranges(s, batches, n);
@@ -131,7 +131,7 @@ static enum kl_rc commit(struct kl_store *s, struct kl_batch *const *batches, si
  * complete. After a failure that may have applied part of it, all of it stays hidden. */
 static enum kl_rc commit_bulks(struct kl_store *s, struct kl_batch *const *batches, size_t n, struct kl_err *err) {
     pthread_rwlock_wrlock(&s->commits);
-    kl_store__hide(s);
+    kl_store__hide_writes(s);
     /* mark first, because the record may reach the disk even if the sync fails */
     kl_store__record_bulks(batches, n, true);
     enum kl_rc rc = commit(s, batches, n, true, err);
@@ -139,11 +139,11 @@ static enum kl_rc commit_bulks(struct kl_store *s, struct kl_batch *const *batch
         kl_store__record_bulks(batches, n, false); /* nothing was written */
     }
     if (rc == KL_OK) {
-        rc = kl_store__take_bulks(s, batches, n, err);
+        rc = kl_store__ingest_bulks(s, batches, n, err);
         rc = rc == KL_E_DISK_FULL ? KL_E_IO : rc; /* part of the commit is already written, so it cannot be retried */
     }
     if (rc == KL_OK || rc == KL_E_DISK_FULL) {
-        kl_store__show(s);
+        kl_store__publish_writes(s);
     }
     pthread_rwlock_unlock(&s->commits);
     return rc;
@@ -152,8 +152,8 @@ static enum kl_rc commit_bulks(struct kl_store *s, struct kl_batch *const *batch
 enum kl_rc kl_store_commit(
     struct kl_store *s, struct kl_batch *const *batches, size_t n, bool sync, struct kl_err *err) {
     bool large = false;
-    KL_TRY(kl_store__refuse_if_failed(s, err));
-    kl_store__no_counters();
+    KL_TRY(kl_store__check_not_failed(s, err));
+    kl_store__disable_counters();
     for (size_t i = 0; i < n; i++) {
         large |= kl_batch__bulk(batches[i]) != NULL;
     }
@@ -166,7 +166,7 @@ enum kl_rc kl_store_commit(
         pthread_rwlock_unlock(&s->commits);
     }
     if (rc != KL_OK && rc != KL_E_DISK_FULL) {
-        give_up(s);
+        mark_failed(s);
     }
     return rc;
 }

@@ -22,7 +22,7 @@ static void add(struct kl_slice without, struct kl_slice letters) {
     }
 }
 
-static void make(void) {
+static void build_table(void) {
 #define KL_ACCENTS(without, letters) add(KL_S(without), KL_S(letters));
 #include "text/accents.def"
 #undef KL_ACCENTS
@@ -30,7 +30,7 @@ static void make(void) {
 
 void kl_text__put_unaccented(struct kl_buf *out, uint32_t letter) {
     static pthread_once_t once = PTHREAD_ONCE_INIT;
-    pthread_once(&once, make);
+    pthread_once(&once, build_table);
     uint32_t code = letter < CODES && unaccented[letter] != 0 ? unaccented[letter] : letter;
     if (code != letter && code >= 'a' << 8) {
         kl_buf_putc(out, (char)(code >> 8));

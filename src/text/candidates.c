@@ -20,8 +20,8 @@ struct found {
 /* Computes the union (if `either`) or the intersection of two sets in the arena. ret may be the same as a or b. */
 static enum kl_rc merge(const struct search *s, const struct kl_text_set *a, const struct kl_text_set *b, bool either,
     struct kl_text_set *ret) {
-    size_t room = either ? a->n + b->n : KL_MIN(a->n, b->n), i = 0, j = 0, n = 0;
-    int64_t *ids = kl_arena_alloc(s->arena, (room + 1) * sizeof(*ids));
+    size_t capacity = either ? a->n + b->n : KL_MIN(a->n, b->n), i = 0, j = 0, n = 0;
+    int64_t *ids = kl_arena_alloc(s->arena, (capacity + 1) * sizeof(*ids));
     if (!ids) {
         return kl_fail(s->err, KL_E_TOO_LARGE, "text search matches more documents than fit in its memory budget");
     }

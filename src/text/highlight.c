@@ -5,7 +5,7 @@
 #include <stdlib.h>
 
 struct hit {
-    uint32_t place, term;
+    uint32_t position, term;
     size_t from, to;
 };
 struct hits {
@@ -17,14 +17,14 @@ struct hits {
 static void find_hits(struct kl_text_query *q, int language, struct kl_slice text, struct hits *h) {
     struct kl_text_reader r;
     struct kl_text_word w;
-    for (kl_text_read(&r, language, text); kl_text_next(&r, &w); h->words = w.place) {
+    for (kl_text_read(&r, language, text); kl_text_next(&r, &w); h->words = w.position) {
         const struct kl_text__term *t = w.stop ? NULL : kl_text__find_term(q, &w, NULL);
         while (t && !t->wanted) {
             t = kl_text__find_term(q, &w, t);
         }
         if (t) {
             KL_GROW(h->list, h->cap, h->n + 1);
-            h->list[h->n++] = (struct hit){w.place, (uint32_t)(t - q->terms), w.from, w.to};
+            h->list[h->n++] = (struct hit){w.position, (uint32_t)(t - q->terms), w.from, w.to};
         }
     }
 }
@@ -38,14 +38,14 @@ static uint32_t best_window(struct kl_text_query *q, const struct hits *h, uint3
     kl_text__begin(q, false);
     for (size_t in = 0; in < h->n; in++) {
         distinct += q->terms[h->list[in].term].count++ == 0;
-        for (; h->list[in].place - h->list[out].place >= size; out++) {
+        for (; h->list[in].position - h->list[out].position >= size; out++) {
             distinct -= --q->terms[h->list[out].term].count == 0;
         }
         uint64_t score = ((uint64_t)distinct << 32) + (in - out + 1);
         if (score > best) { /* center the hits in the window */
-            uint32_t used = h->list[in].place - h->list[out].place + 1, room = (size - used) / 2;
+            uint32_t used = h->list[in].position - h->list[out].position + 1, margin = (size - used) / 2;
             best = score;
-            from = h->list[out].place > room ? h->list[out].place - room : 1;
+            from = h->list[out].position > margin ? h->list[out].position - margin : 1;
         }
     }
     return h->words > size ? KL_MIN(from, h->words - size + 1) : 1;
@@ -84,9 +84,9 @@ static struct kl_slice passage(struct kl_slice text, uint32_t from, uint32_t siz
     struct kl_text_reader r;
     struct kl_text_word w;
     size_t start = 0, end = text.len;
-    for (kl_text_read(&r, KL_TEXT_SIMPLE, text); kl_text_next(&r, &w) && w.place <= from + size;) {
-        start = w.place == from ? w.from : start;
-        end = w.place == from + size - 1 ? w.to : end;
+    for (kl_text_read(&r, KL_TEXT_SIMPLE, text); kl_text_next(&r, &w) && w.position <= from + size;) {
+        start = w.position == from ? w.from : start;
+        end = w.position == from + size - 1 ? w.to : end;
     }
     return kl_slice(text.ptr + start, end - start);
 }
@@ -120,8 +120,8 @@ enum kl_rc kl_text_highlight(struct kl_text_query *q, int language, struct kl_sl
     struct kl_slice part = text;
     KL_TRY(kl_text__charge(q, steps, 2 * text.len, err));
     find_hits(q, language, text, &h);
-    if (m->most_words && h.words > m->most_words) {
-        part = passage(text, best_window(q, &h, m->most_words), m->most_words);
+    if (m->max_words && h.words > m->max_words) {
+        part = passage(text, best_window(q, &h, m->max_words), m->max_words);
     }
     enum kl_rc rc = kl_steps_charge(steps, h.n * (m->before.len + m->after.len), err);
     if (rc == KL_OK) {

@@ -23,7 +23,7 @@ struct kl_text__node {
     uint32_t distance;    /* for PHRASE, the distance from the left operand's last word to the right operand's first */
     uint32_t left, right; /* indexes of the child nodes; NOT uses only left; for WORD, left is the index of the term */
 };
-struct kl_text__places {
+struct kl_text__positions {
     uint32_t *at; /* word positions in ascending order */
     uint32_t n, cap;
 };
@@ -33,7 +33,7 @@ struct kl_text__term {
     bool wanted;          /* the term occurs at least once without negation */
     uint16_t next;        /* index + 1 of the next term in the hash chain, or 0 at the end */
     uint32_t count;
-    struct kl_text__places places;
+    struct kl_text__positions positions;
 };
 struct kl_text_query {
     struct kl_arena arena;
@@ -47,7 +47,7 @@ struct kl_text_query {
     uint16_t chains[KL_TEXT__CHAINS];
     bool ordered; /* the query has a phrase or a negation, so the whole document must be read */
     /* The remaining fields describe the document that was processed last. */
-    bool places;              /* word positions are being recorded */
+    bool track_positions;     /* word positions are being recorded */
     uint32_t words, distinct; /* number of words, and of distinct words (counted only for a tsvector) */
 };
 
@@ -56,27 +56,27 @@ struct kl_text__term *kl_text__find_term(
     const struct kl_text_query *q, const struct kl_text_word *w, const struct kl_text__term *after);
 /* Starts matching a new document (match.c). The caller then feeds the words to the query one by one, and finally calls
  * kl_text__matches or kl_text__end. `positions` forces word positions to be recorded. */
-void kl_text__begin(struct kl_text_query *q, bool places);
+void kl_text__begin(struct kl_text_query *q, bool positions);
 /* Records one word of the document. Returns true if it matches any term. */
-bool kl_text__see(struct kl_text_query *q, const struct kl_text_word *w);
+bool kl_text__feed_word(struct kl_text_query *q, const struct kl_text_word *w);
 /* Returns true if the words fed so far match the query. This may free the recorded positions, so call it last. */
-bool kl_text__answers(struct kl_text_query *q);
+bool kl_text__matches(struct kl_text_query *q);
 /* Finishes a document without evaluating the query. Frees long position lists, because queries are cached. */
 void kl_text__end(struct kl_text_query *q);
 /* Splits a document into words and feeds them to the query. Fails if the step budget is exhausted. */
-enum kl_rc kl_text__see_text(
+enum kl_rc kl_text__feed_text(
     struct kl_text_query *q, int language, struct kl_slice text, struct kl_steps *steps, struct kl_err *err);
 /* Feeds the lexemes of a tsvector in text form to the query. Fails if it is malformed or the step budget is
  * exhausted. */
-enum kl_rc kl_text__see_vector(
+enum kl_rc kl_text__feed_vector(
     struct kl_text_query *q, struct kl_slice vector, struct kl_steps *steps, struct kl_err *err);
 
 /* Number of steps that are charged for each byte of a document. */
-#define KL_TEXT__STEPS_A_BYTE 8
+#define KL_TEXT__STEPS_PER_BYTE 8
 /* Charges the steps for reading `bytes` of a document. The cost grows with the size of q, which may be NULL. */
 static inline enum kl_rc kl_text__charge(
     const struct kl_text_query *q, struct kl_steps *s, size_t bytes, struct kl_err *err) {
-    return kl_steps_charge(s, (uint64_t)bytes * (KL_TEXT__STEPS_A_BYTE + (q ? q->n_nodes / 4 : 0)), err);
+    return kl_steps_charge(s, (uint64_t)bytes * (KL_TEXT__STEPS_PER_BYTE + (q ? q->n_nodes / 4 : 0)), err);
 }
 
 #endif

@@ -8,13 +8,13 @@
 
 #include <stdlib.h>
 
-#define KEPT_PLACES 1000 /* largest position list that a term retains for the next document */
+#define MAX_RETAINED_POSITIONS 1000 /* largest position list that a term retains for the next document */
 
 static bool begins(struct kl_slice s, struct kl_slice with) {
     return s.len >= with.len && memcmp(s.ptr, with.ptr, with.len) == 0;
 }
 
-static bool fits(const struct kl_text__term *t, const struct kl_text_word *w) {
+static bool term_matches(const struct kl_text__term *t, const struct kl_text_word *w) {
     switch ((enum kl_text_part)t->part) {
     case KL_TEXT_WHOLE:
         return kl_slice_eq(t->stem, w->stem) || (w->accents && kl_slice_eq(t->stem, w->plain));
@@ -31,13 +31,13 @@ struct kl_text__term *kl_text__find_term(
     const struct kl_text_query *q, const struct kl_text_word *w, const struct kl_text__term *after) {
     if (w->accents) {
         size_t i = after ? (size_t)(after - q->terms) + 1 : 0;
-        while (i < q->n_terms && !fits(&q->terms[i], w)) {
+        while (i < q->n_terms && !term_matches(&q->terms[i], w)) {
             i++;
         }
         return i < q->n_terms ? &q->terms[i] : NULL;
     }
     uint16_t i = after ? after->next : q->chains[kl_slice_hash(w->stem) % KL_TEXT__CHAINS];
-    while (i > 0 && !fits(&q->terms[i - 1], w)) {
+    while (i > 0 && !term_matches(&q->terms[i - 1], w)) {
         i = q->terms[i - 1].next;
     }
     return i > 0 ? &q->terms[i - 1] : NULL;
@@ -45,28 +45,28 @@ struct kl_text__term *kl_text__find_term(
 
 /* ---- feeding a document ---- */
 
-void kl_text__begin(struct kl_text_query *q, bool places) {
+void kl_text__begin(struct kl_text_query *q, bool positions) {
     q->words = q->distinct = 0;
-    q->places = places || q->ordered;
+    q->track_positions = positions || q->ordered;
     for (uint32_t i = 0; i < q->n_terms; i++) {
-        q->terms[i].count = q->terms[i].places.n = 0;
+        q->terms[i].count = q->terms[i].positions.n = 0;
     }
 }
 
-bool kl_text__see(struct kl_text_query *q, const struct kl_text_word *w) {
+bool kl_text__feed_word(struct kl_text_query *q, const struct kl_text_word *w) {
     bool any = false;
     for (struct kl_text__term *t = NULL; (t = kl_text__find_term(q, w, t)) != NULL;) {
         any = true;
         t->count++;
-        if (q->places) {
-            KL_GROW(t->places.at, t->places.cap, t->places.n + 1);
-            t->places.at[t->places.n++] = w->place;
+        if (q->track_positions) {
+            KL_GROW(t->positions.at, t->positions.cap, t->positions.n + 1);
+            t->positions.at[t->positions.n++] = w->position;
         }
     }
     return any;
 }
 
-enum kl_rc kl_text__see_text(
+enum kl_rc kl_text__feed_text(
     struct kl_text_query *q, int language, struct kl_slice text, struct kl_steps *steps, struct kl_err *err) {
     struct kl_text_reader r;
     struct kl_text_word w;
@@ -74,7 +74,7 @@ enum kl_rc kl_text__see_text(
     for (kl_text_read(&r, language, text); kl_text_next(&r, &w);) {
         q->words++;
         if (!w.stop) {
-            kl_text__see(q, &w);
+            kl_text__feed_word(q, &w);
         }
     }
     return KL_OK;
@@ -82,7 +82,7 @@ enum kl_rc kl_text__see_text(
 
 /* ---- sets of positions ---- */
 
-struct places {
+struct positions {
     const uint32_t *at;
     uint32_t n, width;
     bool negated;
@@ -92,9 +92,9 @@ enum { BOTH = 1, LEFT = 2, RIGHT = 4 };
 
 /* Shifts and merges two sets of positions. `which` selects the positions to keep: those in both sets, only in the left,
  * or only in the right. */
-static struct places merge(
-    const struct places *l, const struct places *r, uint32_t l_shift, uint32_t r_shift, unsigned which) {
-    struct places ret = {.own = kl_xmalloc(((size_t)l->n + r->n + 1) * sizeof(uint32_t))};
+static struct positions merge(
+    const struct positions *l, const struct positions *r, uint32_t l_shift, uint32_t r_shift, unsigned which) {
+    struct positions ret = {.own = kl_xmalloc(((size_t)l->n + r->n + 1) * sizeof(uint32_t))};
     ret.at = ret.own;
     for (uint32_t i = 0, j = 0; i < l->n || j < r->n;) {
         uint64_t a = i < l->n ? (uint64_t)l->at[i] + l_shift : UINT64_MAX;
@@ -112,20 +112,20 @@ static struct places merge(
     return ret;
 }
 
-static bool find(const struct kl_text_query *q, uint32_t at, struct places *ret);
+static bool find(const struct kl_text_query *q, uint32_t at, struct positions *ret);
 
-static bool find_not(const struct kl_text_query *q, uint32_t at, struct places *ret) {
-    bool is = find(q, at, ret);
-    if (is && ret->n == 0 && ret->negated) { /* the operand matches everywhere, so its negation matches nowhere */
+static bool find_not(const struct kl_text_query *q, uint32_t at, struct positions *ret) {
+    bool matched = find(q, at, ret);
+    if (matched && ret->n == 0 && ret->negated) { /* the operand matches everywhere, so its negation matches nowhere */
         ret->negated = false;
         return false;
     }
-    ret->negated = !is || !ret->negated;
+    ret->negated = !matched || !ret->negated;
     return true;
 }
 
 static bool find_both(
-    const struct places *l, const struct places *r, uint32_t l_shift, uint32_t r_shift, struct places *ret) {
+    const struct positions *l, const struct positions *r, uint32_t l_shift, uint32_t r_shift, struct positions *ret) {
     bool neither = l->negated && r->negated;
     unsigned which = BOTH;
     if (neither) {
@@ -141,7 +141,7 @@ static bool find_both(
 }
 
 static bool find_either(
-    const struct places *l, const struct places *r, uint32_t l_shift, uint32_t r_shift, struct places *ret) {
+    const struct positions *l, const struct positions *r, uint32_t l_shift, uint32_t r_shift, struct positions *ret) {
     unsigned which = BOTH | LEFT | RIGHT;
     if (l->negated && r->negated) {
         which = BOTH;
@@ -156,8 +156,8 @@ static bool find_either(
 }
 
 /* Computes the positions at which an AND, OR or PHRASE node matches. Returns false if there are none. */
-static bool find_pair(const struct kl_text_query *q, const struct kl_text__node *n, struct places *ret) {
-    struct places l = {0}, r = {0};
+static bool find_pair(const struct kl_text_query *q, const struct kl_text__node *n, struct positions *ret) {
+    struct positions l = {0}, r = {0};
     bool has_l = find(q, n->left, &l), has_r = (has_l || n->op == KL_TEXT__OR) && find(q, n->right, &r);
     bool possible = n->op == KL_TEXT__OR ? has_l || has_r : has_l && has_r;
     if (!possible) {
@@ -174,67 +174,67 @@ static bool find_pair(const struct kl_text_query *q, const struct kl_text__node 
         l_shift = n->distance + r.width;
         r_shift = 0;
     }
-    bool is;
+    bool matched;
     if (n->op == KL_TEXT__OR) {
-        is = find_either(&l, &r, l_shift, r_shift, ret);
+        matched = find_either(&l, &r, l_shift, r_shift, ret);
     } else {
-        is = find_both(&l, &r, l_shift, r_shift, ret);
+        matched = find_both(&l, &r, l_shift, r_shift, ret);
     }
     ret->width = width;
     free(l.own);
     free(r.own);
-    return is;
+    return matched;
 }
 
 /* Computes the positions at which the subtree at node `at` matches. Returns false if there are none. */
-static bool find(const struct kl_text_query *q, uint32_t at, struct places *ret) {
+static bool find(const struct kl_text_query *q, uint32_t at, struct positions *ret) {
     const struct kl_text__node *n = &q->nodes[at];
-    *ret = (struct places){0};
+    *ret = (struct positions){0};
     if (n->op == KL_TEXT__WORD) {
-        const struct kl_text__places *p = &q->terms[n->left].places;
-        *ret = (struct places){.at = p->at, .n = p->n};
+        const struct kl_text__positions *p = &q->terms[n->left].positions;
+        *ret = (struct positions){.at = p->at, .n = p->n};
         return p->n > 0;
     }
     return n->op == KL_TEXT__NOT ? find_not(q, n->left, ret) : find_pair(q, n, ret);
 }
 
-static bool is_phrase(const struct kl_text_query *q, uint32_t at) {
-    struct places found;
-    bool is = find(q, at, &found);
+static bool phrase_matches(const struct kl_text_query *q, uint32_t at) {
+    struct positions found;
+    bool matched = find(q, at, &found);
     free(found.own);
-    return is;
+    return matched;
 }
 
-static bool answers(const struct kl_text_query *q, uint32_t at) {
+static bool node_matches(const struct kl_text_query *q, uint32_t at) {
     const struct kl_text__node *n = &q->nodes[at];
     switch (n->op) {
     case KL_TEXT__WORD:
         return q->terms[n->left].count > 0;
     case KL_TEXT__NOT:
-        return !answers(q, n->left);
+        return !node_matches(q, n->left);
     case KL_TEXT__AND:
-        return answers(q, n->left) && answers(q, n->right);
+        return node_matches(q, n->left) && node_matches(q, n->right);
     case KL_TEXT__OR:
-        return answers(q, n->left) || answers(q, n->right);
+        return node_matches(q, n->left) || node_matches(q, n->right);
     default:
-        return is_phrase(q, at);
+        return phrase_matches(q, at);
     }
 }
 
 void kl_text__end(struct kl_text_query *q) {
-    for (uint32_t i = 0; q->places && i < q->n_terms; i++) {
-        struct kl_text__places *p = &q->terms[i].places;
-        if (p->cap > KEPT_PLACES) {
+    for (uint32_t i = 0; q->track_positions && i < q->n_terms; i++) {
+        struct kl_text__positions *p = &q->terms[i].positions;
+        if (p->cap > MAX_RETAINED_POSITIONS) {
             free(p->at);
-            *p = (struct kl_text__places){0};
+            *p = (struct kl_text__positions){0};
         }
     }
 }
 
-bool kl_text__answers(struct kl_text_query *q) {
-    bool is = q->root != KL_TEXT__NONE && answers(q, q->root);
+bool kl_text__matches(struct kl_text_query *q) {
+    bool matched = q->root != KL_TEXT__NONE && node_matches(q, q->root);
     kl_text__end(q);
-    return is;
+    return matched;
 }
 
 enum kl_rc kl_text_match(struct kl_text_query *q, int language, struct kl_slice text, struct kl_steps *steps, bool *ret,
@@ -243,8 +243,8 @@ enum kl_rc kl_text_match(struct kl_text_query *q, int language, struct kl_slice 
     struct kl_text_word w;
     kl_text__begin(q, false);
     if (q->ordered || q->root == KL_TEXT__NONE) {
-        KL_TRY(kl_text__see_text(q, language, text, steps, err));
-        *ret = kl_text__answers(q);
+        KL_TRY(kl_text__feed_text(q, language, text, steps, err));
+        *ret = kl_text__matches(q);
         return KL_OK;
     }
     /* Without phrases or negations, further words cannot undo a match, so stop at the first match. */
@@ -253,7 +253,7 @@ enum kl_rc kl_text_match(struct kl_text_query *q, int language, struct kl_slice 
     kl_text_read(&r, language, text);
     r.first = kl_text__keeps_first(language) ? q->first : NULL;
     while (!*ret && kl_text_next(&r, &w)) {
-        *ret = !w.stop && kl_text__see(q, &w) && kl_text__answers(q);
+        *ret = !w.stop && kl_text__feed_word(q, &w) && kl_text__matches(q);
     }
     return KL_OK;
 }
@@ -261,7 +261,7 @@ enum kl_rc kl_text_match(struct kl_text_query *q, int language, struct kl_slice 
 enum kl_rc kl_text_match_vector(
     struct kl_text_query *q, struct kl_slice vector, struct kl_steps *steps, bool *ret, struct kl_err *err) {
     kl_text__begin(q, false);
-    KL_TRY(kl_text__see_vector(q, vector, steps, err));
-    *ret = kl_text__answers(q);
+    KL_TRY(kl_text__feed_vector(q, vector, steps, err));
+    *ret = kl_text__matches(q);
     return KL_OK;
 }

@@ -12,10 +12,10 @@
 
 static bool is_blank(char c) { return c == ' ' || (c >= '\t' && c <= '\r'); }
 
-static bool ends(const struct kl_text__builder *b) { return b->at >= b->text.len; }
-static char next(const struct kl_text__builder *b) { return ends(b) ? '\0' : b->text.ptr[b->at]; }
+static bool at_end(const struct kl_text__builder *b) { return b->at >= b->text.len; }
+static char next(const struct kl_text__builder *b) { return at_end(b) ? '\0' : b->text.ptr[b->at]; }
 static void skip_blanks(struct kl_text__builder *b) {
-    while (!ends(b) && is_blank(next(b))) {
+    while (!at_end(b) && is_blank(next(b))) {
         b->at++;
     }
 }
@@ -43,7 +43,7 @@ static bool is_last_word(struct kl_text_reader r) {
 
 /* Adds all words of `text` and joins them with `op`. A phrase preserves the distances between the words. `last` selects
  * how the last word is matched; in a formula it applies to all words, as in PostgreSQL. */
-static enum kl_rc words_of(struct kl_text__builder *b, struct kl_slice text, enum kl_text__op op,
+static enum kl_rc add_words(struct kl_text__builder *b, struct kl_slice text, enum kl_text__op op,
     enum kl_text_part last, struct kl_text__part *ret) {
     struct kl_text_reader r;
     struct kl_text_word w;
@@ -72,7 +72,7 @@ static enum kl_rc words_of(struct kl_text__builder *b, struct kl_slice text, enu
 
 static struct kl_slice chunk(struct kl_text__builder *b) {
     size_t from = b->at;
-    while (!ends(b) && !is_blank(next(b)) && next(b) != '"') {
+    while (!at_end(b) && !is_blank(next(b)) && next(b) != '"') {
         b->at++;
     }
     return kl_slice(b->text.ptr + from, b->at - from);
@@ -83,12 +83,12 @@ static struct kl_slice chunk(struct kl_text__builder *b) {
 static enum kl_rc web_operand(struct kl_text__builder *b, struct kl_text__part *ret) {
     if (next(b) == '"') {
         size_t from = ++b->at;
-        while (!ends(b) && next(b) != '"') {
+        while (!at_end(b) && next(b) != '"') {
             b->at++;
         }
         struct kl_slice quoted = kl_slice(b->text.ptr + from, b->at - from);
-        b->at += !ends(b);
-        return words_of(b, quoted, KL_TEXT__PHRASE, KL_TEXT_WHOLE, ret);
+        b->at += !at_end(b);
+        return add_words(b, quoted, KL_TEXT__PHRASE, KL_TEXT_WHOLE, ret);
     }
     struct kl_slice word = chunk(b);
     bool star = word.len > 1 && word.ptr[word.len - 1] == '*';
@@ -96,24 +96,24 @@ static enum kl_rc web_operand(struct kl_text__builder *b, struct kl_text__part *
     if (star) {
         last = b->syntax == KL_TEXT_SEARCH ? KL_TEXT_WRITTEN : KL_TEXT_PREFIX;
     }
-    return words_of(b, word, KL_TEXT__PHRASE, last, ret);
+    return add_words(b, word, KL_TEXT__PHRASE, last, ret);
 }
 
 /* Consumes the keyword "or" and returns true, if it appears between two operands. */
-static bool takes_or(struct kl_text__builder *b, bool has_left) {
+static bool consume_or(struct kl_text__builder *b, bool has_left) {
     struct kl_slice rest = kl_slice_from(b->text, b->at);
-    bool is = has_left && rest.len > 3 && kl_slice_ieq(kl_slice(rest.ptr, 2), KL_S("or")) && is_blank(rest.ptr[2]) &&
-              kl_slice_trim(kl_slice_from(rest, 3)).len > 0;
-    b->at += is ? 3 : 0;
-    return is;
+    bool found = has_left && rest.len > 3 && kl_slice_ieq(kl_slice(rest.ptr, 2), KL_S("or")) && is_blank(rest.ptr[2]) &&
+                 kl_slice_trim(kl_slice_from(rest, 3)).len > 0;
+    b->at += found ? 3 : 0;
+    return found;
 }
 
 /* Parses the web, search and question syntaxes, which consist of words, quoted phrases, negations and "or". */
 static enum kl_rc parse_web(struct kl_text__builder *b, struct kl_text__part *ret) {
     struct kl_text__part before = {.node = KL_TEXT__NONE}, all = before, ruled_out = before, one;
     bool has_or = false, has_left = false, any = b->syntax == KL_TEXT_QUESTION;
-    for (skip_blanks(b); !ends(b); skip_blanks(b)) {
-        if (!any && takes_or(b, has_left)) {
+    for (skip_blanks(b); !at_end(b); skip_blanks(b)) {
+        if (!any && consume_or(b, has_left)) {
             if (has_or) {
                 KL_TRY(kl_text__join(b, KL_TEXT__OR, 0, before, all, &before));
             } else {
@@ -147,7 +147,7 @@ static enum kl_rc bad_formula(struct kl_text__builder *b) {
 
 /* Reads a word in single quotes into `out`. A quote or backslash inside it is doubled or escaped with a backslash. */
 static enum kl_rc quoted(struct kl_text__builder *b, struct kl_buf *out) {
-    for (b->at++; !ends(b); b->at++) {
+    for (b->at++; !at_end(b); b->at++) {
         char c = next(b);
         if (c == '\'' && !(b->at + 1 < b->text.len && b->text.ptr[b->at + 1] == '\'')) {
             b->at++;
@@ -164,7 +164,7 @@ static enum kl_rc flags(struct kl_text__builder *b, enum kl_text_part *ret) {
     if (next(b) != ':') {
         return KL_OK;
     }
-    for (b->at++; !ends(b) && !is_blank(next(b)) && !strchr("&|!()<", next(b)); b->at++) {
+    for (b->at++; !at_end(b) && !is_blank(next(b)) && !strchr("&|!()<", next(b)); b->at++) {
         if (next(b) != '*') {
             return strchr("ABCDabcd", next(b))
                        ? kl_fail(b->err, KL_E_UNSUPPORTED, "weights in a text search query are not supported")
@@ -184,7 +184,7 @@ static enum kl_rc formula_word(struct kl_text__builder *b, struct kl_text__part 
     if (next(b) == '\'') {
         rc = quoted(b, &text);
     } else {
-        for (; !ends(b) && !is_blank(next(b)) && !strchr("&|!()<:", next(b)); b->at++) {
+        for (; !at_end(b) && !is_blank(next(b)) && !strchr("&|!()<:", next(b)); b->at++) {
             kl_buf_putc(&text, next(b));
         }
         rc = text.len ? KL_OK : bad_formula(b);
@@ -198,7 +198,7 @@ static enum kl_rc formula_word(struct kl_text__builder *b, struct kl_text__part 
         word = word.len > KL_TEXT_STEM_BYTES ? kl_utf8_cut(word, KL_TEXT_WORD_BYTES) : word;
         rc = kl_text__add_word(b, word, prefix, ret);
     } else if (rc == KL_OK) {
-        rc = words_of(b, word, KL_TEXT__PHRASE, prefix, ret);
+        rc = add_words(b, word, KL_TEXT__PHRASE, prefix, ret);
     }
     kl_buf_deinit(&text);
     return rc;
@@ -206,12 +206,12 @@ static enum kl_rc formula_word(struct kl_text__builder *b, struct kl_text__part 
 
 /* Consumes the operator `op` if it comes next, and returns true if it did. For a phrase operator, stores its
  * distance. */
-static bool takes_operator(struct kl_text__builder *b, enum kl_text__op op, uint32_t *distance) {
+static bool consume_operator(struct kl_text__builder *b, enum kl_text__op op, uint32_t *distance) {
     skip_blanks(b);
     if (op != KL_TEXT__PHRASE) {
-        bool is = next(b) == (op == KL_TEXT__OR ? '|' : '&');
-        b->at += is;
-        return is;
+        bool found = next(b) == (op == KL_TEXT__OR ? '|' : '&');
+        b->at += found;
+        return found;
     }
     size_t at = b->at + 1;
     uint32_t n = 0;
@@ -275,7 +275,7 @@ static enum kl_rc formula(struct kl_text__builder *b, enum kl_text__op op, struc
     struct kl_text__part more;
     uint32_t distance = 0;
     KL_TRY(formula_operand(b, op, ret));
-    while (takes_operator(b, op, &distance)) {
+    while (consume_operator(b, op, &distance)) {
         KL_TRY(formula_operand(b, op, &more));
         KL_TRY(kl_text__join(b, op, distance, *ret, more, ret));
     }
@@ -284,12 +284,12 @@ static enum kl_rc formula(struct kl_text__builder *b, enum kl_text__op op, struc
 
 static enum kl_rc parse_formula(struct kl_text__builder *b, struct kl_text__part *ret) {
     skip_blanks(b);
-    if (ends(b)) {
+    if (at_end(b)) {
         return KL_OK;
     }
     KL_TRY(formula(b, KL_TEXT__OR, ret));
     skip_blanks(b);
-    return ends(b) ? KL_OK : bad_formula(b);
+    return at_end(b) ? KL_OK : bad_formula(b);
 }
 
 enum kl_rc kl_text__parse(struct kl_text__builder *b, struct kl_text__part *ret) {
@@ -299,9 +299,9 @@ enum kl_rc kl_text__parse(struct kl_text__builder *b, struct kl_text__part *ret)
     case KL_TEXT_QUESTION:
         return parse_web(b, ret);
     case KL_TEXT_PLAIN:
-        return words_of(b, b->text, KL_TEXT__AND, KL_TEXT_WHOLE, ret);
+        return add_words(b, b->text, KL_TEXT__AND, KL_TEXT_WHOLE, ret);
     case KL_TEXT_PHRASE:
-        return words_of(b, b->text, KL_TEXT__PHRASE, KL_TEXT_WHOLE, ret);
+        return add_words(b, b->text, KL_TEXT__PHRASE, KL_TEXT_WHOLE, ret);
     default:
         return parse_formula(b, ret);
     }

@@ -10,7 +10,7 @@
 
 #define QUERY_BYTES ((size_t)256 << 10)
 
-static enum kl_rc no_room(struct kl_err *err) {
+static enum kl_rc query_too_long(struct kl_err *err) {
     return kl_fail(err, KL_E_TOO_LARGE, "the text search query is too long");
 }
 
@@ -19,7 +19,7 @@ static enum kl_rc no_room(struct kl_err *err) {
 static enum kl_rc add_node(struct kl_text__builder *b, struct kl_text__node node, uint32_t *ret) {
     struct kl_text_query *q = b->q;
     if (q->n_nodes == KL_LEN(b->nodes)) {
-        return no_room(b->err);
+        return query_too_long(b->err);
     }
     b->nodes[q->n_nodes] = node;
     *ret = q->n_nodes++;
@@ -39,7 +39,7 @@ enum kl_rc kl_text__add_word(
     if (i == q->n_terms) {
         struct kl_slice own = kl_arena_dup(&q->arena, stem);
         if (!own.ptr) {
-            return no_room(b->err);
+            return query_too_long(b->err);
         }
         b->terms[q->n_terms++] = (struct kl_text__term){.stem = own, .part = (uint8_t)part};
     }
@@ -116,13 +116,13 @@ static void chain_terms(struct kl_text_query *q) {
 }
 
 /* Copies the nodes and terms from the builder into the query's arena, and builds the lookup tables. */
-static enum kl_rc keep(struct kl_text__builder *b, uint32_t root) {
+static enum kl_rc finish_query(struct kl_text__builder *b, uint32_t root) {
     struct kl_text_query *q = b->q;
     q->root = root;
     q->nodes = KL_ARENA_ARRAY(&q->arena, struct kl_text__node, q->n_nodes + 1);
     q->terms = KL_ARENA_ARRAY(&q->arena, struct kl_text__term, q->n_terms + 1);
     if (!q->nodes || !q->terms) {
-        return no_room(b->err);
+        return query_too_long(b->err);
     }
     memcpy(q->nodes, b->nodes, q->n_nodes * sizeof(*q->nodes));
     memcpy(q->terms, b->terms, q->n_terms * sizeof(*q->terms));
@@ -137,7 +137,8 @@ static enum kl_rc keep(struct kl_text__builder *b, uint32_t root) {
 }
 
 /* Parses `text` into a new query, which the caller frees. */
-static enum kl_rc make(int language, int syntax, struct kl_slice text, struct kl_text_query **ret, struct kl_err *err) {
+static enum kl_rc create_query(
+    int language, int syntax, struct kl_slice text, struct kl_text_query **ret, struct kl_err *err) {
     struct kl_text__builder *b = kl_xcalloc(1, sizeof(*b));
     struct kl_text_query *q = kl_xcalloc(1, sizeof(*q));
     struct kl_text__part all = {.node = KL_TEXT__NONE};
@@ -145,7 +146,7 @@ static enum kl_rc make(int language, int syntax, struct kl_slice text, struct kl
     kl_arena_init(&q->arena, QUERY_BYTES);
     enum kl_rc rc = kl_text__parse(b, &all);
     if (rc == KL_OK) {
-        rc = keep(b, all.node);
+        rc = finish_query(b, all.node);
     }
     free(b);
     if (rc != KL_OK) {
@@ -158,13 +159,13 @@ static enum kl_rc make(int language, int syntax, struct kl_slice text, struct kl
 
 enum kl_rc kl_text_query_new(
     int language, enum kl_text_syntax syntax, struct kl_slice text, struct kl_text_query **ret, struct kl_err *err) {
-    return make(language, (int)syntax, text, ret, err);
+    return create_query(language, (int)syntax, text, ret, err);
 }
 
 void kl_text_query_free(struct kl_text_query *q) {
     if (q) {
         for (uint32_t i = 0; q->terms && i < q->n_terms; i++) {
-            free(q->terms[i].places.at);
+            free(q->terms[i].positions.at);
         }
         kl_arena_deinit(&q->arena);
         free(q);
@@ -184,7 +185,7 @@ static void print_word(const struct kl_text__term *t, struct kl_buf *out) {
     kl_buf_puts(out, t->part != KL_TEXT_WHOLE ? "':*" : "'");
 }
 
-static int rank_of(uint8_t op) {
+static int precedence_of(uint8_t op) {
     switch (op) {
     case KL_TEXT__OR:
         return 1;
@@ -202,7 +203,7 @@ static int rank_of(uint8_t op) {
 /* Appends the subtree at node `at`, in parentheses if its precedence is lower than `outer`. */
 static void print(const struct kl_text_query *q, uint32_t at, int outer, struct kl_buf *out) {
     const struct kl_text__node *n = &q->nodes[at];
-    int rank = rank_of(n->op);
+    int rank = precedence_of(n->op);
     if (n->op == KL_TEXT__WORD) {
         print_word(&q->terms[n->left], out);
         return;
@@ -233,54 +234,54 @@ void kl_text_query_print(const struct kl_text_query *q, struct kl_buf *out) {
 
 /* ---- per-thread query cache ---- */
 
-#define KEPT_QUERIES 8
+#define CACHED_QUERIES 8
 
-struct kept_query {
+struct cached_query {
     struct kl_text_query *q;
     char *text;
     size_t len;
     int language, syntax;
     uint64_t used;
 };
-struct kept_queries {
-    struct kept_query slots[KEPT_QUERIES];
+struct query_cache {
+    struct cached_query slots[CACHED_QUERIES];
     uint64_t clock;
 };
 
-static pthread_key_t kept_key;
+static pthread_key_t cache_key;
 
-static void drop(struct kept_query *k) {
+static void drop(struct cached_query *k) {
     kl_text_query_free(k->q);
     free(k->text);
-    *k = (struct kept_query){0};
+    *k = (struct cached_query){0};
 }
 
 static void drop_all(void *p) {
-    struct kept_queries *all = p;
-    for (size_t i = 0; i < KEPT_QUERIES; i++) {
+    struct query_cache *all = p;
+    for (size_t i = 0; i < CACHED_QUERIES; i++) {
         drop(&all->slots[i]);
     }
     free(all);
 }
 
-static void make_key(void) { KL_ASSERT(pthread_key_create(&kept_key, drop_all) == 0); }
+static void create_key(void) { KL_ASSERT(pthread_key_create(&cache_key, drop_all) == 0); }
 
-static struct kept_queries *kept_of_thread(void) {
+static struct query_cache *thread_cache(void) {
     static pthread_once_t once = PTHREAD_ONCE_INIT;
-    pthread_once(&once, make_key);
-    struct kept_queries *all = pthread_getspecific(kept_key);
+    pthread_once(&once, create_key);
+    struct query_cache *all = pthread_getspecific(cache_key);
     if (!all) {
         all = kl_xcalloc(1, sizeof(*all));
-        KL_ASSERT(pthread_setspecific(kept_key, all) == 0);
+        KL_ASSERT(pthread_setspecific(cache_key, all) == 0);
     }
     return all;
 }
 
 /* Returns a query from this thread's cache. On a miss, parses the query and evicts the least recently used one. */
 static enum kl_rc get(int language, int syntax, struct kl_slice text, struct kl_text_query **ret, struct kl_err *err) {
-    struct kept_queries *all = kept_of_thread();
-    struct kept_query *oldest = &all->slots[0];
-    for (struct kept_query *k = all->slots; k < all->slots + KEPT_QUERIES; k++) {
+    struct query_cache *all = thread_cache();
+    struct cached_query *oldest = &all->slots[0];
+    for (struct cached_query *k = all->slots; k < all->slots + CACHED_QUERIES; k++) {
         if (k->q && k->language == language && k->syntax == syntax && kl_slice_eq(kl_slice(k->text, k->len), text)) {
             k->used = ++all->clock;
             *ret = k->q;
@@ -289,9 +290,9 @@ static enum kl_rc get(int language, int syntax, struct kl_slice text, struct kl_
         oldest = k->used < oldest->used ? k : oldest;
     }
     struct kl_text_query *q;
-    KL_TRY(make(language, syntax, text, &q, err));
+    KL_TRY(create_query(language, syntax, text, &q, err));
     drop(oldest);
-    *oldest = (struct kept_query){.q = q,
+    *oldest = (struct cached_query){.q = q,
         .text = kl_xmalloc(text.len + 1),
         .len = text.len,
         .language = language,

@@ -12,11 +12,11 @@
 enum kl_rc kl_text_rank(struct kl_text_query *q, int language, struct kl_slice text, struct kl_steps *steps,
     double *ret, struct kl_err *err) {
     kl_text__begin(q, false);
-    KL_TRY(kl_text__see_text(q, language, text, steps, err));
+    KL_TRY(kl_text__feed_text(q, language, text, steps, err));
     double long_text = K1 * (1 - B + B * q->words / USUAL_WORDS);
-    bool answers = kl_text__answers(q);
+    bool matches = kl_text__matches(q);
     *ret = 0;
-    for (uint32_t i = 0; answers && i < q->n_terms; i++) {
+    for (uint32_t i = 0; matches && i < q->n_terms; i++) {
         double n = q->terms[i].wanted ? q->terms[i].count : 0;
         *ret += n * (K1 + 1) / (n + long_text);
     }
@@ -52,7 +52,7 @@ static enum kl_rc rank_and(const struct kl_text_query *q, struct kl_steps *steps
     bool any = false;
     for (uint32_t i = 0; i < q->n_terms; i++) {
         for (uint32_t k = 0; k < i; k++) {
-            const struct kl_text__places *a = &q->terms[i].places, *b = &q->terms[k].places;
+            const struct kl_text__positions *a = &q->terms[i].positions, *b = &q->terms[k].positions;
             for (uint32_t x = 0; x < a->n; x++) {
                 KL_TRY(kl_steps_charge(steps, PAIR_STEPS * (uint64_t)b->n, err));
                 for (uint32_t y = 0; y < b->n; y++) {
@@ -69,22 +69,22 @@ static enum kl_rc rank_and(const struct kl_text_query *q, struct kl_steps *steps
     return KL_OK;
 }
 
-static float normalize(const struct kl_text_query *q, float rank, int how) {
-    if ((how & 1) && q->words > 0) {
+static float normalize(const struct kl_text_query *q, float rank, int normalization) {
+    if ((normalization & 1) && q->words > 0) {
         rank /= (float)log2((double)q->words + 1);
     }
-    rank /= (how & 2) && q->words > 0 ? (float)q->words : 1;
-    rank /= (how & 8) && q->distinct > 0 ? (float)q->distinct : 1;
-    if ((how & 16) && q->distinct > 0) {
+    rank /= (normalization & 2) && q->words > 0 ? (float)q->words : 1;
+    rank /= (normalization & 8) && q->distinct > 0 ? (float)q->distinct : 1;
+    if ((normalization & 16) && q->distinct > 0) {
         rank /= (float)log2((double)q->distinct + 1);
     }
-    return how & 32 ? rank / (rank + 1) : rank;
+    return normalization & 32 ? rank / (rank + 1) : rank;
 }
 
-enum kl_rc kl_text_ts_rank(
-    struct kl_text_query *q, struct kl_slice vector, int how, struct kl_steps *steps, float *ret, struct kl_err *err) {
+enum kl_rc kl_text_ts_rank(struct kl_text_query *q, struct kl_slice vector, int normalization, struct kl_steps *steps,
+    float *ret, struct kl_err *err) {
     kl_text__begin(q, true);
-    KL_TRY(kl_text__see_vector(q, vector, steps, err));
+    KL_TRY(kl_text__feed_vector(q, vector, steps, err));
     *ret = 0;
     if (q->root == KL_TEXT__NONE || q->words == 0) {
         return KL_OK;
@@ -97,7 +97,7 @@ enum kl_rc kl_text_ts_rank(
     } else {
         *ret = rank_or(q);
     }
-    *ret = normalize(q, *ret, how);
+    *ret = normalize(q, *ret, normalization);
     kl_text__end(q);
     return rc;
 }

@@ -7,23 +7,23 @@
 #include <stdlib.h>
 
 #define MAX_LANGUAGES 64
-#define KEPT_STEMS 2048
-#define KEPT_BYTES 30
+#define CACHED_STEMS 2048
+#define CACHED_WORD_BYTES 30
 
-struct kept_stem {
+struct cached_stem {
     uint8_t language, len, stem_len;
     bool stop;
-    char word[KEPT_BYTES], stem[KEPT_BYTES];
+    char word[CACHED_WORD_BYTES], stem[CACHED_WORD_BYTES];
 };
-struct kept {
+struct stem_cache {
     struct sb_stemmer *stemmers[MAX_LANGUAGES];
-    struct kept_stem stems[KEPT_STEMS];
+    struct cached_stem stems[CACHED_STEMS];
 };
 
 static const char *languages[MAX_LANGUAGES] = {"simple"};
 static int n_languages = 1, english;
 static bool mixed[MAX_LANGUAGES]; /* as in PostgreSQL, these languages stem ASCII words as English */
-static pthread_key_t kept_key;
+static pthread_key_t cache_key;
 
 /* The English stop words, sorted for binary search. */
 static const char *const english_stops[] = {
@@ -32,16 +32,16 @@ static const char *const english_stops[] = {
 #undef STOP
 };
 
-static void forget(void *p) {
-    struct kept *k = p;
+static void free_cache(void *p) {
+    struct stem_cache *k = p;
     for (int i = 0; i < MAX_LANGUAGES; i++) {
         sb_stemmer_delete(k->stemmers[i]);
     }
     free(k);
 }
 
-static void make(void) {
-    KL_ASSERT(pthread_key_create(&kept_key, forget) == 0);
+static void init_languages(void) {
+    KL_ASSERT(pthread_key_create(&cache_key, free_cache) == 0);
     for (const char **name = sb_stemmer_list(); *name; name++) {
         KL_ASSERT(n_languages < MAX_LANGUAGES);
         english = strcmp(*name, "english") == 0 ? n_languages : english;
@@ -50,15 +50,15 @@ static void make(void) {
     }
 }
 
-static void need_languages(void) {
+static void ensure_languages(void) {
     static pthread_once_t once = PTHREAD_ONCE_INIT;
-    pthread_once(&once, make);
+    pthread_once(&once, init_languages);
 }
 
 enum kl_rc kl_text_language(struct kl_slice name, int *ret, struct kl_err *err) {
     static const struct kl_slice schema = KL_S("pg_catalog.");
     struct kl_slice bare = kl_slice_starts_with(name, schema) ? kl_slice_from(name, schema.len) : name;
-    need_languages();
+    ensure_languages();
     for (int i = 0; i < n_languages; i++) {
         if (kl_slice_ieq_str(bare, languages[i])) {
             *ret = i;
@@ -69,16 +69,16 @@ enum kl_rc kl_text_language(struct kl_slice name, int *ret, struct kl_err *err) 
 }
 
 const char *kl_text_language_name(int language) {
-    need_languages();
+    ensure_languages();
     return languages[language];
 }
 
-static struct kept *kept_of_thread(void) {
-    need_languages();
-    struct kept *k = pthread_getspecific(kept_key);
+static struct stem_cache *thread_cache(void) {
+    ensure_languages();
+    struct stem_cache *k = pthread_getspecific(cache_key);
     if (!k) {
         k = kl_xcalloc(1, sizeof(*k));
-        KL_ASSERT(pthread_setspecific(kept_key, k) == 0);
+        KL_ASSERT(pthread_setspecific(cache_key, k) == 0);
     }
     return k;
 }
@@ -92,7 +92,7 @@ static bool is_stop(int language, struct kl_slice word) {
            bsearch(&word, english_stops, KL_LEN(english_stops), sizeof(*english_stops), compare_stop);
 }
 
-static struct kl_slice work_out(struct kept *k, int language, struct kl_slice word) {
+static struct kl_slice compute_stem(struct stem_cache *k, int language, struct kl_slice word) {
     struct sb_stemmer **s = &k->stemmers[language];
     if (!*s) {
         *s = sb_stemmer_new(languages[language], NULL);
@@ -108,17 +108,17 @@ static struct kl_slice work_out(struct kept *k, int language, struct kl_slice wo
 bool kl_text__keeps_first(int language) { return language == KL_TEXT_SIMPLE || language == english; }
 
 bool kl_text__stem(int language, struct kl_slice word, bool ascii, struct kl_slice *ret) {
-    struct kept *k = kept_of_thread();
+    struct stem_cache *k = thread_cache();
     language = ascii && mixed[language] ? english : language;
-    struct kept_stem *s = &k->stems[kl_slice_hash(word) % KEPT_STEMS];
+    struct cached_stem *s = &k->stems[kl_slice_hash(word) % CACHED_STEMS];
     if (s->language != language || s->len != word.len || memcmp(s->word, word.ptr, word.len) != 0) {
         bool stop = is_stop(language, word);
-        struct kl_slice stem = stop ? word : work_out(k, language, word);
-        if (word.len > KEPT_BYTES || stem.len > KEPT_BYTES) {
+        struct kl_slice stem = stop ? word : compute_stem(k, language, word);
+        if (word.len > CACHED_WORD_BYTES || stem.len > CACHED_WORD_BYTES) {
             *ret = stem;
             return !stop;
         }
-        *s = (struct kept_stem){
+        *s = (struct cached_stem){
             .language = (uint8_t)language, .len = (uint8_t)word.len, .stem_len = (uint8_t)stem.len, .stop = stop};
         memcpy(s->word, word.ptr, word.len);
         memcpy(s->stem, stem.ptr, stem.len);

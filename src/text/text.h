@@ -12,7 +12,8 @@
  * ("the"), which still occupy a position. The language `simple` does neither. A stop word inside an address
  * (it@example.com) is not skipped. Words are truncated to KL_TEXT_WORD_BYTES.
  *
- * Stems and stop words are the same as in PostgreSQL. docs/sql.md lists the differences in tokenizing.
+ * Stems and stop words are the same as in PostgreSQL. docs/reference/differences.md lists the differences in
+ * tokenizing.
  *
  * Any thread may call these functions. Each thread caches its stemmers, stems and queries. A query contains working
  * memory, so only one thread may use it at a time. */
@@ -38,7 +39,7 @@ struct kl_text_word {        /* the slices are valid until the next word is read
     struct kl_slice stem;    /* the stem, which PostgreSQL calls the lexeme */
     struct kl_slice plain;   /* the stem of `written`; equal to `stem` if the word has no accents */
     struct kl_slice written; /* the unstemmed word in lowercase, without accents */
-    uint32_t place;          /* 1-based position in the document; stop words are counted */
+    uint32_t position;       /* 1-based position in the document; stop words are counted */
     bool stop, accents;
     size_t from, to; /* byte range of the word in the document */
 };
@@ -46,7 +47,7 @@ struct kl_text_reader {
     struct kl_slice text;
     size_t at;
     int language;
-    uint32_t place;
+    uint32_t position;
     bool bound; /* the previous word is part of the same address */
     /* Optional table of 256 flags. A word whose first byte is not flagged is skipped like a stop word. */
     const uint8_t *first;
@@ -105,8 +106,8 @@ enum kl_rc kl_text_match_vector(
 enum kl_rc kl_text_rank(struct kl_text_query *q, int language, struct kl_slice text, struct kl_steps *steps,
     double *ret, struct kl_err *err);
 /* Computes PostgreSQL's ts_rank. `normalization` is a sum of the flags 1, 2, 8, 16 and 32. */
-enum kl_rc kl_text_ts_rank(
-    struct kl_text_query *q, struct kl_slice vector, int how, struct kl_steps *steps, float *ret, struct kl_err *err);
+enum kl_rc kl_text_ts_rank(struct kl_text_query *q, struct kl_slice vector, int normalization, struct kl_steps *steps,
+    float *ret, struct kl_err *err);
 
 /* ---- index support ---- */
 /* A set of document IDs, in ascending order and without duplicates. */
@@ -136,7 +137,7 @@ bool kl_text_read_id(struct kl_reader *r, int64_t *id);
 /* ---- highlighting ---- */
 struct kl_text_marks {
     struct kl_slice before, after; /* strings to insert around each matching word */
-    uint32_t most_words;           /* maximum number of words in the excerpt; 0 means the whole document */
+    uint32_t max_words;            /* maximum number of words in the excerpt; 0 means the whole document */
     bool html;                     /* escape the document's < > & " as HTML entities */
 };
 /* Appends the excerpt of a document that best matches the query, with the matching words marked. */

@@ -4,20 +4,20 @@
 
 #include <stdlib.h>
 
-struct seen {
+struct occurrence {
     struct kl_slice stem;
-    uint32_t place;
+    uint32_t position;
 };
-struct seen_words {
-    struct seen *words;
+struct occurrences {
+    struct occurrence *words;
     size_t n, cap;
     struct kl_arena stems;
 };
 
 static int compare(const void *x, const void *y) {
-    const struct seen *a = x, *b = y;
+    const struct occurrence *a = x, *b = y;
     int by_stem = kl_slice_cmp(a->stem, b->stem);
-    return by_stem ? by_stem : (a->place > b->place) - (a->place < b->place);
+    return by_stem ? by_stem : (a->position > b->position) - (a->position < b->position);
 }
 
 static void quote(struct kl_buf *out, struct kl_slice s) {
@@ -26,20 +26,20 @@ static void quote(struct kl_buf *out, struct kl_slice s) {
     kl_buf_putc(out, '\'');
 }
 
-static void put(const struct seen_words *s, struct kl_buf *out) {
+static void put(const struct occurrences *s, struct kl_buf *out) {
     for (size_t i = 0; i < s->n; i++) {
-        bool again = i > 0 && kl_slice_eq(s->words[i].stem, s->words[i - 1].stem);
-        if (!again) {
+        bool is_repeat = i > 0 && kl_slice_eq(s->words[i].stem, s->words[i - 1].stem);
+        if (!is_repeat) {
             kl_buf_puts(out, i ? " " : "");
             quote(out, s->words[i].stem);
         }
-        kl_buf_putc(out, again ? ',' : ':');
-        kl_buf_u64(out, s->words[i].place);
+        kl_buf_putc(out, is_repeat ? ',' : ':');
+        kl_buf_u64(out, s->words[i].position);
     }
 }
 
 /* Collects the stem and position of every word in a document, except for stop words. */
-static enum kl_rc collect(struct seen_words *s, int language, struct kl_slice text, struct kl_err *err) {
+static enum kl_rc collect(struct occurrences *s, int language, struct kl_slice text, struct kl_err *err) {
     struct kl_text_reader r;
     struct kl_text_word w;
     for (kl_text_read(&r, language, text); kl_text_next(&r, &w);) {
@@ -51,14 +51,14 @@ static enum kl_rc collect(struct seen_words *s, int language, struct kl_slice te
             return kl_fail(err, KL_E_TOO_LARGE, "string is too long for a text search vector");
         }
         KL_GROW(s->words, s->cap, s->n + 1);
-        s->words[s->n++] = (struct seen){stem, w.place};
+        s->words[s->n++] = (struct occurrence){stem, w.position};
     }
     return KL_OK;
 }
 
 enum kl_rc kl_text_vector(
     int language, struct kl_slice text, struct kl_steps *steps, struct kl_buf *out, struct kl_err *err) {
-    struct seen_words s = {0};
+    struct occurrences s = {0};
     KL_TRY(kl_text__charge(NULL, steps, 3 * text.len, err));
     kl_arena_init(&s.stems, 0);
     enum kl_rc rc = collect(&s, language, text, err);
@@ -73,10 +73,10 @@ enum kl_rc kl_text_vector(
 
 /* ---- reading ---- */
 
-static enum kl_rc no_vector(struct kl_err *err) { return kl_fail(err, KL_E_EXEC, "invalid text search vector"); }
+static enum kl_rc invalid_vector(struct kl_err *err) { return kl_fail(err, KL_E_EXEC, "invalid text search vector"); }
 
 /* Consumes a ':' or ',' and the position after it from s. Returns false if the lexeme has no more positions. */
-static bool next_place(struct kl_slice *s, uint32_t *ret) {
+static bool next_position(struct kl_slice *s, uint32_t *ret) {
     if (s->len == 0 || (s->ptr[0] != ':' && s->ptr[0] != ',')) {
         return false;
     }
@@ -92,28 +92,28 @@ static enum kl_rc next_lexeme(struct kl_slice *s, struct kl_slice *ret, struct k
     *s = kl_slice_from(*s, s->len > 0 && s->ptr[0] == ' ');
     const char *end = s->len > 1 && s->ptr[0] == '\'' ? memchr(s->ptr + 1, '\'', s->len - 1) : NULL;
     if (!end) {
-        return no_vector(err);
+        return invalid_vector(err);
     }
     *ret = kl_slice(s->ptr + 1, (size_t)(end - s->ptr - 1));
     *s = kl_slice_from(*s, ret->len + 2);
-    return s->len > 0 && s->ptr[0] == ':' ? KL_OK : no_vector(err);
+    return s->len > 0 && s->ptr[0] == ':' ? KL_OK : invalid_vector(err);
 }
 
-static int compare_places(const void *a, const void *b) {
+static int compare_positions(const void *a, const void *b) {
     uint32_t x = *(const uint32_t *)a, y = *(const uint32_t *)b;
     return (x > y) - (x < y);
 }
 
 /* Sorts the positions of prefix terms, which can match several lexemes and so collect positions out of order. */
-static void sort_places(struct kl_text_query *q) {
-    for (struct kl_text__term *t = q->terms; q->places && t < q->terms + q->n_terms; t++) {
-        if (t->part != KL_TEXT_WHOLE && t->places.n > 1) {
-            qsort(t->places.at, t->places.n, sizeof(*t->places.at), compare_places);
+static void sort_positions(struct kl_text_query *q) {
+    for (struct kl_text__term *t = q->terms; q->track_positions && t < q->terms + q->n_terms; t++) {
+        if (t->part != KL_TEXT_WHOLE && t->positions.n > 1) {
+            qsort(t->positions.at, t->positions.n, sizeof(*t->positions.at), compare_positions);
         }
     }
 }
 
-enum kl_rc kl_text__see_vector(
+enum kl_rc kl_text__feed_vector(
     struct kl_text_query *q, struct kl_slice vector, struct kl_steps *steps, struct kl_err *err) {
     struct kl_text_word w = {0};
     KL_TRY(kl_text__charge(q, steps, vector.len, err));
@@ -121,27 +121,27 @@ enum kl_rc kl_text__see_vector(
         KL_TRY(next_lexeme(&vector, &w.stem, err));
         w.written = w.plain = w.stem;
         q->distinct++;
-        while (next_place(&vector, &w.place)) {
-            kl_text__see(q, &w);
+        while (next_position(&vector, &w.position)) {
+            kl_text__feed_word(q, &w);
             q->words++;
         }
     }
-    sort_places(q);
+    sort_positions(q);
     return KL_OK;
 }
 
 /* Adds the words of a tsvector with their positions increased by `shift`, and raises *last to the highest position. The
  * words borrow from `vector`. */
 static enum kl_rc add(
-    struct seen_words *s, struct kl_slice vector, uint32_t shift, uint32_t *last, struct kl_err *err) {
+    struct occurrences *s, struct kl_slice vector, uint32_t shift, uint32_t *last, struct kl_err *err) {
     struct kl_slice stem;
-    uint32_t place;
+    uint32_t position;
     while (vector.len > 0) {
         KL_TRY(next_lexeme(&vector, &stem, err));
-        while (next_place(&vector, &place)) {
+        while (next_position(&vector, &position)) {
             KL_GROW(s->words, s->cap, s->n + 1);
-            s->words[s->n++] = (struct seen){stem, place + shift};
-            *last = KL_MAX(*last, place + shift);
+            s->words[s->n++] = (struct occurrence){stem, position + shift};
+            *last = KL_MAX(*last, position + shift);
         }
     }
     return KL_OK;
@@ -149,7 +149,7 @@ static enum kl_rc add(
 
 enum kl_rc kl_text_vector_join(
     struct kl_slice a, struct kl_slice b, struct kl_steps *steps, struct kl_buf *out, struct kl_err *err) {
-    struct seen_words s = {0};
+    struct occurrences s = {0};
     uint32_t last = 0;
     KL_TRY(kl_text__charge(NULL, steps, 2 * (a.len + b.len), err));
     enum kl_rc rc = add(&s, a, 0, &last, err);

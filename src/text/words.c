@@ -4,7 +4,7 @@
 #include <wctype.h>
 
 /* Returns true for characters of scripts that are written without spaces, in which each character is a word. */
-static bool stands_alone(uint32_t c) {
+static bool is_single_char_word(uint32_t c) {
     return (c >= 0x0E00 && c <= 0x0EFF) ||                                 /* Thai, Lao */
            (c >= 0x1000 && c <= 0x109F) || (c >= 0x1780 && c <= 0x17FF) || /* Burmese, Khmer */
            (c >= 0x3040 && c <= 0x30FF) || (c >= 0x3400 && c <= 0x4DBF) || (c >= 0x4E00 && c <= 0x9FFF) ||
@@ -32,13 +32,13 @@ static bool is_letter(uint32_t c) {
 }
 
 /* Returns true for the characters that join words in email addresses, host names and file paths. */
-static bool is_joint(char c) { return c == '@' || c == '.' || c == '_' || c == '/'; }
+static bool is_address_char(char c) { return c == '@' || c == '.' || c == '_' || c == '/'; }
 
 void kl_text_read(struct kl_text_reader *r, int language, struct kl_slice text) {
     r->text = text;
     r->language = language;
     r->at = 0;
-    r->place = 0;
+    r->position = 0;
     r->bound = false;
     r->first = NULL;
 }
@@ -86,7 +86,7 @@ static size_t read_word(struct kl_text_reader *r, bool *ret_ascii, bool *ret_dig
         }
         uint32_t c;
         size_t width = kl_utf8_char(kl_slice_from(r->text, r->at), &c);
-        alone = stands_alone(c);
+        alone = is_single_char_word(c);
         if ((alone && len > 0) || !(is_letter(c) || (len > 0 && is_mark(c)))) {
             break;
         }
@@ -106,7 +106,7 @@ static bool skip(struct kl_text_reader *r) {
         uint32_t c = byte;
         size_t width = byte < 0x80 ? 1 : kl_utf8_char(kl_slice_from(r->text, r->at), &c);
         if (is_letter(c)) {
-            r->bound = r->at == from + 1 && r->place > 0 && is_joint(r->text.ptr[from]);
+            r->bound = r->at == from + 1 && r->position > 0 && is_address_char(r->text.ptr[from]);
             return true;
         }
         r->at += width;
@@ -117,7 +117,7 @@ static bool skip(struct kl_text_reader *r) {
 /* Returns true if a single address character, such as '@' or '.', joins the current word to the next. */
 static bool binds_next(const struct kl_text_reader *r) {
     uint32_t c = 0;
-    if (r->at + 1 >= r->text.len || !is_joint(r->text.ptr[r->at])) {
+    if (r->at + 1 >= r->text.len || !is_address_char(r->text.ptr[r->at])) {
         return false;
     }
     kl_utf8_char(kl_slice_from(r->text, r->at + 1), &c);
@@ -160,7 +160,7 @@ bool kl_text_next(struct kl_text_reader *r, struct kl_text_word *ret) {
     ret->from = r->at;
     struct kl_slice word = kl_slice(r->word, read_word(r, &ascii, &digit));
     ret->to = r->at;
-    ret->place = ++r->place;
+    ret->position = ++r->position;
     ret->stem = word;
     ret->plain = ret->written = ascii ? word : without_accents(r, word);
     ret->accents = !ascii && !kl_slice_eq(ret->written, word);

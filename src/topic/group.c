@@ -81,10 +81,10 @@ static struct kl_progress *read_record(struct kl_slice record, uint64_t end) {
     kl_reader_init(&r, record);
     uint8_t format = kl_read_u8(&r);
     kl_read_le64(&r);
-    p->damaged =
+    p->corrupt =
         r.failed || format != FORMAT || kl_progress_decode(p, kl_slice(r.ptr, (size_t)(r.end - r.ptr)), &err) != KL_OK;
     p->stored = true;
-    p->forgotten = end;
+    p->untracked_end = end;
     return p;
 }
 
@@ -101,8 +101,8 @@ enum kl_rc kl_topic__read_groups(struct kl_topics *ts, struct kl_topic__state *s
         if (partition < s->n_logs && name.len <= KL_GROUP_NAME_MAX) {
             struct kl_progress *p = read_record(kl_iter_value(it), s->logs[partition].end);
             kl_map_put(&s->groups, make_group_id(&id, partition, name), p);
-            kl_topic__lay_leases(ts, s->id, partition, name, p);
-            if (p->damaged) {
+            kl_topic__restore_leases(ts, s->id, partition, name, p);
+            if (p->corrupt) {
                 kl_log_error("topic", "the position of group \"%.*s\" in partition %u of topic %u is corrupt",
                     KL_FMT(name), partition, s->id);
             }
@@ -120,11 +120,11 @@ enum kl_rc kl_topic__read_groups(struct kl_topics *ts, struct kl_topic__state *s
 enum kl_rc kl_topic__find_group(struct kl_topics *ts, struct kl_topic__state *s, uint32_t partition,
     struct kl_slice name, struct kl_progress **ret, struct kl_err *err) {
     KL_TRY(kl_topic__read_groups(ts, s, err));
-    struct kl_progress *p = kl_topic__known_group(s, partition, name);
+    struct kl_progress *p = kl_topic__cached_group(s, partition, name);
     if (p == NULL) {
         return kl_fail(err, KL_E_NOT_FOUND, "group \"%.*s\" has not consumed any messages yet", KL_FMT(name));
     }
-    if (p->damaged) {
+    if (p->corrupt) {
         return kl_fail(err, KL_E_CORRUPT,
             "the position of group \"%.*s\" in partition %u is corrupt; set a new position with ALTER TOPIC ... SET "
             "GROUP",
@@ -135,7 +135,7 @@ enum kl_rc kl_topic__find_group(struct kl_topics *ts, struct kl_topic__state *s,
     return KL_OK;
 }
 
-struct kl_progress *kl_topic__known_group(const struct kl_topic__state *s, uint32_t partition, struct kl_slice name) {
+struct kl_progress *kl_topic__cached_group(const struct kl_topic__state *s, uint32_t partition, struct kl_slice name) {
     struct group_id id;
     return kl_map_get(&s->groups, make_group_id(&id, partition, name));
 }
@@ -161,7 +161,7 @@ uint64_t kl_topic__starting_offset(const struct kl_consume *c, const struct kl_t
     }
 }
 
-static struct kl_progress *begin_group(
+static struct kl_progress *create_group(
     struct kl_topic__state *s, uint32_t partition, struct kl_slice name, uint64_t offset) {
     struct group_id id;
     struct kl_progress *p = kl_xcalloc(1, sizeof(*p));
@@ -170,22 +170,22 @@ static struct kl_progress *begin_group(
     return p;
 }
 
-static enum kl_rc check_room(const struct kl_topic__state *s, struct kl_err *err) {
-    if (s->groups.count < KL_GROUP_PLACES_MAX) {
+static enum kl_rc check_group_limit(const struct kl_topic__state *s, struct kl_err *err) {
+    if (s->groups.count < KL_GROUP_PARTITIONS_MAX) {
         return KL_OK;
     }
     return kl_fail(err, KL_E_TOO_LARGE,
         "the topic has too many consumer groups (at most %d, counting each group once per partition); "
         "remove one with ALTER TOPIC ... DROP GROUP 'name'",
-        KL_GROUP_PLACES_MAX);
+        KL_GROUP_PARTITIONS_MAX);
 }
 
-enum kl_rc kl_topic__find_or_begin(struct kl_topics *ts, struct kl_topic__state *s, uint32_t partition,
+enum kl_rc kl_topic__find_or_create_group(struct kl_topics *ts, struct kl_topic__state *s, uint32_t partition,
     struct kl_consume *c, struct kl_progress **ret, struct kl_err *err) {
     enum kl_rc rc = kl_topic__find_group(ts, s, partition, c->group, ret, err);
     if (rc == KL_E_NOT_FOUND) {
-        KL_TRY(check_room(s, err));
-        *ret = begin_group(s, partition, c->group, kl_topic__starting_offset(c, &s->logs[partition]));
+        KL_TRY(check_group_limit(s, err));
+        *ret = create_group(s, partition, c->group, kl_topic__starting_offset(c, &s->logs[partition]));
         rc = KL_OK;
     }
     c->began |= rc == KL_OK && !(*ret)->stored;
@@ -263,9 +263,9 @@ enum kl_rc kl_topic_nack(struct kl_topics *ts, const struct kl_topic_op *op, int
     KL_TRY(lock_group(ts, op, &s, &p, err));
     enum kl_rc rc = kl_progress_check(p, op->consumer, op->offset, now, err);
     if (rc == KL_OK) {
-        kl_progress_give_back(p, op->offset, now + delay_ns);
-        kl_progress_blame(p, op->offset, op->value);
-        kl_topic__tell_leases(ts, s, op->partition, op->group);
+        kl_progress_nack(p, op->offset, now + delay_ns);
+        kl_progress_set_reason(p, op->offset, op->value);
+        kl_topic__replicate_leases(ts, s, op->partition, op->group);
         kl_topic__wake(s, (int)op->partition); /* even with a delay, so that waiters learn the new due time */
     }
     pthread_mutex_unlock(&ts->state_lock);
@@ -273,31 +273,31 @@ enum kl_rc kl_topic_nack(struct kl_topics *ts, const struct kl_topic_op *op, int
 }
 
 /* Replicates a group's leases for all partitions of the topic. */
-static void tell_leases(struct kl_topics *ts, const struct kl_topic *t, struct kl_slice group) {
+static void replicate_leases(struct kl_topics *ts, const struct kl_topic *t, struct kl_slice group) {
     pthread_mutex_lock(&ts->state_lock);
     struct kl_topic__state *s = kl_map_get(&ts->states, kl_slice((const char *)&t->id, sizeof(t->id)));
     for (uint32_t i = 0; s != NULL && s->has_groups && group.len <= KL_GROUP_NAME_MAX && i < s->n_logs; i++) {
-        kl_topic__tell_leases(ts, s, i, group);
+        kl_topic__replicate_leases(ts, s, i, group);
     }
     pthread_mutex_unlock(&ts->state_lock);
 }
 
 enum kl_rc kl_topic_renew(struct kl_topics *ts, struct kl_topic *t, struct kl_slice group, uint64_t consumer,
-    struct kl_delivery *places, size_t n, size_t *ret_lost, struct kl_err *err) {
+    struct kl_delivery *messages, size_t n, size_t *ret_lost, struct kl_err *err) {
     int64_t until = kl_clock_mono_ns() + t->options.visibility_seconds * 1000000000ll;
     size_t lost = 0;
     for (size_t i = 0; i < n; i++) {
-        const struct kl_topic_op op = {.topic = t, .group = group, .partition = places[i].partition};
+        const struct kl_topic_op op = {.topic = t, .group = group, .partition = messages[i].partition};
         struct kl_topic__state *s;
         struct kl_progress *p;
         KL_TRY(lock_group(ts, &op, &s, &p, err));
-        if (!kl_progress_renew(p, consumer, places[i].offset, until)) {
-            places[lost++] = places[i];
+        if (!kl_progress_renew(p, consumer, messages[i].offset, until)) {
+            messages[lost++] = messages[i];
         }
         pthread_mutex_unlock(&ts->state_lock);
     }
     *ret_lost = lost;
-    tell_leases(ts, t, group);
+    replicate_leases(ts, t, group);
     return KL_OK;
 }
 
@@ -305,9 +305,9 @@ void kl_topic_release(struct kl_topics *ts, struct kl_topic *t, struct kl_slice 
     pthread_mutex_lock(&ts->state_lock);
     struct kl_topic__state *s = kl_map_get(&ts->states, kl_slice((const char *)&t->id, sizeof(t->id)));
     for (uint32_t i = 0; s != NULL && i < s->n_logs; i++) {
-        struct kl_progress *p = kl_topic__known_group(s, i, group);
+        struct kl_progress *p = kl_topic__cached_group(s, i, group);
         if (p != NULL && kl_progress_release(p, consumer) > 0) {
-            kl_topic__tell_leases(ts, s, i, group);
+            kl_topic__replicate_leases(ts, s, i, group);
             kl_topic__wake(s, (int)i);
         }
     }
@@ -315,17 +315,17 @@ void kl_topic_release(struct kl_topics *ts, struct kl_topic *t, struct kl_slice 
 }
 
 void kl_topic_return(struct kl_topics *ts, struct kl_topic *t, struct kl_slice group, uint64_t consumer,
-    const struct kl_delivery *places, size_t n) {
+    const struct kl_delivery *messages, size_t n) {
     pthread_mutex_lock(&ts->state_lock);
     struct kl_topic__state *s = kl_map_get(&ts->states, kl_slice((const char *)&t->id, sizeof(t->id)));
     for (size_t i = 0; s != NULL && i < n; i++) {
-        struct kl_progress *p = kl_topic__known_group(s, places[i].partition, group);
-        if (p != NULL && kl_progress_return(p, consumer, places[i].offset, places[i].deliveries)) {
-            kl_topic__wake(s, (int)places[i].partition);
+        struct kl_progress *p = kl_topic__cached_group(s, messages[i].partition, group);
+        if (p != NULL && kl_progress_return(p, consumer, messages[i].offset, messages[i].deliveries)) {
+            kl_topic__wake(s, (int)messages[i].partition);
         }
     }
     pthread_mutex_unlock(&ts->state_lock);
-    tell_leases(ts, t, group);
+    replicate_leases(ts, t, group);
 }
 
 /* Applies an operation to a group's progress. Returns the number of messages that it acknowledged. */
@@ -368,7 +368,7 @@ enum kl_rc kl_topic__put_ack(struct kl_topics *ts, struct kl_topic__state *s, co
     enum kl_rc rc = kl_topic__find_group(ts, s, op->partition, op->group, &p, err);
     if ((rc == KL_E_NOT_FOUND || rc == KL_E_CORRUPT) && op->kind == KL_TOPIC_SEEK) {
         kl_topic__forget_group(s, op->partition, op->group);
-        p = begin_group(s, op->partition, op->group, op->offset);
+        p = create_group(s, op->partition, op->group, op->offset);
         rc = KL_OK;
     }
     kl_topic__meta_key(&key, KL_META_TOPIC_GROUP, s->id, op->partition, op->group);
@@ -381,8 +381,8 @@ enum kl_rc kl_topic__put_ack(struct kl_topics *ts, struct kl_topic__state *s, co
     } else if (rc == KL_OK) {
         size_t n = apply_op(p, op);
         ts->acknowledged += n;
-        if (op->told != NULL) {
-            op->told->offset += n;
+        if (op->result != NULL) {
+            op->result->offset += n;
         }
         if (op->kind == KL_TOPIC_SEEK) {
             kl_topic__wake(s, (int)op->partition);
@@ -392,7 +392,7 @@ enum kl_rc kl_topic__put_ack(struct kl_topics *ts, struct kl_topic__state *s, co
         }
     }
     if (rc == KL_OK && (op->kind == KL_TOPIC_SEEK || op->kind == KL_TOPIC_FORGET)) {
-        kl_topic__tell_leases(ts, s, op->partition, op->group);
+        kl_topic__replicate_leases(ts, s, op->partition, op->group);
     }
     pthread_mutex_unlock(&ts->state_lock);
     kl_buf_deinit(&key);
@@ -453,7 +453,7 @@ static enum kl_rc find_oldest(struct kl_topics *ts, uint32_t topic, struct kl_to
     }
     enum kl_rc rc = kl_topic__read_head(ts, topic, g->partition, g->acknowledged, &head, err);
     g->oldest_ms = rc == KL_OK ? head.timestamp_ms : 0;
-    return kl_topic__says_nothing(rc) ? KL_OK : rc;
+    return kl_topic__is_unreadable(rc) ? KL_OK : rc;
 }
 
 /* Groups that were dropped concurrently, or whose record is corrupt, are skipped. */

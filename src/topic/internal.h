@@ -85,10 +85,10 @@ enum kl_rc kl_topic__find_group(struct kl_topics *ts, struct kl_topic__state *s,
     struct kl_slice name, struct kl_progress **ret, struct kl_err *err);
 /* Finds the consumer's group in a partition, or creates it at the requested start. Sets c->began if the group is not
  * stored yet. Requires state_lock. */
-enum kl_rc kl_topic__find_or_begin(struct kl_topics *ts, struct kl_topic__state *s, uint32_t partition,
+enum kl_rc kl_topic__find_or_create_group(struct kl_topics *ts, struct kl_topic__state *s, uint32_t partition,
     struct kl_consume *c, struct kl_progress **ret, struct kl_err *err);
 /* Returns a group's progress if it is in memory, or NULL. Never reads the store. Requires state_lock. */
-struct kl_progress *kl_topic__known_group(const struct kl_topic__state *s, uint32_t partition, struct kl_slice name);
+struct kl_progress *kl_topic__cached_group(const struct kl_topic__state *s, uint32_t partition, struct kl_slice name);
 /* Splits a key of kl_topic__state.groups into partition and group name. */
 void kl_topic__read_group_id(struct kl_slice id, uint32_t *ret_partition, struct kl_slice *ret_name);
 /* Returns the offset at which c->start begins in the given log. For KL_START_TIME this is the end, and the caller must
@@ -105,10 +105,10 @@ void kl_topic__forget_group(struct kl_topic__state *s, uint32_t partition, struc
 
 /* ---- leases.c; requires state_lock ---- */
 /* Replicates a group's leases to the other nodes. Call this after leases were granted, extended or released. */
-void kl_topic__tell_leases(
+void kl_topic__replicate_leases(
     struct kl_topics *ts, const struct kl_topic__state *s, uint32_t partition, struct kl_slice group);
 /* Applies the latest replicated leases to a group that was just loaded from the store. */
-void kl_topic__lay_leases(
+void kl_topic__restore_leases(
     struct kl_topics *ts, uint32_t topic, uint32_t partition, struct kl_slice group, struct kl_progress *p);
 
 /* ---- wait.c ---- */
@@ -171,6 +171,6 @@ enum kl_rc kl_topic__read_head(struct kl_topics *ts, uint32_t topic, uint32_t pa
     struct kl_topic__head *ret, struct kl_err *err);
 /* Returns true if kl_topic__read_head failed only because the message was just removed or is corrupt. Callers that
  * collect statistics ignore these errors. */
-static inline bool kl_topic__says_nothing(enum kl_rc rc) { return rc == KL_E_NOT_FOUND || rc == KL_E_CORRUPT; }
+static inline bool kl_topic__is_unreadable(enum kl_rc rc) { return rc == KL_E_NOT_FOUND || rc == KL_E_CORRUPT; }
 
 #endif

@@ -14,7 +14,7 @@
 #define SWEEP_MIN 64
 
 struct leases {
-    int64_t made_ns, last_ns; /* creation time and expiry of the last lease, on the local monotonic clock */
+    int64_t created_ns, last_ns; /* creation time and expiry of the last lease, on the local monotonic clock */
     size_t len;
     char bytes[];
 };
@@ -37,10 +37,10 @@ static void sweep(struct kl_topics *ts, int64_t now) {
     ts->leases_swept = ts->leases.count;
 }
 
-static const struct leases *keep(
-    struct kl_topics *ts, struct kl_slice key, struct kl_slice list, int64_t made_ns, int64_t last_ns) {
+static const struct leases *store_leases(
+    struct kl_topics *ts, struct kl_slice key, struct kl_slice list, int64_t created_ns, int64_t last_ns) {
     struct leases *l = kl_xmalloc(sizeof(*l) + list.len);
-    *l = (struct leases){.made_ns = made_ns, .last_ns = last_ns, .len = list.len};
+    *l = (struct leases){.created_ns = created_ns, .last_ns = last_ns, .len = list.len};
     if (list.len > 0) {
         memcpy(l->bytes, list.ptr, list.len);
     }
@@ -51,51 +51,51 @@ static const struct leases *keep(
     return l;
 }
 
-static void tell(struct kl_topics *ts, struct kl_slice key, const struct leases *l) {
+static void send_leases(struct kl_topics *ts, struct kl_slice key, const struct leases *l) {
     struct kl_buf b = {0};
     kl_buf_slice(&b, key);
-    kl_buf_le64(&b, (uint64_t)l->made_ns);
+    kl_buf_le64(&b, (uint64_t)l->created_ns);
     kl_buf_le64(&b, (uint64_t)l->last_ns);
     kl_buf_append(&b, l->bytes, l->len);
-    ts->commits.tell(ts->commits.ctx, &b);
+    ts->commits.replicate(ts->commits.ctx, &b);
     kl_buf_deinit(&b);
 }
 
-void kl_topic__tell_leases(
+void kl_topic__replicate_leases(
     struct kl_topics *ts, const struct kl_topic__state *s, uint32_t partition, struct kl_slice group) {
-    if (ts->commits.tell == NULL) {
+    if (ts->commits.replicate == NULL) {
         return;
     }
-    char room[KL_GROUP_NAME_MAX + 16];
-    struct kl_buf key = kl_buf_on(room, sizeof(room)), list = {0};
-    const struct kl_progress *p = kl_topic__known_group(s, partition, group);
+    char storage[KL_GROUP_NAME_MAX + 16];
+    struct kl_buf key = kl_buf_on(storage, sizeof(storage)), list = {0};
+    const struct kl_progress *p = kl_topic__cached_group(s, partition, group);
     int64_t now = kl_clock_mono_ns(), last = p != NULL ? kl_progress_encode_leases(p, now, &list) : now;
     put_key(&key, s->id, partition, group);
     if (list.len > 0 || kl_map_get(&ts->leases, kl_buf_view(&key)) != NULL) {
-        tell(ts, kl_buf_view(&key), keep(ts, kl_buf_view(&key), kl_buf_view(&list), now, last));
+        send_leases(ts, kl_buf_view(&key), store_leases(ts, kl_buf_view(&key), kl_buf_view(&list), now, last));
     }
     kl_buf_deinit(&list);
 }
 
-void kl_topic__lay_leases(
+void kl_topic__restore_leases(
     struct kl_topics *ts, uint32_t topic, uint32_t partition, struct kl_slice group, struct kl_progress *p) {
-    char room[KL_GROUP_NAME_MAX + 16];
-    struct kl_buf key = kl_buf_on(room, sizeof(room));
+    char storage[KL_GROUP_NAME_MAX + 16];
+    struct kl_buf key = kl_buf_on(storage, sizeof(storage));
     put_key(&key, topic, partition, group);
     const struct leases *l = kl_map_get(&ts->leases, kl_buf_view(&key));
-    if (l != NULL && !p->damaged) {
-        kl_progress_lay_leases(p, kl_slice(l->bytes, l->len), l->made_ns);
+    if (l != NULL && !p->corrupt) {
+        kl_progress_restore_leases(p, kl_slice(l->bytes, l->len), l->created_ns);
     }
 }
 
 /* ---- public functions ---- */
 
-void kl_topics_tell_leases(struct kl_topics *ts) {
+void kl_topics_replicate_leases(struct kl_topics *ts) {
     struct kl_map_entry *e;
     pthread_mutex_lock(&ts->state_lock);
     sweep(ts, kl_clock_mono_ns());
     for (size_t it = 0; (e = kl_map_next(&ts->leases, &it));) {
-        tell(ts, kl_slice(e->key, e->key_len), e->value);
+        send_leases(ts, kl_slice(e->key, e->key_len), e->value);
     }
     pthread_mutex_unlock(&ts->state_lock);
 }
@@ -116,12 +116,12 @@ enum kl_rc kl_topics_follow_leases(struct kl_topics *ts, struct kl_slice record,
     uint32_t topic = kl_read_le32(&r), partition = kl_read_le32(&r);
     kl_read_lstr(&r);
     struct kl_slice key = kl_slice(record.ptr, (size_t)(r.ptr - record.ptr));
-    uint64_t made_ns = kl_read_le64(&r) + (uint64_t)clock_ns, last_ns = kl_read_le64(&r) + (uint64_t)clock_ns;
+    uint64_t created_ns = kl_read_le64(&r) + (uint64_t)clock_ns, last_ns = kl_read_le64(&r) + (uint64_t)clock_ns;
     if (r.failed) {
         return kl_fail(err, KL_E_CORRUPT, "the lease record of a consumer group is corrupt");
     }
     pthread_mutex_lock(&ts->state_lock);
-    keep(ts, key, kl_slice(r.ptr, (size_t)(r.end - r.ptr)), (int64_t)made_ns, (int64_t)last_ns);
+    store_leases(ts, key, kl_slice(r.ptr, (size_t)(r.end - r.ptr)), (int64_t)created_ns, (int64_t)last_ns);
     struct kl_topic__state *s = kl_map_get(&ts->states, kl_slice((const char *)&topic, sizeof(topic)));
     if (s != NULL && partition < s->n_logs) {
         kl_topic__forget_groups(s);

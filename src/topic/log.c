@@ -165,7 +165,7 @@ static struct kl_topic__state *find_dropped(struct kl_topics *ts, struct kl_cat 
 void kl_topic__forget_dropped(struct kl_topics *ts, struct kl_catalog *catalog) {
     pthread_mutex_lock(&ts->state_lock);
     /* must not block: a commit that publishes a catalog may be waiting for state_lock */
-    struct kl_cat *cat = kl_catalog_try(catalog);
+    struct kl_cat *cat = kl_catalog_try_acquire(catalog);
     for (struct kl_topic__state *s; cat != NULL && (s = find_dropped(ts, cat)) != NULL;) {
         kl_map_del(&ts->states, kl_slice((const char *)&s->id, sizeof(s->id)));
         kl_topic__state_unref(s);

@@ -48,12 +48,12 @@ enum kl_rc kl_topic__head_decode(struct kl_slice record, struct kl_topic__head *
 struct row {
     const struct kl_table *table;
     struct kl_row_view view;
-    bool there;
+    bool exists;
 };
 
 static enum kl_rc open_row(const struct kl_table *t, struct kl_slice bytes, int64_t seq, struct row *ret) {
-    *ret = (struct row){.table = t, .there = bytes.len > 0};
-    return ret->there ? kl_table_open_row(t, bytes, seq, &ret->view) : KL_OK;
+    *ret = (struct row){.table = t, .exists = bytes.len > 0};
+    return ret->exists ? kl_table_open_row(t, bytes, seq, &ret->view) : KL_OK;
 }
 
 static enum kl_rc put_cell(struct kl_buf *out, const struct row *r, size_t col, struct kl_arena *arena) {
@@ -126,20 +126,20 @@ static enum kl_rc put_changes(
     for (size_t i = 0; rc == KL_OK && i < now->table->n_cols; i++) {
         kl_buf_clear(&a);
         kl_buf_clear(&b);
-        rc = now->there ? put_cell(&a, now, i, arena) : KL_OK;
-        rc = rc == KL_OK && before->there ? put_cell(&b, before, i, arena) : rc;
+        rc = now->exists ? put_cell(&a, now, i, arena) : KL_OK;
+        rc = rc == KL_OK && before->exists ? put_cell(&b, before, i, arena) : rc;
         rc = a.failed || b.failed ? KL_E_TOO_LARGE : rc;
-        if (rc != KL_OK || (now->there && before->there && kl_slice_eq(kl_buf_view(&a), kl_buf_view(&b)))) {
+        if (rc != KL_OK || (now->exists && before->exists && kl_slice_eq(kl_buf_view(&a), kl_buf_view(&b)))) {
             continue;
         }
         put_name(out, now->table->cols[i].name, &first);
         kl_buf_putc(out, '{');
-        if (before->there) {
+        if (before->exists) {
             kl_buf_puts(out, "\"old\":");
             kl_buf_slice(out, kl_buf_view(&b));
         }
-        if (now->there) {
-            kl_buf_puts(out, before->there ? ",\"new\":" : "\"new\":");
+        if (now->exists) {
+            kl_buf_puts(out, before->exists ? ",\"new\":" : "\"new\":");
             kl_buf_slice(out, kl_buf_view(&a));
         }
         kl_buf_putc(out, '}');
@@ -275,9 +275,9 @@ static enum kl_rc decode_row(const struct kl_topic__head *head, struct kl_slice 
         KL_TRY(put_key_cells(text, &now, arena, &first));
         put_system_cells(text, &now, deleted, &first);
         /* For a deletion, the stored row holds the deleted values, which are reported as the old ones. */
-        struct row gone = deleted ? now : before;
-        now.there = !deleted;
-        KL_TRY(put_changes(text, &now, &gone, arena));
+        struct row previous = deleted ? now : before;
+        now.exists = !deleted;
+        KL_TRY(put_changes(text, &now, &previous, arena));
     }
     kl_buf_putc(text, '}');
     return KL_OK;

@@ -115,16 +115,16 @@ size_t kl_progress_take(struct kl_progress *p, uint64_t consumer, uint64_t end, 
     return n;
 }
 
-static bool is_given_up(const struct kl_progress_slot *s, uint32_t deliveries, int64_t now) {
+static bool is_exhausted(const struct kl_progress_slot *s, uint32_t deliveries, int64_t now) {
     return !s->acked && !s->claimed && s->due <= now && s->deliveries >= deliveries;
 }
 
-size_t kl_progress_take_given_up(struct kl_progress *p, uint64_t consumer, uint32_t deliveries, int64_t now,
+size_t kl_progress_take_exhausted(struct kl_progress *p, uint64_t consumer, uint32_t deliveries, int64_t now,
     int64_t until, struct kl_lease *ret, size_t max) {
     size_t n = 0;
     for (uint64_t o = p->floor; p->first_due <= now && o < p->next && n < max; o++) {
         struct kl_progress_slot *s = slot_at(p, o);
-        if (is_given_up(s, deliveries, now)) {
+        if (is_exhausted(s, deliveries, now)) {
             lease_again(s, consumer, until);
             ret[n++] = (struct kl_lease){.offset = o, .deliveries = s->deliveries};
         }
@@ -132,9 +132,9 @@ size_t kl_progress_take_given_up(struct kl_progress *p, uint64_t consumer, uint3
     return n;
 }
 
-bool kl_progress_has_given_up(const struct kl_progress *p, uint32_t deliveries, int64_t now) {
+bool kl_progress_has_exhausted(const struct kl_progress *p, uint32_t deliveries, int64_t now) {
     for (uint64_t o = p->floor; p->first_due <= now && o < p->next; o++) {
-        if (is_given_up(slot_at(p, o), deliveries, now)) {
+        if (is_exhausted(slot_at(p, o), deliveries, now)) {
             return true;
         }
     }
@@ -189,20 +189,20 @@ static void push_due(struct kl_progress *p, bool acked) {
 
 /* Extends the window with due slots up to and including `offset`. Returns false if that exceeds the maximum window
  * size. */
-static bool reach(struct kl_progress *p, uint64_t offset) {
+static bool extend_window(struct kl_progress *p, uint64_t offset) {
     while (p->next <= offset && window(p) < KL_PROGRESS_WINDOW_MAX) {
         push_due(p, false);
     }
     return offset < p->next;
 }
 
-static bool was_handed_out(struct kl_progress *p, uint64_t offset) {
-    return offset < p->next || (offset < p->forgotten && reach(p, offset));
+static bool was_delivered(struct kl_progress *p, uint64_t offset) {
+    return offset < p->next || (offset < p->untracked_end && extend_window(p, offset));
 }
 
 enum kl_rc kl_progress_check(
     struct kl_progress *p, uint64_t consumer, uint64_t offset, int64_t now, struct kl_err *err) {
-    if (!was_handed_out(p, offset)) {
+    if (!was_delivered(p, offset)) {
         return kl_fail(err, KL_E_NOT_FOUND, "offset %llu was not handed out yet", (unsigned long long)offset);
     }
     if (offset < p->floor) {
@@ -241,7 +241,7 @@ bool kl_progress_unclaim(struct kl_progress *p, uint64_t offset) {
 }
 
 bool kl_progress_ack_one(struct kl_progress *p, uint64_t offset) {
-    if (offset < p->floor || !reach(p, offset) || slot_at(p, offset)->acked) {
+    if (offset < p->floor || !extend_window(p, offset) || slot_at(p, offset)->acked) {
         return false;
     }
     bool before = offset > p->floor && slot_at(p, offset - 1)->acked;
@@ -268,7 +268,7 @@ size_t kl_progress_ack_upto(struct kl_progress *p, uint64_t consumer, uint64_t u
 }
 
 bool kl_progress_renew(struct kl_progress *p, uint64_t consumer, uint64_t offset, int64_t until) {
-    if (!was_handed_out(p, offset) || offset < p->floor || slot_at(p, offset)->acked) {
+    if (!was_delivered(p, offset) || offset < p->floor || slot_at(p, offset)->acked) {
         return false;
     }
     struct kl_progress_slot *s = slot_at(p, offset);
@@ -288,7 +288,7 @@ void kl_progress_extend(struct kl_progress *p, uint64_t offset, int64_t until) {
     }
 }
 
-void kl_progress_give_back(struct kl_progress *p, uint64_t offset, int64_t due) {
+void kl_progress_nack(struct kl_progress *p, uint64_t offset, int64_t due) {
     if (offset >= p->floor && !slot_at(p, offset)->acked) {
         struct kl_progress_slot *s = slot_at(p, offset);
         s->due = due;
@@ -305,9 +305,9 @@ const char *kl_progress_reason(const struct kl_progress *p, uint64_t offset) {
     return is_open(p, offset) && slot_at(p, offset)->reason != NULL ? slot_at(p, offset)->reason : "";
 }
 
-void kl_progress_blame(struct kl_progress *p, uint64_t offset, struct kl_slice reason) {
-    bool has_room = offset == p->floor || p->reasons < KL_PROGRESS_REASONS_MAX || *kl_progress_reason(p, offset);
-    if (reason.len == 0 || !has_room || !is_open(p, offset)) {
+void kl_progress_set_reason(struct kl_progress *p, uint64_t offset, struct kl_slice reason) {
+    bool has_capacity = offset == p->floor || p->reasons < KL_PROGRESS_REASONS_MAX || *kl_progress_reason(p, offset);
+    if (reason.len == 0 || !has_capacity || !is_open(p, offset)) {
         return;
     }
     reason = kl_utf8_cut(reason, KL_PROGRESS_REASON_BYTES - 1);
@@ -318,7 +318,7 @@ bool kl_progress_return(struct kl_progress *p, uint64_t consumer, uint64_t offse
     const struct kl_progress_slot *s = offset >= p->floor && offset < p->next ? slot_at(p, offset) : NULL;
     bool holds = s != NULL && !s->acked && s->consumer == consumer && s->deliveries == deliveries;
     if (holds) {
-        kl_progress_give_back(p, offset, INT64_MIN);
+        kl_progress_nack(p, offset, INT64_MIN);
     }
     return holds;
 }
@@ -328,7 +328,7 @@ size_t kl_progress_release(struct kl_progress *p, uint64_t consumer) {
     for (uint64_t o = p->floor; o < p->next; o++) {
         const struct kl_progress_slot *s = slot_at(p, o);
         if (!s->acked && s->consumer == consumer) {
-            kl_progress_give_back(p, o, INT64_MIN);
+            kl_progress_nack(p, o, INT64_MIN);
             n++;
         }
     }
@@ -352,9 +352,9 @@ void kl_progress_seek(struct kl_progress *p, uint64_t offset) {
 
 void kl_progress_trim(struct kl_progress *p, uint64_t first) {
     if (first > p->next) {
-        uint64_t forgotten = p->forgotten;
+        uint64_t forgotten = p->untracked_end;
         kl_progress_seek(p, first);
-        p->forgotten = forgotten;
+        p->untracked_end = forgotten;
     }
     while (p->floor < first) {
         pop_slot(p);
@@ -477,13 +477,13 @@ int64_t kl_progress_encode_leases(const struct kl_progress *p, int64_t now, stru
     return last;
 }
 
-void kl_progress_lay_leases(struct kl_progress *p, struct kl_slice leases, int64_t then) {
+void kl_progress_restore_leases(struct kl_progress *p, struct kl_slice leases, int64_t then) {
     struct kl_reader r;
     for (kl_reader_init(&r, leases); r.ptr < r.end && !r.failed;) {
         uint64_t first = kl_read_varint(&r), n = kl_read_varint(&r), consumer = kl_read_le64(&r);
         uint32_t deliveries = (uint32_t)kl_read_varint(&r);
         int64_t due = (int64_t)((uint64_t)then + kl_read_varint(&r));
-        for (uint64_t o = KL_MAX(first, p->floor); !r.failed && o - first < n && was_handed_out(p, o); o++) {
+        for (uint64_t o = KL_MAX(first, p->floor); !r.failed && o - first < n && was_delivered(p, o); o++) {
             struct kl_progress_slot *s = slot_at(p, o);
             s->due = due;
             s->consumer = consumer;

@@ -31,12 +31,13 @@ struct kl_progress {
     uint64_t next;                  /* first offset that has never been delivered */
     struct kl_progress_slot *slots; /* ring buffer with one slot for each offset from floor to next */
     size_t cap, head;
-    int64_t first_due;  /* lower bound on the time at which the next message becomes due */
-    uint32_t runs;      /* number of ranges of consecutive acknowledged slots */
-    uint32_t reasons;   /* number of slots that have a reason */
-    uint64_t forgotten; /* set by the caller: offsets below this may have been delivered before the record was loaded */
-    bool stored;        /* set by the caller: the group has a record on disk */
-    bool damaged;       /* set by the caller: the stored record could not be decoded */
+    int64_t first_due; /* lower bound on the time at which the next message becomes due */
+    uint32_t runs;     /* number of ranges of consecutive acknowledged slots */
+    uint32_t reasons;  /* number of slots that have a reason */
+    uint64_t
+        untracked_end; /* set by the caller: offsets below this may have been delivered before the record was loaded */
+    bool stored;       /* set by the caller: the group has a record on disk */
+    bool corrupt;      /* set by the caller: the stored record could not be decoded */
 };
 /* Initializes the progress of a group whose first message to deliver is at offset `floor`. */
 void kl_progress_init(struct kl_progress *p, uint64_t floor);
@@ -53,10 +54,10 @@ size_t kl_progress_take(struct kl_progress *p, uint64_t consumer, uint64_t end, 
     struct kl_lease *ret, size_t max);
 /* Leases up to `max` due messages that have already been delivered at least `deliveries` times, so that the caller can
  * dead-letter them. Returns the count. */
-size_t kl_progress_take_given_up(struct kl_progress *p, uint64_t consumer, uint32_t deliveries, int64_t now,
+size_t kl_progress_take_exhausted(struct kl_progress *p, uint64_t consumer, uint32_t deliveries, int64_t now,
     int64_t until, struct kl_lease *ret, size_t max);
 /* Returns true if a due message has been delivered at least `deliveries` times. */
-bool kl_progress_has_given_up(const struct kl_progress *p, uint32_t deliveries, int64_t now);
+bool kl_progress_has_exhausted(const struct kl_progress *p, uint32_t deliveries, int64_t now);
 /* Undoes the lease and delivery count of a message that was never passed to the consumer, unless it has been leased
  * again since. */
 void kl_progress_untake(struct kl_progress *p, uint64_t consumer, const struct kl_lease *lease);
@@ -98,12 +99,12 @@ bool kl_progress_renew(struct kl_progress *p, uint64_t consumer, uint64_t offset
 void kl_progress_extend(struct kl_progress *p, uint64_t offset, int64_t until);
 /* Stores the reason for a nack until the message is acknowledged or gets a new reason. The reason helps operators
  * diagnose a stuck group, and is included in the dead letter. */
-void kl_progress_blame(struct kl_progress *p, uint64_t offset, struct kl_slice reason);
+void kl_progress_set_reason(struct kl_progress *p, uint64_t offset, struct kl_slice reason);
 /* Returns the stored reason for a message's last nack, or "" if there is none. */
 const char *kl_progress_reason(const struct kl_progress *p, uint64_t offset);
 /* Releases the lease of a delivered message, and makes it due at the given time. Has no effect on an acknowledged
  * message. */
-void kl_progress_give_back(struct kl_progress *p, uint64_t offset, int64_t due);
+void kl_progress_nack(struct kl_progress *p, uint64_t offset, int64_t due);
 /* Makes a message due immediately if the consumer still holds it from delivery number `deliveries`. Returns true if
  * so. */
 bool kl_progress_return(struct kl_progress *p, uint64_t consumer, uint64_t offset, uint32_t deliveries);
@@ -131,6 +132,6 @@ enum kl_rc kl_progress_decode(struct kl_progress *p, struct kl_slice record, str
 int64_t kl_progress_encode_leases(const struct kl_progress *p, int64_t now, struct kl_buf *out);
 /* Applies leases that were encoded at the time `then` to the result of kl_progress_decode. Leases outside the range of
  * delivered messages are ignored. */
-void kl_progress_lay_leases(struct kl_progress *p, struct kl_slice leases, int64_t then);
+void kl_progress_restore_leases(struct kl_progress *p, struct kl_slice leases, int64_t then);
 
 #endif

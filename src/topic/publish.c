@@ -66,7 +66,7 @@ void kl_publisher_free(struct kl_publisher *p) {
         return;
     }
     KL_ASSERT(!p->publishing);
-    kl_publisher_cut(p, 0);
+    kl_publisher_truncate(p, 0);
     clear_routes(p);
     kl_map_deinit(&p->loaded);
     kl_arena_deinit(&p->texts);
@@ -317,9 +317,9 @@ static void publish_text(
         kl_buf_lstr(&p->record, op->types);
     }
     append(p, s, op->partition, batch);
-    if (op->told) {
-        op->told->partition = op->partition;
-        op->told->offset = op->offset;
+    if (op->result) {
+        op->result->partition = op->partition;
+        op->result->offset = op->offset;
     }
 }
 
@@ -382,7 +382,7 @@ enum kl_rc kl_publish(
 
 /* Rolls back a topic's state after a failed commit, freeing its offsets. Groups are reloaded to undo their
  * acknowledgments, and the schemas that the commit contained will be written again. */
-static void take_back(struct kl_topic__state *s) {
+static void roll_back(struct kl_topic__state *s) {
     for (uint32_t i = 0; i < s->n_logs; i++) {
         s->logs[i].first = s->logs[i].begin;
         s->logs[i].next = s->logs[i].end;
@@ -393,7 +393,7 @@ static void take_back(struct kl_topic__state *s) {
 }
 
 /* Makes a commit's messages visible to readers and wakes the waiters. Returns the number of new messages. */
-static uint64_t show_messages(struct kl_topic__state *s) {
+static uint64_t make_visible(struct kl_topic__state *s) {
     uint64_t all = 0;
     for (uint32_t i = 0; i < s->n_logs; i++) {
         struct kl_topic__log *l = &s->logs[i];
@@ -414,9 +414,9 @@ void kl_publish_end(struct kl_publisher *p, bool committed) {
         pthread_mutex_lock(&p->ts->state_lock);
         for (size_t i = 0; i < p->n_touched; i++) {
             if (committed) {
-                p->ts->published += show_messages(p->touched[i]);
+                p->ts->published += make_visible(p->touched[i]);
             } else {
-                take_back(p->touched[i]);
+                roll_back(p->touched[i]);
             }
             kl_topic__state_unref(p->touched[i]);
         }
@@ -425,19 +425,19 @@ void kl_publish_end(struct kl_publisher *p, bool committed) {
         p->publishing = false;
         pthread_mutex_unlock(&p->ts->publish_lock);
     }
-    kl_publisher_cut(p, 0);
+    kl_publisher_truncate(p, 0);
 }
 
 /* ---- queued operations ---- */
 
-enum kl_rc kl_publisher_add(struct kl_publisher *p, const struct kl_topic_op *given, struct kl_err *err) {
-    struct kl_topic_op op = *given;
-    op.key = given->key.ptr ? kl_arena_dup(&p->texts, given->key) : KL_SLICE_NONE;
-    op.value = kl_arena_dup(&p->texts, given->value);
-    op.group = kl_arena_dup(&p->texts, given->group);
-    op.user = kl_arena_dup(&p->texts, given->user);
-    op.types = given->types.len > 0 ? kl_arena_dup(&p->texts, given->types) : KL_S("");
-    if (!op.types.ptr || !op.value.ptr || !op.group.ptr || !op.user.ptr || (given->key.ptr && !op.key.ptr)) {
+enum kl_rc kl_publisher_add(struct kl_publisher *p, const struct kl_topic_op *src, struct kl_err *err) {
+    struct kl_topic_op op = *src;
+    op.key = src->key.ptr ? kl_arena_dup(&p->texts, src->key) : KL_SLICE_NONE;
+    op.value = kl_arena_dup(&p->texts, src->value);
+    op.group = kl_arena_dup(&p->texts, src->group);
+    op.user = kl_arena_dup(&p->texts, src->user);
+    op.types = src->types.len > 0 ? kl_arena_dup(&p->texts, src->types) : KL_S("");
+    if (!op.types.ptr || !op.value.ptr || !op.group.ptr || !op.user.ptr || (src->key.ptr && !op.key.ptr)) {
         return kl_fail(err, KL_E_TOO_LARGE, "the messages exceed the size limit of one commit");
     }
     kl_topic_ref(op.topic);
@@ -450,7 +450,7 @@ size_t kl_publisher_count(const struct kl_publisher *p) { return p->n_ops; }
 
 size_t kl_publisher_bytes(const struct kl_publisher *p) { return p->texts.used; }
 
-void kl_publisher_cut(struct kl_publisher *p, size_t n) {
+void kl_publisher_truncate(struct kl_publisher *p, size_t n) {
     KL_ASSERT(n <= p->n_ops);
     while (p->n_ops > n) {
         const struct kl_topic_op *op = &p->ops[--p->n_ops];

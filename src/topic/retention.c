@@ -22,14 +22,14 @@ enum kl_rc kl_topic__read_head(struct kl_topics *ts, uint32_t topic, uint32_t pa
 }
 
 /* Lower bounds for a search. The result is the first message that satisfies both. */
-struct wanted {
+struct bounds {
     int64_t since_ms;
     uint64_t bytes_before; /* minimum byte position of the message in the log */
 };
 
 /* Finds by binary search the first offset that satisfies `bounds`, or the partition's end if none does. */
 static enum kl_rc find_first(struct kl_topics *ts, const struct kl_topic *t, uint32_t partition,
-    const struct kl_topic_position *at, struct wanted wanted, uint64_t *ret, struct kl_err *err) {
+    const struct kl_topic_position *at, struct bounds bounds, uint64_t *ret, struct kl_err *err) {
     uint64_t lo = at->begin, hi = at->end;
     while (lo < hi) {
         uint64_t mid = lo + (hi - lo) / 2;
@@ -38,7 +38,7 @@ static enum kl_rc find_first(struct kl_topics *ts, const struct kl_topic *t, uin
         if (rc != KL_OK && rc != KL_E_NOT_FOUND && rc != KL_E_CORRUPT) {
             return rc;
         }
-        bool fits = rc == KL_OK && h.timestamp_ms >= wanted.since_ms && h.at >= wanted.bytes_before;
+        bool fits = rc == KL_OK && h.timestamp_ms >= bounds.since_ms && h.at >= bounds.bytes_before;
         if (fits || rc == KL_E_CORRUPT) { /* treat a corrupt message as a match, since keeping too much is safer */
             hi = mid;
         } else { /* too old or concurrently removed, and so are all earlier messages */
@@ -53,7 +53,7 @@ enum kl_rc kl_topic_offset_at(
     struct kl_topics *ts, struct kl_topic *t, uint32_t partition, int64_t time_ms, uint64_t *ret, struct kl_err *err) {
     struct kl_topic_position at;
     KL_TRY(kl_topic_position(ts, t, partition, KL_SLICE_NONE, &at, err));
-    return find_first(ts, t, partition, &at, (struct wanted){.since_ms = time_ms}, ret, err);
+    return find_first(ts, t, partition, &at, (struct bounds){.since_ms = time_ms}, ret, err);
 }
 
 enum kl_rc kl_topic_size(
@@ -67,7 +67,7 @@ enum kl_rc kl_topic_size(
     }
     enum kl_rc rc = kl_topic__read_head(ts, t->id, partition, at.begin, &first, err);
     *ret = rc == KL_OK ? at.bytes - first.at : 0;
-    return kl_topic__says_nothing(rc) ? KL_OK : rc;
+    return kl_topic__is_unreadable(rc) ? KL_OK : rc;
 }
 
 enum kl_rc kl_topic_last_ms(
@@ -81,11 +81,11 @@ enum kl_rc kl_topic_last_ms(
     }
     enum kl_rc rc = kl_topic__read_head(ts, t->id, partition, at.end - 1, &last, err);
     *ret = rc == KL_OK ? last.timestamp_ms : 0;
-    return kl_topic__says_nothing(rc) ? KL_OK : rc;
+    return kl_topic__is_unreadable(rc) ? KL_OK : rc;
 }
 
-static struct wanted what_may_stay(const struct kl_topic_options *o, uint64_t bytes, int64_t now_ms) {
-    struct wanted w = {0};
+static struct bounds retention_bounds(const struct kl_topic_options *o, uint64_t bytes, int64_t now_ms) {
+    struct bounds w = {0};
     if (o->retention_seconds > 0) {
         w.since_ms = now_ms - (int64_t)o->retention_seconds * 1000 + 1;
     }
@@ -122,7 +122,7 @@ static enum kl_rc sweep_topic(struct kl_topics *ts, struct kl_topic *t, int64_t 
         struct kl_topic_position at;
         uint64_t keep;
         KL_TRY(kl_topic_position(ts, t, i, KL_SLICE_NONE, &at, err));
-        KL_TRY(find_first(ts, t, i, &at, what_may_stay(&t->options, at.bytes, now_ms), &keep, err));
+        KL_TRY(find_first(ts, t, i, &at, retention_bounds(&t->options, at.bytes, now_ms), &keep, err));
         if (keep > at.begin) {
             KL_TRY(kl_topic_trim(ts, t, i, keep, err));
         }

@@ -9,7 +9,7 @@
 #define SKIPPED_MAX 100000 /* maximum number of erased messages that one read without a group skips */
 
 /* A message that has been selected but not yet read. */
-struct handed {
+struct selected {
     uint32_t partition;
     struct kl_lease lease;
 };
@@ -20,7 +20,7 @@ struct reader {
     struct kl_topics *ts;
     struct kl_topic__state *s;
     struct kl_iter *it; /* iterator over the topic's messages */
-    bool placed;
+    bool positioned;
     struct kl_table *table; /* reference to the schema of the last row, or NULL */
     struct kl_arena arena;  /* scratch memory for one message */
     struct kl_buf text;     /* rendered key and payload of one message */
@@ -49,12 +49,12 @@ static enum kl_rc find_message(
     struct kl_topic__key key;
     kl_topic__message_key(&key, r->s->id, partition, offset);
     struct kl_slice wanted = kl_slice(key.data, key.len);
-    if (r->placed && kl_iter_valid(r->it)) {
+    if (r->positioned && kl_iter_valid(r->it)) {
         kl_iter_next(r->it);
     }
-    if (!r->placed || !kl_iter_valid(r->it) || !kl_slice_eq(kl_iter_key(r->it), wanted)) {
+    if (!r->positioned || !kl_iter_valid(r->it) || !kl_slice_eq(kl_iter_key(r->it), wanted)) {
         kl_iter_seek(r->it, wanted);
-        r->placed = true;
+        r->positioned = true;
     }
     KL_TRY(kl_iter_status(r->it, err));
     if (!kl_iter_valid(r->it) || !kl_slice_eq(kl_iter_key(r->it), wanted)) {
@@ -93,9 +93,10 @@ static enum kl_rc decode_message(struct reader *r, struct kl_slice record, struc
 }
 
 /* Logs an unreadable message and marks it as exhausted, so that it does not block the group. */
-static void leave_out(const struct kl_consume *c, enum kl_rc rc, const struct kl_err *why, struct kl_message *m) {
+static void skip_unreadable(
+    const struct kl_consume *c, enum kl_rc rc, const struct kl_err *cause, struct kl_message *m) {
     kl_log_error("topic", "skipping message %llu of topic \"%.*s\", partition %u: %s", (unsigned long long)m->offset,
-        KL_FMT(c->topic->qualified), m->partition, why->msg);
+        KL_FMT(c->topic->qualified), m->partition, cause->msg);
     m->reason = rc == KL_E_TOO_LARGE ? "too large as JSON" : "damaged";
     m->key = m->payload = m->types = KL_SLICE_NONE;
     m->exhausted = true;
@@ -104,9 +105,9 @@ static void leave_out(const struct kl_consume *c, enum kl_rc rc, const struct kl
 /* Returns a copy of the reason from the message's last nack, or NULL if there is none. */
 static const char *find_reason(struct reader *r, const struct kl_consume *c, const struct kl_message *m) {
     pthread_mutex_lock(&r->ts->state_lock);
-    const struct kl_progress *p = kl_topic__known_group(r->s, m->partition, c->group);
-    struct kl_slice said = kl_slice_str(p != NULL ? kl_progress_reason(p, m->offset) : "");
-    const char *copy = said.len > 0 ? kl_arena_printf(&r->arena, "%.*s", KL_FMT(said)) : NULL;
+    const struct kl_progress *p = kl_topic__cached_group(r->s, m->partition, c->group);
+    struct kl_slice reason = kl_slice_str(p != NULL ? kl_progress_reason(p, m->offset) : "");
+    const char *copy = reason.len > 0 ? kl_arena_printf(&r->arena, "%.*s", KL_FMT(reason)) : NULL;
     pthread_mutex_unlock(&r->ts->state_lock);
     return copy;
 }
@@ -116,18 +117,18 @@ static size_t size_of(const struct kl_message *m) { return m->payload.len + 6 * 
 
 /* Reads the selected messages and passes them to `visit`, until the size limit is reached. Sets *ret_n to the number
  * processed. */
-static enum kl_rc show_messages(struct kl_topics *ts, struct kl_topic__state *s, const struct kl_consume *c,
-    const struct handed *handed, size_t n, kl_visit_message *visit, void *ctx, size_t *ret_n, struct kl_err *err) {
+static enum kl_rc visit_messages(struct kl_topics *ts, struct kl_topic__state *s, const struct kl_consume *c,
+    const struct selected *selected, size_t n, kl_visit_message *visit, void *ctx, size_t *ret_n, struct kl_err *err) {
     struct reader r;
     enum kl_rc rc = KL_OK;
     size_t i = 0, bytes = 0, max_bytes = c->max_bytes > 0 ? c->max_bytes : KL_CONSUME_BYTES;
     uint32_t limit = c->group.len > 0 ? c->topic->options.max_deliveries : 0;
     reader_init(&r, ts, s);
     for (; rc == KL_OK && i < n && bytes < max_bytes; i++) {
-        struct kl_message m = {.partition = handed[i].partition,
-            .offset = handed[i].lease.offset,
-            .deliveries = handed[i].lease.deliveries,
-            .exhausted = limit > 0 && handed[i].lease.deliveries > limit};
+        struct kl_message m = {.partition = selected[i].partition,
+            .offset = selected[i].lease.offset,
+            .deliveries = selected[i].lease.deliveries,
+            .exhausted = limit > 0 && selected[i].lease.deliveries > limit};
         struct kl_slice record;
         rc = find_message(&r, m.partition, m.offset, &record, err);
         if (rc == KL_E_NOT_FOUND) {
@@ -136,7 +137,7 @@ static enum kl_rc show_messages(struct kl_topics *ts, struct kl_topic__state *s,
         }
         rc = rc == KL_OK ? decode_message(&r, record, &m, err) : rc;
         if (rc == KL_E_CORRUPT || rc == KL_E_TOO_LARGE) {
-            leave_out(c, rc, err, &m);
+            skip_unreadable(c, rc, err, &m);
             rc = KL_OK;
         } else if (m.exhausted && m.payload.ptr != NULL) {
             m.reason = find_reason(&r, c, &m);
@@ -158,7 +159,7 @@ static enum kl_rc show_messages(struct kl_topics *ts, struct kl_topic__state *s,
 static size_t find_credit(const struct kl_topic__state *s, const struct kl_consume *c, int64_t now) {
     uint64_t held = 0;
     for (uint32_t i = 0; c->max_held > 0 && i < s->n_logs; i++) {
-        const struct kl_progress *p = kl_topic__known_group(s, i, c->group);
+        const struct kl_progress *p = kl_topic__cached_group(s, i, c->group);
         held += p != NULL ? kl_progress_held_by(p, c->consumer, now) : 0;
     }
     return c->max_held == 0 ? c->limit : KL_MIN(c->limit, c->max_held - KL_MIN(held, c->max_held));
@@ -167,54 +168,54 @@ static size_t find_credit(const struct kl_topic__state *s, const struct kl_consu
 /* Leases messages from the requested partitions. Even after an error, *ret_n messages are leased. Requires
  * state_lock. */
 static enum kl_rc lease_messages(struct kl_topics *ts, struct kl_topic__state *s, struct kl_consume *c,
-    struct handed *ret, size_t *ret_n, struct kl_err *err) {
+    struct selected *ret, size_t *ret_n, struct kl_err *err) {
     int64_t now = kl_clock_mono_ns(), until = now + c->topic->options.visibility_seconds * 1000000000ll;
     uint32_t first = c->partition >= 0 ? (uint32_t)c->partition : (uint32_t)(c->consumer % s->n_logs);
     uint32_t n_logs = c->partition >= 0 ? 1 : s->n_logs;
     struct kl_lease leases[KL_CONSUME_MAX];
     size_t n = 0, limit = find_credit(s, c, now);
     c->full = limit == 0;
-    c->look_again_ns = c->full ? until : INT64_MAX; /* the consumer's current leases expire by then */
+    c->next_due_ns = c->full ? until : INT64_MAX; /* the consumer's current leases expire by then */
     for (uint32_t i = 0; i < n_logs; i++) {
         /* visit every partition, so that a new group is created in all of them at once */
         uint32_t partition = (first + i) % s->n_logs;
         struct kl_progress *p;
-        KL_TRY(kl_topic__find_or_begin(ts, s, partition, c, &p, err));
+        KL_TRY(kl_topic__find_or_create_group(ts, s, partition, c, &p, err));
         if (n > 0 && n == limit) {
             continue;
         }
         size_t got = kl_progress_take(p, c->consumer, s->logs[partition].end, now, until, leases, limit - n);
         for (size_t k = 0; k < got; k++) {
-            ret[n++] = (struct handed){partition, leases[k]};
+            ret[n++] = (struct selected){partition, leases[k]};
         }
         *ret_n = n;
         if (got > 0) {
-            kl_topic__tell_leases(ts, s, partition, c->group);
+            kl_topic__replicate_leases(ts, s, partition, c->group);
         }
         if (got > 0 || i == 0) {
             c->next_partition = partition;
             c->next_offset = got > 0 ? leases[got - 1].offset + 1 : p->next;
         }
         if (n == 0 && !c->full) { /* the due time is needed only if nothing is delivered */
-            c->look_again_ns = KL_MIN(c->look_again_ns, kl_progress_next_due(p));
+            c->next_due_ns = KL_MIN(c->next_due_ns, kl_progress_next_due(p));
         }
     }
     return KL_OK;
 }
 
-static size_t lease_given_up(struct kl_topic__state *s, struct kl_consume *c, struct handed *ret) {
-    struct kl_progress *p = kl_topic__known_group(s, (uint32_t)c->partition, c->group);
+static size_t lease_exhausted(struct kl_topic__state *s, struct kl_consume *c, struct selected *ret) {
+    struct kl_progress *p = kl_topic__cached_group(s, (uint32_t)c->partition, c->group);
     const struct kl_topic_options *o = &c->topic->options;
     int64_t now = kl_clock_mono_ns(), until = now + o->visibility_seconds * 1000000000ll;
     struct kl_lease leases[KL_CONSUME_MAX];
-    size_t n = p ? kl_progress_take_given_up(p, c->consumer, o->max_deliveries, now, until, leases, c->limit) : 0;
+    size_t n = p ? kl_progress_take_exhausted(p, c->consumer, o->max_deliveries, now, until, leases, c->limit) : 0;
     for (size_t i = 0; i < n; i++) {
-        ret[i] = (struct handed){(uint32_t)c->partition, leases[i]};
+        ret[i] = (struct selected){(uint32_t)c->partition, leases[i]};
     }
     return n;
 }
 
-size_t kl_topic_find_given_up(
+size_t kl_topic_find_exhausted(
     struct kl_topics *ts, const struct kl_topic *t, struct kl_arena *names, struct kl_topic_group *ret, size_t max) {
     int64_t now = kl_clock_mono_ns();
     struct kl_topic__state *s;
@@ -225,7 +226,7 @@ size_t kl_topic_find_given_up(
     bool known = kl_topic__state_get(ts, t->id, t->options.partitions, &s, &err) == KL_OK &&
                  kl_topic__read_groups(ts, s, &err) == KL_OK; /* on failure, a later call retries */
     for (size_t it = 0; known && n < max && (e = kl_map_next(&s->groups, &it));) {
-        if (kl_progress_has_given_up(e->value, t->options.max_deliveries, now)) {
+        if (kl_progress_has_exhausted(e->value, t->options.max_deliveries, now)) {
             kl_topic__read_group_id(kl_slice(e->key, e->key_len), &ret[n].partition, &ret[n].name);
             ret[n].name = kl_arena_dup(names, ret[n].name);
             n++;
@@ -237,7 +238,7 @@ size_t kl_topic_find_given_up(
 
 /* Undoes the leases of messages that were never passed to the consumer, as if they had not been delivered. */
 static void untake(struct kl_topics *ts, struct kl_topic__state *s, const struct kl_consume *c,
-    const struct handed *handed, size_t n) {
+    const struct selected *selected, size_t n) {
     struct kl_err err;
     struct kl_progress *p;
     if (n == 0) {
@@ -245,11 +246,11 @@ static void untake(struct kl_topics *ts, struct kl_topic__state *s, const struct
     }
     pthread_mutex_lock(&ts->state_lock);
     for (size_t i = 0; i < n; i++) {
-        if (kl_topic__find_group(ts, s, handed[i].partition, c->group, &p, &err) == KL_OK) {
-            kl_progress_untake(p, c->consumer, &handed[i].lease);
+        if (kl_topic__find_group(ts, s, selected[i].partition, c->group, &p, &err) == KL_OK) {
+            kl_progress_untake(p, c->consumer, &selected[i].lease);
         }
-        if (s->has_groups && (i + 1 == n || handed[i + 1].partition != handed[i].partition)) {
-            kl_topic__tell_leases(ts, s, handed[i].partition, c->group);
+        if (s->has_groups && (i + 1 == n || selected[i + 1].partition != selected[i].partition)) {
+            kl_topic__replicate_leases(ts, s, selected[i].partition, c->group);
         }
     }
     kl_topic__wake(s, -1);
@@ -257,10 +258,10 @@ static void untake(struct kl_topics *ts, struct kl_topic__state *s, const struct
 }
 
 /* Removes a new group from memory in the partitions where its start position was not persisted. */
-static void forget_beginning(struct kl_topics *ts, struct kl_topic__state *s, const struct kl_consume *c) {
+static void forget_unstored_group(struct kl_topics *ts, struct kl_topic__state *s, const struct kl_consume *c) {
     pthread_mutex_lock(&ts->state_lock);
     for (uint32_t i = 0; i < s->n_logs; i++) {
-        const struct kl_progress *p = kl_topic__known_group(s, i, c->group);
+        const struct kl_progress *p = kl_topic__cached_group(s, i, c->group);
         if (p != NULL && !p->stored && (c->partition < 0 || i == (uint32_t)c->partition)) {
             kl_topic__forget_group(s, i, c->group);
         }
@@ -273,29 +274,29 @@ static void forget_beginning(struct kl_topics *ts, struct kl_topic__state *s, co
  * all of them after an error. */
 static enum kl_rc take_for_group(struct kl_topics *ts, struct kl_topic__state *s, struct kl_consume *c,
     kl_visit_message *visit, void *ctx, struct kl_err *err) {
-    struct handed handed[KL_CONSUME_MAX];
-    size_t n = 0, shown = 0;
+    struct selected selected[KL_CONSUME_MAX];
+    size_t n = 0, visited = 0;
     pthread_mutex_lock(&ts->state_lock);
     enum kl_rc rc = KL_OK;
-    if (c->given_up) {
-        n = lease_given_up(s, c, handed);
+    if (c->exhausted_only) {
+        n = lease_exhausted(s, c, selected);
     } else {
-        rc = lease_messages(ts, s, c, handed, &n, err);
+        rc = lease_messages(ts, s, c, selected, &n, err);
     }
     pthread_mutex_unlock(&ts->state_lock);
-    rc = rc == KL_OK && n > 0 ? show_messages(ts, s, c, handed, n, visit, ctx, &shown, err) : rc;
+    rc = rc == KL_OK && n > 0 ? visit_messages(ts, s, c, selected, n, visit, ctx, &visited, err) : rc;
     rc = rc == KL_OK && c->commit != NULL ? c->commit(ctx, err) : rc;
-    size_t kept = rc == KL_OK ? shown : 0;
-    untake(ts, s, c, handed + kept, n - kept);
+    size_t delivered = rc == KL_OK ? visited : 0;
+    untake(ts, s, c, selected + delivered, n - delivered);
     if (c->began && rc != KL_OK) {
-        forget_beginning(ts, s, c);
+        forget_unstored_group(ts, s, c);
     }
-    if (kept > 0 && kept < n) {
-        c->next_partition = handed[kept - 1].partition;
-        c->next_offset = handed[kept - 1].lease.offset + 1;
+    if (delivered > 0 && delivered < n) {
+        c->next_partition = selected[delivered - 1].partition;
+        c->next_offset = selected[delivered - 1].lease.offset + 1;
     }
-    c->count = kept;
-    ts->consumed += kept;
+    c->count = delivered;
+    ts->consumed += delivered;
     return rc;
 }
 
@@ -307,7 +308,7 @@ struct span {
     int64_t at_ms; /* timestamp of the partition's next message */
     bool read;     /* at_ms is valid */
 };
-struct look {
+struct merge_scan {
     struct kl_topics *ts;
     struct kl_topic__state *s;
     struct span *spans;
@@ -316,7 +317,7 @@ struct look {
     size_t skipped;
 };
 
-static enum kl_rc begin_spans(struct look *l, const struct kl_consume *c, struct kl_err *err) {
+static enum kl_rc begin_spans(struct merge_scan *l, const struct kl_consume *c, struct kl_err *err) {
     l->spans = kl_xcalloc(l->n, sizeof(*l->spans));
     pthread_mutex_lock(&l->ts->state_lock);
     for (uint32_t i = 0; i < l->n; i++) {
@@ -331,7 +332,7 @@ static enum kl_rc begin_spans(struct look *l, const struct kl_consume *c, struct
 }
 
 /* Reads the timestamp of a partition's next message, skipping erased and unreadable messages. */
-static enum kl_rc read_ahead(struct look *l, uint32_t i, struct kl_err *err) {
+static enum kl_rc read_ahead(struct merge_scan *l, uint32_t i, struct kl_err *err) {
     struct span *s = &l->spans[i];
     while (!s->read && s->from < s->to) {
         struct kl_topic__head head = {0};
@@ -354,7 +355,7 @@ static enum kl_rc read_ahead(struct look *l, uint32_t i, struct kl_err *err) {
 }
 
 /* Returns the index of the span whose message is next in timestamp order, or -1 if all spans are exhausted. */
-static int choose_span(const struct look *l) {
+static int choose_span(const struct merge_scan *l) {
     int best = -1;
     for (uint32_t i = 0; i < l->n; i++) {
         const struct span *s = &l->spans[i], *b = best >= 0 ? &l->spans[best] : NULL;
@@ -368,7 +369,7 @@ static int choose_span(const struct look *l) {
 /* Selects up to c->limit messages by merging the partitions on their timestamps. The result is oldest first, even for a
  * backward scan. */
 static enum kl_rc choose_messages(
-    struct look *l, const struct kl_consume *c, struct handed *ret, size_t *ret_n, struct kl_err *err) {
+    struct merge_scan *l, const struct kl_consume *c, struct selected *ret, size_t *ret_n, struct kl_err *err) {
     size_t n = 0;
     for (uint32_t i = 0; i < l->n; i++) {
         KL_TRY(read_ahead(l, i, err));
@@ -376,12 +377,12 @@ static enum kl_rc choose_messages(
     for (int i; n < c->limit && (i = choose_span(l)) >= 0;) {
         struct span *s = &l->spans[i];
         uint64_t offset = l->backward ? --s->to : s->from++;
-        ret[n++] = (struct handed){l->first + (uint32_t)i, {.offset = offset, .deliveries = 1}};
+        ret[n++] = (struct selected){l->first + (uint32_t)i, {.offset = offset, .deliveries = 1}};
         s->read = false;
         KL_TRY(read_ahead(l, (uint32_t)i, err));
     }
     for (size_t i = 0; l->backward && i < n / 2; i++) {
-        struct handed other = ret[i];
+        struct selected other = ret[i];
         ret[i] = ret[n - 1 - i];
         ret[n - 1 - i] = other;
     }
@@ -392,20 +393,20 @@ static enum kl_rc choose_messages(
 /* Reads messages without a group or leases, passes them to `visit`, and sets the output fields of `c`. */
 static enum kl_rc read_without_group(struct kl_topics *ts, struct kl_topic__state *s, struct kl_consume *c,
     kl_visit_message *visit, void *ctx, struct kl_err *err) {
-    struct handed handed[KL_CONSUME_MAX];
-    struct look l = {.ts = ts,
+    struct selected selected[KL_CONSUME_MAX];
+    struct merge_scan l = {.ts = ts,
         .s = s,
         .first = (uint32_t)KL_MAX(c->partition, 0),
         .n = c->partition >= 0 ? 1 : s->n_logs,
         .backward = c->start == KL_START_NEWEST};
-    size_t n = 0, shown = 0;
+    size_t n = 0, visited = 0;
     enum kl_rc rc = begin_spans(&l, c, err);
-    rc = rc == KL_OK ? choose_messages(&l, c, handed, &n, err) : rc;
-    rc = rc == KL_OK && n > 0 ? show_messages(ts, s, c, handed, n, visit, ctx, &shown, err) : rc;
-    c->next_partition = shown > 0 ? handed[shown - 1].partition : l.first;
-    c->next_offset = shown > 0 ? handed[shown - 1].lease.offset + 1 : l.spans[0].from;
-    c->count = shown;
-    c->look_again_ns = INT64_MAX;
+    rc = rc == KL_OK ? choose_messages(&l, c, selected, &n, err) : rc;
+    rc = rc == KL_OK && n > 0 ? visit_messages(ts, s, c, selected, n, visit, ctx, &visited, err) : rc;
+    c->next_partition = visited > 0 ? selected[visited - 1].partition : l.first;
+    c->next_offset = visited > 0 ? selected[visited - 1].lease.offset + 1 : l.spans[0].from;
+    c->count = visited;
+    c->next_due_ns = INT64_MAX;
     free(l.spans);
     return rc;
 }

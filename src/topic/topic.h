@@ -19,8 +19,8 @@
 #include "topic/progress.h"
 
 #define KL_GROUP_NAME_MAX 128
-#define KL_GROUP_PLACES_MAX 100000 /* maximum number of (group, partition) pairs in a topic */
-#define KL_MESSAGE_MAX (16u << 20) /* maximum size of a published value, in bytes */
+#define KL_GROUP_PARTITIONS_MAX 100000 /* maximum number of (group, partition) pairs in a topic */
+#define KL_MESSAGE_MAX (16u << 20)     /* maximum size of a published value, in bytes */
 /* maximum size of a row as JSON; fits into one response in every transport's encoding */
 #define KL_PAYLOAD_MAX (24u << 20)
 #define KL_CONSUME_MAX 1000 /* maximum number of messages in one response */
@@ -37,7 +37,7 @@ struct kl_topic_commits {
     enum kl_rc (*delete_range)(void *ctx, enum kl_cf cf, struct kl_slice from, struct kl_slice to, struct kl_err *err);
     /* Sends a lease record to the other nodes, which pass it to kl_topics_follow_leases. Called under a lock, so it
      * must not block. NULL on a standalone server. */
-    void (*tell)(void *ctx, const struct kl_buf *record);
+    void (*replicate)(void *ctx, const struct kl_buf *record);
 };
 /* Creates the topic manager. Borrows `store` and copies `commits`. */
 struct kl_topics *kl_topics_open(struct kl_store *store, const struct kl_topic_commits *commits);
@@ -95,11 +95,11 @@ struct kl_topic_op {
     uint64_t consumer;
     uint32_t partition;
     uint64_t offset;
-    bool once;    /* for KL_TOPIC_ACK: fail the commit if another commit has acknowledged the message */
-    bool claimed; /* kl_topic_claim succeeded */
+    bool exclusive; /* for KL_TOPIC_ACK: fail the commit if another commit has acknowledged the message */
+    bool claimed;   /* kl_topic_claim succeeded */
     /* Optional output. For a published message it receives the partition and offset. For an acknowledgment, the number
      * of acknowledged messages is added to its `offset`. */
-    struct kl_topic_op *told;
+    struct kl_topic_op *result;
 };
 /* partition of a KL_TOPIC_ACK_UPTO that is expanded to one operation per partition */
 #define KL_TOPIC_ALL_PARTITIONS UINT32_MAX
@@ -114,7 +114,7 @@ size_t kl_publisher_count(const struct kl_publisher *p);
 /* Returns the memory used by the strings of the queued operations. */
 size_t kl_publisher_bytes(const struct kl_publisher *p);
 /* Discards all but the first n queued operations, for example when a statement is rolled back. */
-void kl_publisher_cut(struct kl_publisher *p, size_t n);
+void kl_publisher_truncate(struct kl_publisher *p, size_t n);
 /* Returns the queued operation at index i. The pointer is valid until the queue changes. */
 const struct kl_topic_op *kl_publisher_op(const struct kl_publisher *p, size_t i);
 
@@ -139,7 +139,7 @@ struct kl_consume {
     struct kl_slice group; /* consumer group; if empty, messages are read without being leased */
     uint64_t consumer;     /* id of the consumer that will hold the leases; not 0 */
     int partition;         /* partition to read, or -1 for all; without a group, they are merged by timestamp */
-    bool given_up; /* take only messages that were delivered max_deliveries times; requires a single partition */
+    bool exhausted_only; /* take only messages that were delivered max_deliveries times; requires a single partition */
     /* start position for a group that is new in the partition, or for a read without a group */
     enum kl_topic_start start;
     uint64_t offset;  /* start offset for KL_START_OFFSET */
@@ -156,7 +156,7 @@ struct kl_consume {
     uint32_t next_partition; /* partition of the last message, or the requested partition if there was none */
     uint64_t next_offset;    /* offset after the last message, or the current position if there was none */
     size_t count;
-    int64_t look_again_ns; /* time at which a message becomes due without a new commit, or INT64_MAX */
+    int64_t next_due_ns; /* time at which a message becomes due without a new commit, or INT64_MAX */
 };
 struct kl_message {
     uint32_t partition, deliveries;
@@ -198,13 +198,13 @@ struct kl_delivery {
  * `messages` are those that it no longer holds, because they were acknowledged, returned, or leased to another
  * consumer. Their `deliveries` fields are ignored. */
 enum kl_rc kl_topic_renew(struct kl_topics *ts, struct kl_topic *t, struct kl_slice group, uint64_t consumer,
-    struct kl_delivery *places, size_t n, size_t *ret_lost, struct kl_err *err);
+    struct kl_delivery *messages, size_t n, size_t *ret_lost, struct kl_err *err);
 /* Releases all leases of a consumer, so that the messages are redelivered immediately. Does not read the store. */
 void kl_topic_release(struct kl_topics *ts, struct kl_topic *t, struct kl_slice group, uint64_t consumer);
 /* Releases messages that did not reach the consumer, unless they have been redelivered since. Does not read the
  * store. */
 void kl_topic_return(struct kl_topics *ts, struct kl_topic *t, struct kl_slice group, uint64_t consumer,
-    const struct kl_delivery *places, size_t n);
+    const struct kl_delivery *messages, size_t n);
 /* The offset range of one partition, and a group's position in it. */
 struct kl_topic_position {
     uint64_t begin, end;         /* offset of the first stored message, and the offset after the last one */
@@ -239,7 +239,7 @@ enum kl_rc kl_topic_groups(struct kl_topics *ts, struct kl_topic *t,
 
 /* Finds up to `max` groups that have a message whose lease has ended after max_deliveries deliveries. Sets only the
  * name and partition of each, and allocates the names in `names`. Returns the count. */
-size_t kl_topic_find_given_up(
+size_t kl_topic_find_exhausted(
     struct kl_topics *ts, const struct kl_topic *t, struct kl_arena *names, struct kl_topic_group *ret, size_t max);
 
 /* Returns the offset of the first message written at or after `time_ms`, or the partition's end if there is none.
@@ -270,7 +270,7 @@ enum kl_rc kl_topics_follow_leases(struct kl_topics *ts, struct kl_slice record,
 /* Discards all replicated leases. Call this before the leader resends them all. */
 void kl_topics_forget_leases(struct kl_topics *ts);
 /* Sends all unexpired lease records through the `replicate` callback. */
-void kl_topics_tell_leases(struct kl_topics *ts);
+void kl_topics_replicate_leases(struct kl_topics *ts);
 /* Wakes all waiters of all topics. */
 void kl_topics_wake_all(struct kl_topics *ts);
 

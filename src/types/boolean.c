@@ -28,7 +28,7 @@ static void to_text(const struct kl_val *v, struct kl_buf *out) { kl_buf_puts(ou
 static void to_sql(const struct kl_val *v, struct kl_buf *out) { kl_buf_puts(out, v->b ? "TRUE" : "FALSE"); }
 
 static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
-    if (kl_type_is_integer(c->v->type) && c->how == KL_CAST_EXPLICIT) {
+    if (kl_type_is_integer(c->v->type) && c->mode == KL_CAST_EXPLICIT) {
         *ret = kl_val_bool(c->v->i != 0);
         return KL_OK;
     }

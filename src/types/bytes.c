@@ -23,7 +23,7 @@ static bool hex_scan(struct kl_slice s, char *out, size_t *ret_len) {
     return true;
 }
 
-static bool octal(char c, char most) { return c >= '0' && c <= most; }
+static bool octal(char c, char max) { return c >= '0' && c <= max; }
 
 /* Decodes PostgreSQL's escape format. Writes at most s.len bytes. Returns false for an invalid escape. */
 static bool escape_scan(struct kl_slice s, char *out, size_t *ret_len) {

@@ -89,7 +89,7 @@ WIDEST static float squares(const void *a, const void *b, size_t n, size_t ahead
 }
 
 /* Computes the distance in double precision, for vectors whose single-precision sums overflow or underflow. */
-static double exactly(enum kl_metric m, const loose_float *a, const loose_float *b, size_t n) {
+static double distance_in_double(enum kl_metric m, const loose_float *a, const loose_float *b, size_t n) {
     double ab = 0, aa = 0, bb = 0, dd = 0;
     for (size_t i = 0; i < n; i++) {
         double x = a[i], y = b[i];
@@ -108,17 +108,17 @@ static double exactly(enum kl_metric m, const loose_float *a, const loose_float 
 }
 
 /* Returns true if a single-precision sum has not overflowed, and is not so small that its terms have lost precision. */
-static bool is_sound(float square) { return square > FLT_MIN * 1e8F && square <= FLT_MAX; }
+static bool is_accurate(float square) { return square > FLT_MIN * 1e8F && square <= FLT_MAX; }
 
 static inline double distance(enum kl_metric m, const void *a, const void *b, size_t dim, size_t ahead) {
     if (m == KL_METRIC_COSINE) {
         struct sums s = products(a, b, dim, ahead);
-        return is_sound(s.aa) && is_sound(s.bb) ? 1 - (double)s.ab / sqrt((double)s.aa * (double)s.bb)
-                                                : exactly(m, a, b, dim);
+        return is_accurate(s.aa) && is_accurate(s.bb) ? 1 - (double)s.ab / sqrt((double)s.aa * (double)s.bb)
+                                                      : distance_in_double(m, a, b, dim);
     }
     float s = m == KL_METRIC_L2 ? squares(a, b, dim, ahead) : dot(a, b, dim, ahead);
-    if (!is_sound(fabsf(s))) {
-        return exactly(m, a, b, dim);
+    if (!is_accurate(fabsf(s))) {
+        return distance_in_double(m, a, b, dim);
     }
     return m == KL_METRIC_L2 ? sqrt((double)s) : 0 - (double)s;
 }

@@ -26,9 +26,9 @@ static struct kl_slice element(const char *p, const char *end) {
  * in pgvector. */
 static enum kl_rc element_value(struct kl_slice item, size_t number, float *ret, struct kl_err *err) {
     double d;
-    bool is = kl_types__float_parse(KL_T_FLOAT, item, &d, NULL) == KL_OK ||
-              (kl_types__float_parse(KL_T_DOUBLE, item, &d, NULL) == KL_OK && fabs(d) < 1);
-    if (!is || !isfinite(d)) {
+    bool is_number = kl_types__float_parse(KL_T_FLOAT, item, &d, NULL) == KL_OK ||
+                     (kl_types__float_parse(KL_T_DOUBLE, item, &d, NULL) == KL_OK && fabs(d) < 1);
+    if (!is_number || !isfinite(d)) {
         struct kl_slice cut = kl_utf8_cut(kl_slice_trim(item), 40);
         return kl_fail(err, KL_E_TYPE,
             "invalid input syntax for type embedding: element %zu must be a finite number, not \"%.*s\"", number,

@@ -198,7 +198,7 @@ static size_t special_text(double d, char *out) {
     return n;
 }
 
-static bool reads_back(const char *digits, int n, int exp, double d, bool is_float) {
+static bool round_trips(const char *digits, int n, int exp, double d, bool is_float) {
     char text[40];
     snprintf(text, sizeof(text), "%.*se%d", n, digits, exp - (n - 1));
     return is_float ? strtof(text, NULL) == (float)d : strtod(text, NULL) == d;
@@ -229,7 +229,7 @@ static size_t shortest(double d, bool is_float, int first, int last, int plain_b
     int n = 0, exp = 0;
     for (int p = first; p <= last; p++) {
         n = kl_types__double_digits(a, p, digits, &exp);
-        if (p == last || reads_back(digits, n, exp, a, is_float)) {
+        if (p == last || round_trips(digits, n, exp, a, is_float)) {
             break;
         }
     }

@@ -31,8 +31,8 @@ enum kl_rc kl_inet_val(const struct kl_inet *a, struct kl_arena *arena, struct k
     clear_host(bytes + 1, a->size, a->bits);
     bytes[a->size + 1] = a->bits;
     memcpy(bytes + a->size + 2, a->address, a->size);
-    bool own = memcmp(bytes + 1, a->address, a->size) != 0;
-    size_t len = (size_t)a->size * (own ? 2 : 1) + 2;
+    bool has_host_bits = memcmp(bytes + 1, a->address, a->size) != 0;
+    size_t len = (size_t)a->size * (has_host_bits ? 2 : 1) + 2;
     return kl_types__bytes_of(KL_T_INET, kl_slice(bytes, len), arena, ret, err);
 }
 

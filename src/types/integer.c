@@ -104,7 +104,7 @@ static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
             return kl_types__out_of_range(c->to.id, c->err);
         }
         i = (int64_t)whole;
-    } else if (v->type == KL_T_BOOLEAN && c->how == KL_CAST_EXPLICIT) {
+    } else if (v->type == KL_T_BOOLEAN && c->mode == KL_CAST_EXPLICIT) {
         i = v->b;
     } else {
         return kl_types__parse_explicit(c, ret);

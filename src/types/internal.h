@@ -41,12 +41,12 @@ const char *kl_types__sql_name(uint8_t id); /* Returns the SQL name of a type wi
 struct kl_types__cast {
     const struct kl_val *v;
     struct kl_type to;
-    enum kl_cast how;
+    enum kl_cast mode;
     struct kl_arena *arena;
     struct kl_err *err;
 };
 /* Reports that the cast between these types is not allowed, and returns KL_E_TYPE. */
-enum kl_rc kl_types__refuse(const struct kl_types__cast *c);
+enum kl_rc kl_types__reject_cast(const struct kl_types__cast *c);
 /* Casts a string value by parsing it as a literal of the target type. */
 enum kl_rc kl_types__parse_text(const struct kl_types__cast *c, struct kl_val *ret);
 /* Parses the value as the target type if it is a string and the cast is explicit. Rejects any other cast. */
@@ -110,7 +110,7 @@ size_t kl_types__interval_text(struct kl_interval iv, char *out);
 /* Returns the length of an interval in microseconds, counting a month as 30 days and a day as 24 hours. */
 __int128 kl_types__interval_span(struct kl_interval iv);
 /* Returns the microseconds since midnight of a timestamp. Accepts any value, including negative ones. */
-static inline int64_t kl_types__of_day(int64_t us) {
+static inline int64_t kl_types__time_of_day(int64_t us) {
     int64_t rest = us % KL_US_PER_DAY;
     return rest < 0 ? rest + KL_US_PER_DAY : rest;
 }

@@ -61,7 +61,7 @@ static bool at_letter(const struct cursor *c) {
     return c->p < c->end && kl_types__lower(*c->p) >= 'a' && kl_types__lower(*c->p) <= 'z';
 }
 
-static bool within(int64_t v, int64_t most) { return v >= -most && v <= most; }
+static bool within(int64_t v, int64_t limit) { return v >= -limit && v <= limit; }
 
 static bool digits(struct cursor *c, bool neg, int64_t *ret) {
     bool fits = true;
@@ -275,7 +275,7 @@ static bool hours_follow(struct cursor *c) {
 }
 
 /* Adds a number that has no unit. It means seconds at the end of the input, and days if a time or hours follow. */
-static int bare(struct cursor *c, struct kl_interval *iv, const struct amount *a) {
+static int add_without_unit(struct cursor *c, struct kl_interval *iv, const struct amount *a) {
     struct cursor ahead = *c;
     if (ahead.p == ahead.end) {
         return add_unit(c, iv, a, unit_of('s', true));
@@ -302,7 +302,7 @@ static int field(struct cursor *c, struct kl_interval *iv) {
     }
     skip_spaces(c);
     if (!at_letter(c)) {
-        return bare(c, iv, &a);
+        return add_without_unit(c, iv, &a);
     }
     const struct unit *u = unit_find(word(c));
     if (!u) {

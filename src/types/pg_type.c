@@ -10,7 +10,7 @@ const struct kl_pg_type kl_pg_types[KL_PG_LIMIT] = {
 
 struct kl_type kl_pg_type(unsigned pg) {
     KL_ASSERT((pg & ~(unsigned)KL_PG_ARRAY) < KL_PG_LIMIT);
-    return (struct kl_type){.id = pg & KL_PG_ARRAY ? KL_T_JSON : kl_pg_types[pg].ours, .pg = (uint8_t)pg};
+    return (struct kl_type){.id = pg & KL_PG_ARRAY ? KL_T_JSON : kl_pg_types[pg].native_type, .pg = (uint8_t)pg};
 }
 
 uint8_t kl_pg_type_id(struct kl_type t) {
@@ -18,7 +18,7 @@ uint8_t kl_pg_type_id(struct kl_type t) {
         return t.pg;
     }
     for (uint8_t pg = 1; pg < KL_PG_LIMIT && t.id != KL_T_NULL; pg++) {
-        if (kl_pg_types[pg].ours == t.id) {
+        if (kl_pg_types[pg].native_type == t.id) {
             return pg;
         }
     }

@@ -22,7 +22,7 @@ struct kl_pg_type {
     uint32_t oid, array_oid; /* array_oid is 0 if the type has no array type */
     int16_t len;
     char category;
-    uint8_t ours; /* the KalamDB type that holds its values (enum kl_type_id) */
+    uint8_t native_type; /* the KalamDB type that holds its values (enum kl_type_id) */
 };
 extern const struct kl_pg_type kl_pg_types[KL_PG_LIMIT]; /* indexed by enum kl_pg_type_id; entry 0 is empty */
 
@@ -48,7 +48,7 @@ static inline struct kl_type kl_pg_array_of(struct kl_type t) { return kl_pg_typ
 static inline struct kl_type kl_pg_element_of(struct kl_type t) { return kl_pg_type(t.pg & ~(unsigned)KL_PG_ARRAY); }
 /* Creates an untyped value for a parameter that is a string or an array in text form. Like a literal, it takes its type
  * from the context. If the context supplies no type, an array remains an array. */
-static inline struct kl_val kl_pg_open_text(struct kl_type t, struct kl_slice text) {
+static inline struct kl_val kl_pg_untyped_text(struct kl_type t, struct kl_slice text) {
     struct kl_val v = text.ptr != NULL ? kl_val_text(text) : kl_val_null(KL_T_NULL);
     v.flags = KL_VAL_UNKNOWN;
     v.scale = kl_pg_is_array(t) ? t.pg : 0;
@@ -56,7 +56,7 @@ static inline struct kl_val kl_pg_open_text(struct kl_type t, struct kl_slice te
 }
 /* Returns the NULL value for a parameter of type t. It is untyped if t is TEXT or an array. */
 static inline struct kl_val kl_pg_null(struct kl_type t) {
-    return t.id == KL_T_TEXT || kl_pg_is_array(t) ? kl_pg_open_text(t, KL_SLICE_NONE) : kl_val_null(t.id);
+    return t.id == KL_T_TEXT || kl_pg_is_array(t) ? kl_pg_untyped_text(t, KL_SLICE_NONE) : kl_val_null(t.id);
 }
 
 #endif

@@ -25,7 +25,7 @@ struct kl_source {
     /* Restarts the scan with the same access path and snapshot, using the current values in ev. Frees everything that
      * the source has allocated in its arena since it was opened. If this pointer is NULL, the caller must close and
      * reopen the source instead. */
-    enum kl_rc (*again)(struct kl_source *s, struct kl_eval *ev, struct kl_err *err);
+    enum kl_rc (*rescan)(struct kl_source *s, struct kl_eval *ev, struct kl_err *err);
     /* Returns many rows at once, replacing that many calls of next(). The rows are valid until the next call of either
      * function. Returns KL_E_DECLINED if the upcoming rows are available only through next(). NULL if the source does
      * not support batches. */

@@ -35,7 +35,7 @@ static void to_sql(const struct kl_val *v, struct kl_buf *out) {
     kl_buf_putc(out, '\'');
 }
 
-static enum kl_rc give(const struct kl_types__cast *c, int64_t i, struct kl_val *ret) {
+static enum kl_rc checked_result(const struct kl_types__cast *c, int64_t i, struct kl_val *ret) {
     if (!kl_temporal_fits(c->to.id, i)) {
         return kl_types__out_of_range(c->to.id, c->err);
     }
@@ -52,17 +52,17 @@ static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
     bool to_point = to == KL_T_TIMESTAMP || to == KL_T_DATETIME;
     int64_t days = kl_floor_div(v->i, KL_US_PER_DAY);
     if (kl_type_is_integer(from) || (from_point && to_point)) {
-        return give(c, v->i, ret);
+        return checked_result(c, v->i, ret);
     }
     if (from_point) {
-        return give(c, to == KL_T_DATE ? days : kl_types__of_day(v->i), ret);
+        return checked_result(c, to == KL_T_DATE ? days : kl_types__time_of_day(v->i), ret);
     }
     if (from == KL_T_DATE && to_point) {
         bool fits = kl_temporal_fits(KL_T_DATE, v->i);
-        return give(c, fits ? v->i * KL_US_PER_DAY : INT64_MAX, ret);
+        return checked_result(c, fits ? v->i * KL_US_PER_DAY : INT64_MAX, ret);
     }
     if (from == KL_T_INTERVAL && to == KL_T_TIME) {
-        return give(c, kl_types__of_day(v->iv.us), ret);
+        return checked_result(c, kl_types__time_of_day(v->iv.us), ret);
     }
     return kl_types__parse_explicit(c, ret);
 }

@@ -25,7 +25,7 @@ static void skip_spaces(struct cursor *c) {
     }
 }
 
-static bool take(struct cursor *c, char want) {
+static bool consume(struct cursor *c, char want) {
     if (c->p < c->end && *c->p == want) {
         c->p++;
         return true;
@@ -71,11 +71,11 @@ static bool fraction(struct cursor *c, int64_t *us) {
 static bool clock_time(struct cursor *c, struct parts *ret) {
     int h, m, s = 0;
     int64_t us = 0;
-    if (!number(c, 1, 2, &h) || !take(c, ':') || !number(c, 1, 2, &m)) {
+    if (!number(c, 1, 2, &h) || !consume(c, ':') || !number(c, 1, 2, &m)) {
         return false;
     }
-    if (take(c, ':')) {
-        if (!number(c, 1, 2, &s) || (take(c, '.') && !fraction(c, &us))) {
+    if (consume(c, ':')) {
+        if (!number(c, 1, 2, &s) || (consume(c, '.') && !fraction(c, &us))) {
             return false;
         }
     }
@@ -113,7 +113,7 @@ static bool zone(struct cursor *c, struct parts *ret) {
     }
     c->p++;
     int h, m = 0;
-    if (!number(c, 1, 2, &h) || ((take(c, ':') || more_digits(c)) && !number(c, 2, 2, &m))) {
+    if (!number(c, 1, 2, &h) || ((consume(c, ':') || more_digits(c)) && !number(c, 2, 2, &m))) {
         return false;
     }
     ret->out_of_range |= h > 15 || m > 59;
@@ -126,9 +126,9 @@ static bool calendar_date(struct cursor *c, struct parts *ret) {
     if (!number(c, 4, 4, &ret->year)) {
         return false;
     }
-    bool dashed = take(c, '-');
+    bool dashed = consume(c, '-');
     int least = dashed ? 1 : 2;
-    if (!number(c, least, 2, &ret->month) || (dashed && !take(c, '-')) || !number(c, least, 2, &ret->day) ||
+    if (!number(c, least, 2, &ret->month) || (dashed && !consume(c, '-')) || !number(c, least, 2, &ret->day) ||
         more_digits(c)) {
         return false;
     }
@@ -146,12 +146,12 @@ static bool scan(struct kl_slice s, struct parts *ret) {
             return false;
         }
         bool out = !kl_types__date_valid(ret->year, ret->month, ret->day);
-        bool t = take(&c, 'T') || take(&c, 't');
-        const char *behind_date = c.p;
+        bool t = consume(&c, 'T') || consume(&c, 't');
+        const char *after_date = c.p;
         if (!t) {
             skip_spaces(&c);
         }
-        bool time_follows = more_digits(&c) && (t || c.p > behind_date);
+        bool time_follows = more_digits(&c) && (t || c.p > after_date);
         if ((t || time_follows) && !(time_follows && clock_time(&c, ret))) {
             return false;
         }
@@ -209,14 +209,14 @@ static enum kl_rc parse_word(uint8_t id, struct kl_slice s, struct kl_slice text
     if (id == KL_T_DATE) {
         *ret = days;
     } else if (id == KL_T_TIME) {
-        *ret = kl_types__of_day(us);
+        *ret = kl_types__time_of_day(us);
     } else {
         *ret = us;
     }
     return KL_OK;
 }
 
-static enum kl_rc field_range(struct kl_slice text, struct kl_err *err) {
+static enum kl_rc field_out_of_range(struct kl_slice text, struct kl_err *err) {
     struct kl_slice cut = kl_utf8_cut(text, 100);
     return kl_fail(err, KL_E_TYPE, "date/time field value out of range: \"%.*s\"", KL_FMT(cut));
 }
@@ -231,7 +231,7 @@ enum kl_rc kl_types__temporal_parse(uint8_t id, struct kl_slice text, int64_t *r
         return kl_types__bad_syntax(id, text, err);
     }
     if (parts.out_of_range) {
-        return field_range(text, err);
+        return field_out_of_range(text, err);
     }
     int64_t v = parts.of_day_us;
     if (id != KL_T_TIME) {

@@ -59,7 +59,7 @@ size_t kl_types__timestamp_text(int64_t us, char *out) {
     int64_t days = kl_floor_div(us, KL_US_PER_DAY);
     size_t n = kl_types__date_text((int32_t)days, out);
     out[n++] = ' ';
-    return n + kl_types__time_text(kl_types__of_day(us), out + n);
+    return n + kl_types__time_text(kl_types__time_of_day(us), out + n);
 }
 
 /* Writes one nonzero interval field, such as "1 year" or "-2 mons". A positive field gets a plus sign if the previous

@@ -40,7 +40,7 @@ static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
         return KL_OK;
     }
     bool assignable = from != KL_T_BYTES && from != KL_T_EMBEDDING;
-    return assignable || c->how == KL_CAST_EXPLICIT ? kl_types__cast_text(c, ret) : kl_types__refuse(c);
+    return assignable || c->mode == KL_CAST_EXPLICIT ? kl_types__cast_text(c, ret) : kl_types__reject_cast(c);
 }
 
 static enum kl_rc cast_json(const struct kl_types__cast *c, struct kl_val *ret) {
@@ -52,12 +52,12 @@ static enum kl_rc cast_json(const struct kl_types__cast *c, struct kl_val *ret) 
         return kl_fail(c->err, KL_E_TYPE, "JSON cannot represent NaN or infinity");
     }
     bool scalar = kl_type_is_number(from) || from == KL_T_BOOLEAN;
-    return scalar || (from == KL_T_EMBEDDING && c->how == KL_CAST_EXPLICIT) ? kl_types__cast_text(c, ret)
-                                                                            : kl_types__refuse(c);
+    return scalar || (from == KL_T_EMBEDDING && c->mode == KL_CAST_EXPLICIT) ? kl_types__cast_text(c, ret)
+                                                                             : kl_types__reject_cast(c);
 }
 
 static enum kl_rc cast_file(const struct kl_types__cast *c, struct kl_val *ret) {
-    return kl_type_is_text(c->v->type) ? kl_types__parse_text(c, ret) : kl_types__refuse(c);
+    return kl_type_is_text(c->v->type) ? kl_types__parse_text(c, ret) : kl_types__reject_cast(c);
 }
 
 static enum kl_rc from_binary(
@@ -102,7 +102,7 @@ const struct kl_type_ops kl_types__FILE = {.name = "file",
 
 /* ---- untyped literals ---- */
 
-static enum kl_rc parse_open(
+static enum kl_rc parse_untyped(
     struct kl_type t, struct kl_slice text, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
     (void)arena;
     if (t.id != KL_T_NULL) {
@@ -113,10 +113,13 @@ static enum kl_rc parse_open(
     return KL_OK;
 }
 
-static enum kl_rc cast_to_open(const struct kl_types__cast *c, struct kl_val *ret) {
+static enum kl_rc cast_to_untyped(const struct kl_types__cast *c, struct kl_val *ret) {
     (void)ret;
-    return kl_types__refuse(c);
+    return kl_types__reject_cast(c);
 }
 
-const struct kl_type_ops kl_types__NULL = {
-    .name = "unknown", .spellings = "", .parse = parse_open, .to_text = kl_types__put_slice, .cast = cast_to_open};
+const struct kl_type_ops kl_types__NULL = {.name = "unknown",
+    .spellings = "",
+    .parse = parse_untyped,
+    .to_text = kl_types__put_slice,
+    .cast = cast_to_untyped};

@@ -9,7 +9,7 @@
 #define NAME_MAX_BYTES 120
 #define DIMENSION_MAX 8192
 
-struct written {
+struct parsed_name {
     char words[NAME_MAX_BYTES + 1];
     struct kl_slice mods[2];
     int mod_count; /* number of modifiers; only the first two are stored */
@@ -19,7 +19,7 @@ struct written {
 static const struct {
     uint8_t id;
     const char *sql, *json;
-} shown[] = {
+} type_names[] = {
 #define KL_COLUMN_TYPE(name, number, repr, json, arrow, about) {number, #name, json},
 #include "../../api/types.def"
 #undef KL_COLUMN_TYPE
@@ -27,18 +27,18 @@ static const struct {
 };
 
 static const char *json_name(uint8_t id) {
-    for (size_t i = 0; i < KL_LEN(shown); i++) {
-        if (shown[i].id == id && shown[i].json) {
-            return shown[i].json;
+    for (size_t i = 0; i < KL_LEN(type_names); i++) {
+        if (type_names[i].id == id && type_names[i].json) {
+            return type_names[i].json;
         }
     }
     return "Text";
 }
 
 const char *kl_types__sql_name(uint8_t id) {
-    for (size_t i = 0; i < KL_LEN(shown); i++) {
-        if (shown[i].id == id) {
-            return shown[i].sql;
+    for (size_t i = 0; i < KL_LEN(type_names); i++) {
+        if (type_names[i].id == id) {
+            return type_names[i].sql;
         }
     }
     return "TEXT"; /* the type of a bare NULL is shown as TEXT */
@@ -53,7 +53,7 @@ static enum kl_rc unsupported(struct kl_slice name, struct kl_err *err) {
 
 /* Parses the modifiers up to the closing parenthesis, and returns false if that is missing. Quoted text may contain any
  * character, as in ENUM('a,b'). */
-static bool split_mods(const char **p, const char *end, struct written *w) {
+static bool split_mods(const char **p, const char *end, struct parsed_name *w) {
     const char *start = *p;
     for (bool quoted = false; *p < end; (*p)++) {
         quoted ^= **p == '\'';
@@ -75,10 +75,10 @@ static bool split_mods(const char **p, const char *end, struct written *w) {
 
 /* Splits a type name into modifiers and lowercase words, which are joined by single spaces. Everything from '<' on is
  * ignored, as in ARRAY<INT> or STRUCT<…>. Returns false if the name is malformed or too long. */
-static bool split(struct kl_slice name, struct written *w) {
+static bool split(struct kl_slice name, struct parsed_name *w) {
     const char *p = name.ptr, *end = name.ptr + name.len;
     size_t n = 0;
-    *w = (struct written){0};
+    *w = (struct parsed_name){0};
     while (p < end && *p != '<') {
         if (*p == '(') {
             p++;
@@ -108,7 +108,7 @@ static bool mod_number(struct kl_slice mod, int64_t *ret) {
 }
 
 /* Builds an EMBEDDING type from its dimension modifier, which is required. */
-static enum kl_rc embedding(const struct written *w, struct kl_type *ret, struct kl_err *err) {
+static enum kl_rc embedding(const struct parsed_name *w, struct kl_type *ret, struct kl_err *err) {
     int64_t dim;
     if (w->mod_count != 1) {
         return kl_fail(
@@ -130,7 +130,7 @@ static enum kl_rc embedding(const struct written *w, struct kl_type *ret, struct
     return KL_OK;
 }
 
-static enum kl_rc decimal(const struct written *w, struct kl_type *ret, struct kl_err *err) {
+static enum kl_rc decimal(const struct parsed_name *w, struct kl_type *ret, struct kl_err *err) {
     int64_t precision = 38, scale = w->mod_count == 0 ? 10 : 0;
     bool numbers = w->mod_count <= 2 && (w->mod_count < 1 || mod_number(w->mods[0], &precision)) &&
                    (w->mod_count < 2 || mod_number(w->mods[1], &scale));
@@ -174,7 +174,7 @@ static uint8_t find(struct kl_slice words) {
 }
 
 enum kl_rc kl_type_parse(struct kl_slice name, struct kl_type *ret, struct kl_err *err) {
-    struct written w;
+    struct parsed_name w;
     int64_t bits;
     if (!split(name, &w)) {
         return unsupported(name, err);
@@ -251,10 +251,10 @@ enum kl_rc kl_type_from_json_name(struct kl_slice json, struct kl_type *ret) {
         *ret = (struct kl_type){.id = KL_T_EMBEDDING, .dim = (uint16_t)dim};
         return dim >= 1 && dim <= DIMENSION_MAX ? KL_OK : KL_E_INVALID_INPUT;
     }
-    for (size_t i = 0; i < KL_LEN(shown); i++) {
-        if (shown[i].json && kl_json_kind(json) == KL_JSON_STRING &&
-            kl_json_string_is(json, kl_slice_str(shown[i].json))) {
-            *ret = (struct kl_type){.id = shown[i].id};
+    for (size_t i = 0; i < KL_LEN(type_names); i++) {
+        if (type_names[i].json && kl_json_kind(json) == KL_JSON_STRING &&
+            kl_json_string_is(json, kl_slice_str(type_names[i].json))) {
+            *ret = (struct kl_type){.id = type_names[i].id};
             return KL_OK;
         }
     }

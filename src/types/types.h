@@ -180,7 +180,7 @@ bool kl_temporal_fits(uint8_t id, int64_t v);
 
 /* ---- names ---- */
 /* Parses a type name with its modifiers as written in DDL or a cast, ignoring case: "varchar(20)", "DOUBLE PRECISION",
- * "timestamp with time zone", "numeric(10,2)", "embedding(384)". docs/sql.md lists the spellings. */
+ * "timestamp with time zone", "numeric(10,2)", "embedding(384)". See docs/reference/types.md. */
 enum kl_rc kl_type_parse(struct kl_slice name, struct kl_type *ret, struct kl_err *err);
 /* Appends the SQL name of a type, such as BIGINT, DECIMAL(10, 2) or EMBEDDING(384). */
 void kl_type_sql_name(struct kl_type t, struct kl_buf *out);
@@ -203,7 +203,7 @@ struct kl_slice kl_timestamp_without_zone(struct kl_slice text);
 /* Appends the text form of a value, as a cast to TEXT produces it. Appends nothing for NULL. */
 void kl_val_to_text(const struct kl_val *v, struct kl_buf *out);
 /* Appends a value as it appears in a JSON result: BIGINT, DECIMAL and JSON as strings, temporal types as numbers, and
- * BYTES as an array of numbers. See docs/wire.md. */
+ * BYTES as an array of numbers. See docs/reference/types.md. */
 void kl_val_to_json(const struct kl_val *v, struct kl_buf *out);
 /* Appends a value as an SQL constant, such as 42, 'it''s', TIMESTAMP '2026-01-01 00:00:00' or NULL. */
 void kl_val_to_sql(const struct kl_val *v, struct kl_buf *out);
@@ -225,7 +225,7 @@ enum kl_cast { KL_CAST_ASSIGN, KL_CAST_EXPLICIT };
  *
  * As in PostgreSQL, decimals are rounded half away from zero, and floating-point values half to even. Overflow returns
  * KL_E_TYPE with a message such as "bigint out of range". NULL stays NULL and takes the target type. */
-enum kl_rc kl_val_cast(const struct kl_val *v, struct kl_type to, enum kl_cast how, struct kl_arena *arena,
+enum kl_rc kl_val_cast(const struct kl_val *v, struct kl_type to, enum kl_cast mode, struct kl_arena *arena,
     struct kl_val *ret, struct kl_err *err);
 /* Finds the common type of two operands of a comparison, UNION or CASE. Returns false if there is none. An untyped
  * operand takes the type of the other. */

@@ -151,13 +151,13 @@ bool kl_val_same(const struct kl_val *a, const struct kl_val *b) {
 static uint64_t hash_bytes(const void *p, size_t n) { return kl_slice_hash(kl_slice(p, n)); }
 
 static uint64_t hash_double(double d) {
-    double one_form = d;
+    double canonical = d;
     if (isnan(d)) {
-        one_form = (double)NAN;
+        canonical = (double)NAN;
     } else if (d == 0) {
-        one_form = 0.0;
+        canonical = 0.0;
     }
-    return hash_bytes(&one_form, sizeof(one_form));
+    return hash_bytes(&canonical, sizeof(canonical));
 }
 
 /* Hashes a decimal without its trailing zeros, so that 1.50 and 1.5 have the same hash. */

@@ -101,9 +101,9 @@ enum kl_rc kl_val_from_binary(
 
 /* ---- casts ---- */
 
-enum kl_rc kl_types__refuse(const struct kl_types__cast *c) {
+enum kl_rc kl_types__reject_cast(const struct kl_types__cast *c) {
     const char *from = kl_type_ops(c->v->type)->name, *to = kl_type_ops(c->to.id)->name;
-    if (c->how == KL_CAST_EXPLICIT) {
+    if (c->mode == KL_CAST_EXPLICIT) {
         return kl_fail(c->err, KL_E_TYPE, "cannot cast type %s to %s", from, to);
     }
     enum kl_rc rc = kl_fail(c->err, KL_E_TYPE, "a value of type %s cannot be assigned to type %s", from, to);
@@ -120,16 +120,16 @@ enum kl_rc kl_types__parse_text(const struct kl_types__cast *c, struct kl_val *r
 }
 
 enum kl_rc kl_types__parse_explicit(const struct kl_types__cast *c, struct kl_val *ret) {
-    bool text = kl_type_is_text(c->v->type) && c->how == KL_CAST_EXPLICIT;
-    return text ? kl_types__parse_text(c, ret) : kl_types__refuse(c);
+    bool text = kl_type_is_text(c->v->type) && c->mode == KL_CAST_EXPLICIT;
+    return text ? kl_types__parse_text(c, ret) : kl_types__reject_cast(c);
 }
 
 /* Casts a value by formatting it with `write`, and copies the output into the arena. Tries a small stack buffer
  * first. */
-static enum kl_rc cast_written(
+static enum kl_rc cast_by_formatting(
     const struct kl_types__cast *c, void (*write)(const struct kl_val *v, struct kl_buf *out), struct kl_val *ret) {
-    char room[128];
-    struct kl_buf text = kl_buf_on(room, sizeof(room)), more = {0};
+    char storage[128];
+    struct kl_buf text = kl_buf_on(storage, sizeof(storage)), more = {0};
     write(c->v, &text);
     if (text.failed) {
         write(c->v, &more);
@@ -145,19 +145,19 @@ static enum kl_rc cast_written(
 }
 
 enum kl_rc kl_types__cast_text(const struct kl_types__cast *c, struct kl_val *ret) {
-    return cast_written(c, kl_val_to_text, ret);
+    return cast_by_formatting(c, kl_val_to_text, ret);
 }
 
-enum kl_rc kl_val_cast(const struct kl_val *v, struct kl_type to, enum kl_cast how, struct kl_arena *arena,
+enum kl_rc kl_val_cast(const struct kl_val *v, struct kl_type to, enum kl_cast mode, struct kl_arena *arena,
     struct kl_val *ret, struct kl_err *err) {
-    const struct kl_types__cast c = {.v = v, .to = to, .how = how, .arena = arena, .err = err};
+    const struct kl_types__cast c = {.v = v, .to = to, .mode = mode, .arena = arena, .err = err};
     if (v->null) {
         *ret = kl_val_null(to.id);
         return KL_OK;
     }
     if (v->flags & KL_VAL_UNKNOWN) {
-        bool quote = (v->flags & KL_VAL_JSON_STRING) && to.id == KL_T_JSON && how == KL_CAST_ASSIGN;
-        return quote ? cast_written(&c, kl_val_to_json, ret) : kl_types__parse_text(&c, ret);
+        bool quote = (v->flags & KL_VAL_JSON_STRING) && to.id == KL_T_JSON && mode == KL_CAST_ASSIGN;
+        return quote ? cast_by_formatting(&c, kl_val_to_json, ret) : kl_types__parse_text(&c, ret);
     }
     if (v->type == to.id && to.id != KL_T_DECIMAL && to.id != KL_T_EMBEDDING) {
         *ret = *v;
@@ -167,7 +167,7 @@ enum kl_rc kl_val_cast(const struct kl_val *v, struct kl_type to, enum kl_cast h
     if (ops->cast) {
         return ops->cast(&c, ret);
     }
-    return v->type == KL_T_TEXT ? kl_types__parse_text(&c, ret) : kl_types__refuse(&c);
+    return v->type == KL_T_TEXT ? kl_types__parse_text(&c, ret) : kl_types__reject_cast(&c);
 }
 
 /* ---- copies ---- */

@@ -1,3 +1,3 @@
-# libcurl is loaded with dlopen at first use: an idle server must not pay for it. Only its header is needed here.
+# libcurl is loaded with dlopen at first use, so that an idle server does not map it. The build needs only its header.
 kl_library(web DEPS base LIBS ${CMAKE_DL_LIBS})
 target_include_directories(kl_web SYSTEM PRIVATE ${CURL_INCLUDE_DIRS})

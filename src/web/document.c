@@ -14,7 +14,7 @@ static enum kl_rc read_form(void *ctx, void *to, size_t n, uint64_t at, size_t *
     return KL_OK;
 }
 
-static enum kl_rc keep_answer(void *ctx, int status, struct kl_slice bytes, struct kl_err *err) {
+static enum kl_rc append_response(void *ctx, int status, struct kl_slice bytes, struct kl_err *err) {
     struct transfer *t = ctx;
     kl_buf_slice(t->out, bytes);
     return t->out->failed ? kl_fail(err, KL_E_TOO_LARGE, "the response exceeds the limit of %zu bytes", t->out->limit)
@@ -41,15 +41,15 @@ enum kl_rc kl_web_fetch(
         .stall_timeout_ms = INT64_MAX,
         .until = &d->until,
         .read = read_form,
-        .write = keep_answer,
+        .write = append_response,
         .ctx = &(struct transfer){.form = d->form, .out = out}};
     return kl_web_send(w, &r, ret_status, err);
 }
 
 static bool skip_prefix(struct kl_slice *s, const char *prefix) {
-    bool there = kl_slice_starts_with(*s, kl_slice_str(prefix));
-    *s = kl_slice_from(*s, there ? strlen(prefix) : 0);
-    return there;
+    bool has_prefix = kl_slice_starts_with(*s, kl_slice_str(prefix));
+    *s = kl_slice_from(*s, has_prefix ? strlen(prefix) : 0);
+    return has_prefix;
 }
 
 /* Only a port may appear between the host and the path, because localhost.example.com and localhost:1@example.com are

@@ -10,14 +10,14 @@ static pthread_mutex_t load_lock = PTHREAD_MUTEX_INITIALIZER;
 static bool loaded; /* whether kl_curl is initialized; protected by load_lock */
 
 /* Opens libcurl, resolves its functions into kl_curl, and initializes it. The caller must hold load_lock. */
-static enum kl_rc load_once(struct kl_err *err) {
+static enum kl_rc load_library(struct kl_err *err) {
     struct kl_curl table;
     void *handle = dlopen("libcurl.so.4", RTLD_NOW | RTLD_LOCAL);
     if (!handle) {
-        const char *why = dlerror();
+        const char *reason = dlerror();
         kl_fail(err, KL_E_UNSUPPORTED,
             "cannot load libcurl, which is required for remote storages and identity providers: %s",
-            why ? why : "unknown error");
+            reason ? reason : "unknown error");
         kl_err_hint(err, "Install the libcurl4 package.");
         return KL_E_UNSUPPORTED;
     }
@@ -40,7 +40,7 @@ static enum kl_rc load_once(struct kl_err *err) {
 
 enum kl_rc kl_web__load_curl(struct kl_err *err) {
     pthread_mutex_lock(&load_lock);
-    enum kl_rc rc = loaded ? KL_OK : load_once(err);
+    enum kl_rc rc = loaded ? KL_OK : load_library(err);
     pthread_mutex_unlock(&load_lock);
     return rc;
 }

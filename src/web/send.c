@@ -8,24 +8,24 @@
 #include <pthread.h>
 #include <stdlib.h>
 
-#define LOOK_MS 100
-#define IDLE_LANES_MAX 8
+#define POLL_MS 100
+#define IDLE_CONNECTIONS_MAX 8
 
-struct lane {
-    struct lane *next;
+struct connection {
+    struct connection *next;
     CURLM *multi;
     CURL *easy;
 };
 
 struct kl_web {
-    pthread_mutex_t lock; /* a leaf lock: no other lock is acquired while it is held */
-    struct lane *idle;    /* list of idle connections; protected by lock */
-    unsigned n_idle;      /* number of idle connections; protected by lock */
+    pthread_mutex_t lock;    /* a leaf lock: no other lock is acquired while it is held */
+    struct connection *idle; /* list of idle connections; protected by lock */
+    unsigned n_idle;         /* number of idle connections; protected by lock */
 };
 
 /* ---- connection pool ---- */
 
-static void free_lane(struct lane *l) {
+static void free_connection(struct connection *l) {
     if (l->easy) {
         kl_curl.easy_cleanup(l->easy);
     }
@@ -37,9 +37,9 @@ static void free_lane(struct lane *l) {
 
 /* Removes an idle connection from the pool, or creates a new one. Returns NULL if libcurl cannot allocate its
  * handles. */
-static struct lane *take_lane(struct kl_web *w) {
+static struct connection *acquire_connection(struct kl_web *w) {
     pthread_mutex_lock(&w->lock);
-    struct lane *l = w->idle;
+    struct connection *l = w->idle;
     if (l) {
         w->idle = l->next;
         w->n_idle--;
@@ -52,15 +52,15 @@ static struct lane *take_lane(struct kl_web *w) {
     l->multi = kl_curl.multi_init();
     l->easy = kl_curl.easy_init();
     if (!l->multi || !l->easy) {
-        free_lane(l);
+        free_connection(l);
         return NULL;
     }
     return l;
 }
 
-static void give_lane(struct kl_web *w, struct lane *l) {
+static void release_connection(struct kl_web *w, struct connection *l) {
     pthread_mutex_lock(&w->lock);
-    bool keep = w->n_idle < IDLE_LANES_MAX;
+    bool keep = w->n_idle < IDLE_CONNECTIONS_MAX;
     if (keep) {
         l->next = w->idle;
         w->idle = l;
@@ -68,7 +68,7 @@ static void give_lane(struct kl_web *w, struct lane *l) {
     }
     pthread_mutex_unlock(&w->lock);
     if (!keep) {
-        free_lane(l);
+        free_connection(l);
     }
 }
 
@@ -83,9 +83,9 @@ void kl_web_free(struct kl_web *w) {
         return;
     }
     while (w->idle) {
-        struct lane *l = w->idle;
+        struct connection *l = w->idle;
         w->idle = l->next;
-        free_lane(l);
+        free_connection(l);
     }
     pthread_mutex_destroy(&w->lock);
     free(w);
@@ -97,17 +97,17 @@ struct exchange {
     const struct kl_web_request *r;
     int status;
     uint64_t sent;
-    int64_t moved_ns;  /* monotonic time at which data was last sent or received */
-    enum kl_rc failed; /* the error returned by the request's `read` or `write` callback, or KL_OK */
+    int64_t last_activity_ns; /* monotonic time at which data was last sent or received */
+    enum kl_rc failed;        /* the error returned by the request's `read` or `write` callback, or KL_OK */
     struct kl_err *err;
-    char why[CURL_ERROR_SIZE];
+    char error_text[CURL_ERROR_SIZE];
 };
 
 static size_t on_read(char *to, size_t size, size_t n, void *ctx) {
     struct exchange *x = ctx;
     size_t got = 0;
     x->failed = x->r->read(x->r->ctx, to, size * n, x->sent, &got, x->err);
-    x->moved_ns = kl_clock_mono_ns();
+    x->last_activity_ns = kl_clock_mono_ns();
     x->sent += got;
     return x->failed == KL_OK ? got : CURL_READFUNC_ABORT;
 }
@@ -125,7 +125,7 @@ static int on_seek(void *ctx, curl_off_t offset, int origin) {
 
 static size_t on_body(char *data, size_t size, size_t n, void *ctx) {
     struct exchange *x = ctx;
-    x->moved_ns = kl_clock_mono_ns();
+    x->last_activity_ns = kl_clock_mono_ns();
     x->failed = x->r->write(x->r->ctx, x->status, kl_slice(data, size * n), x->err);
     return x->failed == KL_OK ? size * n : 0;
 }
@@ -137,11 +137,11 @@ static size_t on_header(char *data, size_t size, size_t n, void *ctx) {
     struct kl_slice line = kl_slice(data, size * n);
     const char *colon = memchr(line.ptr, ':', line.len);
     uint64_t number;
-    x->moved_ns = kl_clock_mono_ns();
+    x->last_activity_ns = kl_clock_mono_ns();
     if (kl_slice_starts_with(line, KL_S("HTTP/"))) {
         const char *space = memchr(line.ptr, ' ', line.len);
-        bool whole = space && space + 3 < line.ptr + line.len && kl_parse_u64(kl_slice(space + 1, 3), &number);
-        x->status = whole ? (int)number : 0;
+        bool has_status = space && space + 3 < line.ptr + line.len && kl_parse_u64(kl_slice(space + 1, 3), &number);
+        x->status = has_status ? (int)number : 0;
     } else if (colon && x->r->header) {
         struct kl_slice name = kl_slice(line.ptr, (size_t)(colon - line.ptr));
         x->r->header(x->r->ctx, name, kl_slice_trim(kl_slice_from(line, name.len + 1)));
@@ -178,7 +178,7 @@ static void set_up(CURL *e, struct exchange *x, struct curl_slist *headers) {
     if (r->no_proxy) {
         SET(NOPROXY, "*");
     }
-    SET(ERRORBUFFER, x->why);
+    SET(ERRORBUFFER, x->error_text);
     SET(HTTPHEADER, headers);
     SET(USERAGENT, "kalamdb/" KL_VERSION);
     SET(CONNECTTIMEOUT_MS, (long)r->connect_timeout_ms);
@@ -205,21 +205,21 @@ static void set_up(CURL *e, struct exchange *x, struct curl_slist *headers) {
 }
 
 /* Returns an error if the transfer was canceled, has passed its deadline, or has stalled. */
-static enum kl_rc look(const struct exchange *x, struct kl_err *err) {
-    enum kl_rc rc = kl_until_over(x->r->until);
+static enum kl_rc check_progress(const struct exchange *x, struct kl_err *err) {
+    enum kl_rc rc = kl_deadline_status(x->r->until);
     if (rc != KL_OK) {
         return kl_fail(err, rc, rc == KL_E_CANCELLED ? "the request was canceled" : "the request timed out");
     }
-    int64_t still_ms = (kl_clock_mono_ns() - x->moved_ns) / 1000000;
-    if (still_ms >= x->r->stall_timeout_ms) {
-        return kl_fail(err, KL_E_AGAIN, "no data was transferred for %lld ms", (long long)still_ms);
+    int64_t stalled_ms = (kl_clock_mono_ns() - x->last_activity_ns) / 1000000;
+    if (stalled_ms >= x->r->stall_timeout_ms) {
+        return kl_fail(err, KL_E_AGAIN, "no data was transferred for %lld ms", (long long)stalled_ms);
     }
     return KL_OK;
 }
 
 /* Runs the transfer until it completes or must be aborted. Returns KL_OK if it was not aborted, and stores libcurl's
  * result in *ret. */
-static enum kl_rc transfer(struct lane *l, struct exchange *x, CURLcode *ret, struct kl_err *err) {
+static enum kl_rc transfer(struct connection *l, struct exchange *x, CURLcode *ret, struct kl_err *err) {
     int running = 1, left;
     enum kl_rc rc = KL_OK;
     CURLMsg *m;
@@ -231,8 +231,8 @@ static enum kl_rc transfer(struct lane *l, struct exchange *x, CURLcode *ret, st
         if (kl_curl.multi_perform(l->multi, &running) != CURLM_OK || !running) {
             break;
         }
-        rc = look(x, err);
-        if (rc == KL_OK && kl_curl.multi_poll(l->multi, NULL, 0, LOOK_MS, NULL) != CURLM_OK) {
+        rc = check_progress(x, err);
+        if (rc == KL_OK && kl_curl.multi_poll(l->multi, NULL, 0, POLL_MS, NULL) != CURLM_OK) {
             break;
         }
     }
@@ -250,11 +250,11 @@ static struct kl_slice host_of(const char *url) {
 
 /* Converts libcurl's result to an error code. Failures that a retry would repeat are permanent errors, and all others
  * return KL_E_AGAIN. */
-static enum kl_rc explain(struct exchange *x, CURLcode code, struct kl_err *err) {
+static enum kl_rc convert_error(struct exchange *x, CURLcode code, struct kl_err *err) {
     if (x->failed != KL_OK) {
         return x->failed; /* the callback has already set the error message */
     }
-    const char *why = x->why[0] ? x->why : kl_curl.easy_strerror(code);
+    const char *reason = x->error_text[0] ? x->error_text : kl_curl.easy_strerror(code);
     switch (code) {
     case CURLE_OK:
         return KL_OK;
@@ -262,24 +262,24 @@ static enum kl_rc explain(struct exchange *x, CURLcode code, struct kl_err *err)
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     case CURLE_PEER_FAILED_VERIFICATION:
     case CURLE_SSL_CACERT_BADFILE:
-        kl_fail(err, KL_E_IO, "the certificate of %.*s is not trusted: %s", KL_FMT(host_of(x->r->url)), why);
+        kl_fail(err, KL_E_IO, "the certificate of %.*s is not trusted: %s", KL_FMT(host_of(x->r->url)), reason);
         kl_err_hint(err, "Install the certificate of its certificate authority with update-ca-certificates.");
         return KL_E_IO;
     case CURLE_URL_MALFORMAT:
     case CURLE_UNSUPPORTED_PROTOCOL:
     case CURLE_FAILED_INIT:
-        return kl_fail(err, KL_E_IO, "%s", why);
+        return kl_fail(err, KL_E_IO, "%s", reason);
     default:
-        return kl_fail(err, KL_E_AGAIN, "%s", why);
+        return kl_fail(err, KL_E_AGAIN, "%s", reason);
     }
 }
 
 enum kl_rc kl_web_send(struct kl_web *w, const struct kl_web_request *r, int *ret_status, struct kl_err *err) {
     *ret_status = 0;
     KL_TRY(kl_web__load_curl(err));
-    struct lane *l = take_lane(w);
+    struct connection *l = acquire_connection(w);
     struct curl_slist *headers = headers_of(r);
-    struct exchange x = {.r = r, .moved_ns = kl_clock_mono_ns(), .err = err};
+    struct exchange x = {.r = r, .last_activity_ns = kl_clock_mono_ns(), .err = err};
     CURLcode code = CURLE_OUT_OF_MEMORY;
     enum kl_rc rc = KL_OK;
     if (l && headers) {
@@ -288,11 +288,11 @@ enum kl_rc kl_web_send(struct kl_web *w, const struct kl_web_request *r, int *re
         kl_curl.easy_reset(l->easy);
     }
     if (rc == KL_OK) {
-        rc = explain(&x, code, err);
+        rc = convert_error(&x, code, err);
     }
     kl_curl.slist_free_all(headers);
     if (l) {
-        give_lane(w, l);
+        release_connection(w, l);
     }
     *ret_status = x.status;
     return rc;

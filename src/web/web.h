@@ -25,7 +25,7 @@ struct kl_web_request {
     bool no_proxy;       /* never use a proxy; if false, the proxy environment variables apply */
     int64_t connect_timeout_ms;
     int64_t stall_timeout_ms; /* how long the transfer may go without sending or receiving a byte */
-    const struct kl_until *until;
+    const struct kl_deadline *until;
     /* Reads up to `n` bytes of the request body, starting at offset `at`. The same range may be read more than once. */
     enum kl_rc (*read)(void *ctx, void *to, size_t n, uint64_t at, size_t *ret_n, struct kl_err *err);
     /* Called for each response header. May be NULL. */
@@ -43,7 +43,7 @@ struct kl_web_document {
     const char *url;
     struct kl_slice form;      /* URL-encoded fields to POST; if empty, the request is a GET */
     const char *authorization; /* value of the Authorization header, or NULL */
-    struct kl_until until;     /* deadline and cancellation; the deadline must be set */
+    struct kl_deadline until;  /* deadline and cancellation; the deadline must be set */
 };
 /* Sends the request once, and appends the response body to `out` regardless of its status. Returns KL_E_TOO_LARGE if
  * the body exceeds the limit of `out`. */

@@ -26,7 +26,7 @@ void kl_ws_parser_deinit(struct kl_ws_parser *p) {
     kl_buf_deinit(&p->control);
 }
 
-static enum kl_ws_event broken(struct kl_ws_parser *p, uint16_t code, const char *reason) {
+static enum kl_ws_event fail_connection(struct kl_ws_parser *p, uint16_t code, const char *reason) {
     p->ended = true;
     p->close_code = code;
     p->reason = reason;
@@ -36,7 +36,7 @@ static enum kl_ws_event broken(struct kl_ws_parser *p, uint16_t code, const char
 static bool is_control(uint8_t opcode) { return opcode >= KL_WS_CLOSE; }
 
 /* Returns the size of the frame header, as far as it can be determined from the bytes received so far. */
-static size_t head_need(const struct kl_ws_parser *p) {
+static size_t header_size(const struct kl_ws_parser *p) {
     if (p->head_len < 2) {
         return 2;
     }
@@ -119,24 +119,24 @@ static const char *begin_frame(struct kl_ws_parser *p) {
 /* Consumes and validates header bytes, and starts discarding a message that exceeds the limit. Returns KL_WS_ON_BAD on
  * an error, and KL_WS_NEED_MORE otherwise. */
 static enum kl_ws_event feed_head(struct kl_ws_parser *p, struct kl_slice *in) {
-    while (in->len && p->head_len < head_need(p)) {
+    while (in->len && p->head_len < header_size(p)) {
         p->head[p->head_len++] = (uint8_t)in->ptr[0];
         *in = kl_slice_from(*in, 1);
-        const char *wrong = p->head_len == 2 ? check_start(p) : NULL;
-        if (wrong) {
-            return broken(p, 1002, wrong);
+        const char *error = p->head_len == 2 ? check_start(p) : NULL;
+        if (error) {
+            return fail_connection(p, 1002, error);
         }
     }
-    if (p->head_len < 2 || p->head_len < head_need(p)) {
+    if (p->head_len < 2 || p->head_len < header_size(p)) {
         return KL_WS_NEED_MORE;
     }
-    const char *wrong = begin_frame(p);
-    if (wrong) {
-        return broken(p, 1002, wrong);
+    const char *error = begin_frame(p);
+    if (error) {
+        return fail_connection(p, 1002, error);
     }
     if (!is_control(p->opcode)) {
         if (p->left > (uint64_t)p->limit * KL_WS_DISCARD_FACTOR - p->total) {
-            return broken(p, 1009, "message too large");
+            return fail_connection(p, 1009, "message too large");
         }
         p->total += p->left;
         if (p->total > p->limit && !p->discard) {
@@ -160,7 +160,7 @@ static size_t sequence_length(uint8_t lead) {
 
 /* Returns the number of trailing bytes that form an incomplete UTF-8 character. Returns 0 if there are none, or if no
  * lead byte precedes them. */
-static size_t begun_character(struct kl_slice s) {
+static size_t incomplete_length(struct kl_slice s) {
     for (size_t n = 1; n <= 3 && n <= s.len; n++) {
         uint8_t lead = (uint8_t)s.ptr[s.len - n];
         if (lead >= 0xC0) {
@@ -173,10 +173,10 @@ static size_t begun_character(struct kl_slice s) {
 /* Returns true if an incomplete UTF-8 sequence can become a valid character. Only the range of the second byte depends
  * on the first, and that range always includes the lowest or the highest continuation byte, so trying these two is
  * enough. */
-static bool can_be_completed(struct kl_slice begun) {
+static bool can_be_completed(struct kl_slice partial) {
     char low[4] = "\x80\x80\x80\x80", high[4] = "\xBF\xBF\xBF\xBF";
-    memcpy(low, begun.ptr, begun.len);
-    memcpy(high, begun.ptr, begun.len);
+    memcpy(low, partial.ptr, partial.len);
+    memcpy(high, partial.ptr, partial.len);
     uint8_t lead = (uint8_t)low[0];
     size_t width = sequence_length(lead);
     return kl_utf8_valid(kl_slice(low, width)) || kl_utf8_valid(kl_slice(high, width));
@@ -184,15 +184,16 @@ static bool can_be_completed(struct kl_slice begun) {
 
 /* Validates the text received since the previous call as UTF-8. An incomplete last character is accepted unless the
  * message is `complete`. */
-static bool text_ok(struct kl_ws_parser *p, bool whole) {
+static bool text_ok(struct kl_ws_parser *p, bool complete) {
     if (p->checked == p->message.len) {
         return true;
     }
-    struct kl_slice fresh = kl_slice_from(kl_buf_view(&p->message), p->checked);
-    size_t begun = begun_character(fresh);
-    fresh.len -= begun;
-    p->checked += fresh.len;
-    return kl_utf8_valid(fresh) && (begun == 0 || (!whole && can_be_completed(kl_slice(fresh.ptr + fresh.len, begun))));
+    struct kl_slice unchecked = kl_slice_from(kl_buf_view(&p->message), p->checked);
+    size_t partial = incomplete_length(unchecked);
+    unchecked.len -= partial;
+    p->checked += unchecked.len;
+    return kl_utf8_valid(unchecked) &&
+           (partial == 0 || (!complete && can_be_completed(kl_slice(unchecked.ptr + unchecked.len, partial))));
 }
 
 /* ---- payloads ---- */
@@ -239,10 +240,10 @@ static enum kl_ws_event end_close(struct kl_ws_parser *p) {
     }
     unsigned code = s.len < 2 ? 0 : (unsigned)(uint8_t)s.ptr[0] << 8 | (uint8_t)s.ptr[1];
     if (!close_code_ok(code)) {
-        return broken(p, 1002, "invalid close code");
+        return fail_connection(p, 1002, "invalid close code");
     }
     if (!kl_utf8_valid(kl_slice_from(s, 2))) {
-        return broken(p, 1007, "close reason is not UTF-8");
+        return fail_connection(p, 1007, "close reason is not UTF-8");
     }
     p->close_code = (uint16_t)code;
     return KL_WS_ON_CLOSE;
@@ -256,7 +257,7 @@ static enum kl_ws_event end_message(struct kl_ws_parser *p) {
         return KL_WS_ON_TOO_LARGE;
     }
     if (p->message.failed) {
-        return broken(p, 1011, "out of memory");
+        return fail_connection(p, 1011, "out of memory");
     }
     return opcode == KL_WS_TEXT ? KL_WS_ON_TEXT : KL_WS_ON_BINARY;
 }
@@ -284,9 +285,9 @@ static enum kl_ws_event feed_payload(struct kl_ws_parser *p, struct kl_slice *in
     }
     *in = kl_slice_from(*in, n);
     p->left -= n;
-    bool whole = p->fin && p->left == 0;
-    if (p->message_opcode == KL_WS_TEXT && !is_control(p->opcode) && !p->discard && !text_ok(p, whole)) {
-        return broken(p, 1007, "text is not UTF-8");
+    bool complete = p->fin && p->left == 0;
+    if (p->message_opcode == KL_WS_TEXT && !is_control(p->opcode) && !p->discard && !text_ok(p, complete)) {
+        return fail_connection(p, 1007, "text is not UTF-8");
     }
     return p->left ? KL_WS_NEED_MORE : end_frame(p);
 }
@@ -317,7 +318,7 @@ struct kl_slice kl_ws_payload(const struct kl_ws_parser *p, enum kl_ws_event eve
     return kl_buf_view(control ? &p->control : &p->message);
 }
 
-bool kl_ws_settle(struct kl_ws_parser *p) {
+bool kl_ws_release_buffers(struct kl_ws_parser *p) {
     if (!p->message_opcode) {
         kl_buf_deinit(&p->message);
         kl_buf_init(&p->message, p->limit + 1);

@@ -54,7 +54,7 @@ enum kl_ws_event kl_ws_feed(struct kl_ws_parser *p, struct kl_slice *in);
 struct kl_slice kl_ws_payload(const struct kl_ws_parser *p, enum kl_ws_event event);
 /* Frees the buffers of payloads that have been delivered. Returns true if no frame or message is in progress, so that a
  * new parser could continue from this point. */
-bool kl_ws_settle(struct kl_ws_parser *p);
+bool kl_ws_release_buffers(struct kl_ws_parser *p);
 
 /* Writes the header of an unmasked, unfragmented frame, and returns its length (2, 4 or 10 bytes). */
 size_t kl_ws_header(uint8_t out[10], enum kl_ws_opcode opcode, size_t payload_len);

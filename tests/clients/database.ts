@@ -16,7 +16,7 @@ const trace = process.env.KL_CLIENTS_TRACE;
 
 // Calls `callback` for each protocol message on the socket. A client's first messages have no type byte, and start with
 // the zero high byte of their length. A server's first response may be a single N, which declines TLS.
-function onMessages(socket: Socket, take: (type: string, fields: string[]) => void): void {
+function onMessages(socket: Socket, callback: (type: string, fields: string[]) => void): void {
   let pending = Buffer.alloc(0);
   let first = true;
   socket.on('data', (chunk) => {
@@ -31,13 +31,13 @@ function onMessages(socket: Socket, take: (type: string, fields: string[]) => vo
       if (pending.length < end) {
         break;
       }
-      take(pending.toString('latin1', 0, typed), pending.toString('utf8', typed + 4, end).split('\0'));
+      callback(pending.toString('latin1', 0, typed), pending.toString('utf8', typed + 4, end).split('\0'));
       pending = pending.subarray(end);
     }
   });
 }
 
-function note(client: Socket, server: Socket, file: string): void {
+function traceMessages(client: Socket, server: Socket, file: string): void {
   onMessages(client, (type, fields) => {
     if (type === 'Q' || type === 'P') {
       appendFileSync(file, `${fields[type === 'Q' ? 0 : 1].trim().replace(/;$/, '')};\n`);
@@ -55,7 +55,7 @@ async function relay(to: NetConnectOpts, stop: () => Promise<void>): Promise<Dat
     const server = connect(to).setNoDelay();
     client.on('error', () => server.destroy()).pipe(server).on('error', () => client.destroy()).pipe(client);
     if (trace) {
-      note(client, server, trace);
+      traceMessages(client, server, trace);
     }
   });
   await once(listener.listen(0, '127.0.0.1').unref(), 'listening');

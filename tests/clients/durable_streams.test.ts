@@ -89,9 +89,9 @@ describe('Durable Streams', { skip: missing(SET), concurrency: true }, () => {
     assert.equal(await alice.value("SELECT parts -> 1 ->> 'delta' FROM chat.messages WHERE id = 'm2'"), ' again');
   });
 
-  test('the program in docs/streams.md prints the documented output', async () => {
+  test('the program in docs/guides/durable-streams.md prints the documented output', async () => {
     const dir = project();
-    const page = readFileSync(join(root, 'docs/streams.md'), 'utf8');
+    const page = readFileSync(join(root, 'docs/guides/durable-streams.md'), 'utf8');
     const [, program, printed] = /^```js\n([^]*?)^```\n[^]*?^```text\n([^]*?)^```/m.exec(page)!;
     writeFileSync(join(dir, 'answer.mjs'), program.replaceAll('http://127.0.0.1:8080/v1/streams', streams));
     const { stdout } = await run(process.execPath, ['answer.mjs'], { cwd: dir, env: { TOKEN: alice.token } });

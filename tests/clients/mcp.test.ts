@@ -1,6 +1,6 @@
 // Tests the official Model Context Protocol clients with both protocol revisions: each lists and calls every tool. Also
-// runs the examples of docs/mcp.md and the conformance scenarios that need no special tools, and checks the size of the
-// tool definitions.
+// runs the examples of docs/guides/mcp.md and the conformance scenarios that need no special tools, and checks the size
+// of the tool definitions.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
@@ -15,7 +15,7 @@ let agent: Agent; // the agent that the setup example in the documentation creat
 
 before(async () => {
   server = await Server.start();
-  const setUp = /^```sql\n([^]*?)^```/m.exec(readFileSync(join(root, 'docs/mcp.md'), 'utf8'))![1];
+  const setUp = /^```sql\n([^]*?)^```/m.exec(readFileSync(join(root, 'docs/guides/mcp.md'), 'utf8'))![1];
   const token = (await server.root().all(setUp)).at(-1)!;
   agent = new Agent(() => server.url, token.rows![0][token.schema!.findIndex((c) => c.name === 'secret')] as string);
 });
@@ -111,7 +111,8 @@ const CLIENTS = [
 ];
 
 describe('each official client lists and calls every tool', { concurrency: 2 }, () => {
-  CLIENTS.forEach(([who, set, version, program], i) => test(`${who}, ${version}`, { skip: missing(set) }, async () => {
+  CLIENTS.forEach(([clientName, set, version, program], i) =>
+    test(`${clientName}, ${version}`, { skip: missing(set) }, async () => {
     await server.root().all(`CREATE NAMESPACE n${i}; CREATE TOPIC n${i}.jobs`);
     const scopes = `SCOPE = 'read, write, define, topic', NAMESPACE = 'n${i}'`;
     const example = exampleOf(set === 'mcp' ? 'From TypeScript' : 'From Python', set,
@@ -148,7 +149,7 @@ describe('each official client lists and calls every tool', { concurrency: 2 }, 
 });
 
 for (const [section, set] of [['From TypeScript', 'mcp'], ['From Python', 'mcp-python']]) {
-  test(`docs/mcp.md: ${section}`, { skip: missing(set) }, async () => await exampleOf(section, set).run());
+  test(`docs/guides/mcp.md: ${section}`, { skip: missing(set) }, async () => await exampleOf(section, set).run());
 }
 
 test('the definitions of the six tools use fewer than 1,200 tokens', { skip: missing('mcp') }, async (t) => {

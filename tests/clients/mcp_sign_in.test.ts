@@ -5,7 +5,7 @@ import { createRequire } from 'node:module';
 import { test } from 'node:test';
 import '../it/lib/assert.js';
 import { Agent } from '../it/lib/mcp.js';
-import { BACK, allow } from '../it/lib/oauth.js';
+import { REDIRECT_URI, allow } from '../it/lib/oauth.js';
 import { Server, cliBinary } from '../it/lib/server.js';
 import { installed, missing } from './example.js';
 
@@ -20,20 +20,21 @@ const eras = [
  * a browser.
  */
 function newProvider() {
-  const kept: Record<string, unknown> = {};
-  const keep = (name: string) => (value: unknown) => void (kept[name] = value);
+  const stored: Record<string, unknown> = {};
+  const keep = (name: string) => (value: unknown) => void (stored[name] = value);
   return {
-    kept,
-    redirectUrl: BACK,
-    clientMetadata: { client_name: 'Official', redirect_uris: [BACK], token_endpoint_auth_method: 'client_secret_post',
+    stored,
+    redirectUrl: REDIRECT_URI,
+    clientMetadata: { client_name: 'Official', redirect_uris: [REDIRECT_URI],
+      token_endpoint_auth_method: 'client_secret_post',
       grant_types: ['authorization_code', 'refresh_token'] },
-    clientInformation: () => kept.client,
+    clientInformation: () => stored.client,
     saveClientInformation: keep('client'),
-    tokens: () => kept.tokens,
+    tokens: () => stored.tokens,
     saveTokens: keep('tokens'),
-    codeVerifier: () => kept.verifier,
+    codeVerifier: () => stored.verifier,
     saveCodeVerifier: keep('verifier'),
-    discoveryState: () => kept.discovery,
+    discoveryState: () => stored.discovery,
     saveDiscoveryState: keep('discovery'),
     redirectToAuthorization: keep('page'),
   };
@@ -59,9 +60,9 @@ for (const { name, modules, options } of eras) {
       return client;
     };
     const signIn = async (boxes: string[]) => {
-      const { searchParams } = await allow(authProvider.kept.page as URL, 'alice', boxes);
+      const { searchParams } = await allow(authProvider.stored.page as URL, 'alice', boxes);
       await overHttp().finishAuth(name === 'new' ? searchParams : searchParams.get('code'));
-      authProvider.kept.page = undefined;
+      authProvider.stored.page = undefined;
       return await connect(overHttp());
     };
     const query = { name: 'query', arguments: { sql: 'SELECT id FROM notes' } };

@@ -4,13 +4,13 @@ import assert from 'node:assert/strict';
 import { installed, missing, testExample } from './example.js';
 
 const versions = [
-  { version: 15, folder: '/usr/lib/postgresql/15/bin', skip: undefined },
-  { version: 17, folder: installed('psql17', 'env/bin'), skip: missing('psql17') },
+  { version: 15, binDir: '/usr/lib/postgresql/15/bin', skip: undefined },
+  { version: 17, binDir: installed('psql17', 'env/bin'), skip: missing('psql17') },
 ];
 
-for (const { version, folder, skip } of versions) {
+for (const { version, binDir, skip } of versions) {
   testExample('psql', { name: `psql ${version}`, skip }, async (example) => {
-    example.addToPath(folder);
+    example.addToPath(binDir);
     assert.match(await example.shell('psql --version'), new RegExp(` ${version}\\.`));
     await example.run();
 
@@ -30,5 +30,5 @@ for (const { version, folder, skip } of versions) {
   });
 }
 
-const ours = process.env.KL_CLIENTS_POSTGRES && 'PostgreSQL has no per-user partitions';
-testExample('A session is its user', { skip: ours }, (example) => example.run());
+const kalamOnly = process.env.KL_CLIENTS_POSTGRES && 'PostgreSQL has no per-user partitions';
+testExample('Connections and partitions', { skip: kalamOnly }, (example) => example.run());

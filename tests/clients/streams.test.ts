@@ -1,10 +1,10 @@
-// Runs the examples of docs/postgres.md for live queries, notifications, COPY, cursors and advisory locks.
+// Runs the examples of docs/guides/postgres.md for live queries, notifications, COPY, cursors and advisory locks.
 import { installed, missing, testExample } from './example.js';
 
-const ours = process.env.KL_CLIENTS_POSTGRES ? 'PostgreSQL has no live queries or topics' : undefined;
+const kalamOnly = process.env.KL_CLIENTS_POSTGRES ? 'PostgreSQL has no live queries or topics' : undefined;
 
-for (const section of ['Rows that keep coming', 'LISTEN and NOTIFY']) {
-  testExample(section, { skip: ours ?? missing('python') ?? missing('node') }, async (example) => {
+for (const section of ['Live queries with SUBSCRIBE', 'LISTEN and NOTIFY']) {
+  testExample(section, { skip: kalamOnly ?? missing('python') ?? missing('node') }, async (example) => {
     example.addToPath(installed('python', 'bin'));
     example.usePackages('node');
     await example.run();

@@ -1,5 +1,6 @@
-# One libFuzzer target per decoder: fuzz_<name>.c with its corpus in corpus/<name>. Every build replays the corpora as tests;
-# the fuzz preset builds the fuzzers themselves. A line here: kl_fuzz_target(name source DEPS libraries).
+# There is one libFuzzer target per decoder: fuzz_<name>.c, with its corpus in corpus/<name>. Every build replays the
+# corpora as tests, and the fuzz preset builds the fuzzers themselves.
+# To add a target, call kl_fuzz_target(name source DEPS libraries).
 if(TARGET kl_config)
     kl_fuzz_target(toml fuzz_toml.c DEPS config)
 endif()

@@ -12,7 +12,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     KL_ASSERT(id.len == 0 || id.ptr + id.len < input.ptr + input.len);
     if (kl_agent_scopes_parse(input, &scopes, &err) == KL_OK) {
         struct kl_buf text = {0};
-        kl_agent_scopes_text(scopes, ", ", &text);
+        kl_agent_scopes_format(scopes, ", ", &text);
         KL_ASSERT(kl_agent_scopes_parse(kl_buf_view(&text), &again, &err) == KL_OK && again == scopes);
         kl_buf_deinit(&text);
     }

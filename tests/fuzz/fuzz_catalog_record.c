@@ -7,7 +7,7 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-static void check_refusal(enum kl_rc rc, const struct kl_err *err) {
+static void check_error(enum kl_rc rc, const struct kl_err *err) {
     KL_ASSERT(rc == KL_E_CORRUPT || rc == KL_E_UNSUPPORTED || rc == KL_E_TOO_LARGE);
     KL_ASSERT(err->rc == rc && err->msg[0] != '\0');
 }
@@ -18,7 +18,7 @@ static void identity(struct kl_slice rec) {
     struct kl_buf out = {0};
     enum kl_rc rc = kl_catalog__identity_decode(rec, &id, &err);
     if (rc != KL_OK) {
-        check_refusal(rc, &err);
+        check_error(rc, &err);
         return;
     }
     kl_catalog__identity_encode(&out, &id);
@@ -32,7 +32,7 @@ static void namespace(struct kl_slice rec) {
     struct kl_buf out = {0};
     enum kl_rc rc = kl_catalog__ns_decode(KL_S("a"), rec, &ns, &err);
     if (rc != KL_OK) {
-        check_refusal(rc, &err);
+        check_error(rc, &err);
         return;
     }
     kl_catalog__ns_encode(&out, &ns->pub);
@@ -48,7 +48,7 @@ static void storage(struct kl_slice rec) {
     struct kl_buf first = {0}, second = {0};
     enum kl_rc rc = kl_catalog__storage_decode(KL_S("a"), rec, &a, &err);
     if (rc != KL_OK) {
-        check_refusal(rc, &err);
+        check_error(rc, &err);
         return;
     }
     kl_catalog__storage_encode(&first, &a->pub);
@@ -113,7 +113,7 @@ static void table(struct kl_slice rec) {
     struct kl_buf first = {0}, second = {0};
     enum kl_rc rc = kl_catalog__table_decode(7, rec, &a, &err);
     if (rc != KL_OK) {
-        check_refusal(rc, &err);
+        check_error(rc, &err);
         return;
     }
     use_table(a);

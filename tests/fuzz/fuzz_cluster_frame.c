@@ -9,14 +9,14 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 static void greet(struct kl_slice in) {
     static struct kl__keys keys;
     const struct kl__key *key = NULL;
-    struct kl_buf verdict = {0};
+    struct kl_buf reply = {0};
     struct kl__hello h;
     if (keys.list[0].bytes[0] == 0) {
         kl__keys_init(&keys, "fuzz", KL_S("secret"), KL_S("older"));
     }
-    KL_ASSERT(kl__greeting_answer(&keys, in, &verdict, &key, NULL) != KL_OK || key);
+    KL_ASSERT(kl__greeting_reply(&keys, in, &reply, &key, NULL) != KL_OK || key);
     key = NULL;
-    KL_ASSERT(kl__verdict_read(&keys, in, &key, NULL) != KL_OK || key);
+    KL_ASSERT(kl__greeting_read_reply(&keys, in, &key, NULL) != KL_OK || key);
     if (kl__hello_decode(in, &h, NULL) == KL_OK) {
         /* compare two encodings, because the input may encode a flag or a length differently */
         struct kl_buf once = {0}, twice = {0};
@@ -27,7 +27,7 @@ static void greet(struct kl_slice in) {
         kl_buf_deinit(&once);
         kl_buf_deinit(&twice);
     }
-    kl_buf_deinit(&verdict);
+    kl_buf_deinit(&reply);
 }
 
 static void check_message(const struct kl__message *m, struct kl_slice body) {

@@ -8,12 +8,12 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-enum { HEADER = 1, WHOLE = 2, LEARNS = 4, ONE_COLUMN = 8, COMMA = 16 };
+enum { HEADER = 1, RAW_ONLY = 2, DISCOVER_COLUMNS = 4, ONE_COLUMN = 8, COMMA = 16 };
 
 static const struct kl_type types[] = {KL_TYPE(BIGINT), KL_TYPE(TEXT), KL_TYPE(JSON), KL_TYPE(BYTES),
     KL_TYPE(TIMESTAMP), {.id = KL_T_EMBEDDING, .dim = 2}};
 
-struct taken {
+struct read_result {
     struct kl_buf rows;
     enum kl_rc rc; /* the result code that ended reading */
 };
@@ -60,28 +60,28 @@ static void put_row(struct kl_copy_reader *r, const struct kl_copy_row *row, str
     kl_buf_u64(out, row->line);
     kl_buf_lstr(out, row->raw);
     kl_buf_lstr(out, kl_slice_str(row->fault != NULL ? row->fault : ""));
-    for (size_t i = 0; row->fault == NULL && !r->whole && i < r->n_cells; i++) {
+    for (size_t i = 0; row->fault == NULL && !r->raw_only && i < r->n_cells; i++) {
         put_cell(r, i, &row->cells[i], out);
     }
 }
 
 static void init_reader(struct kl_copy_reader *r, struct kl_copy_input *in, struct kl_copy_columns *names,
-    enum kl_copy_format format, uint8_t known) {
-    static const char *const called[] = {"id", "Text", "a_b", "bytes", "at", "place"};
+    enum kl_copy_format format, uint8_t flags) {
+    static const char *const column_names[] = {"id", "Text", "a_b", "bytes", "at", "place"};
     bool json = format == KL_COPY_JSON || format == KL_COPY_JSONL;
     kl_copy_reader_init(r, in, format);
     r->names = names;
-    r->whole = known & WHOLE;
-    r->learns = json && (known & LEARNS);
-    r->delimiter = r->delimiter == '\0' && (known & COMMA) ? ',' : r->delimiter;
-    for (size_t i = 0; !r->learns && (json || !(known & HEADER)) && i < KL_LEN(types); i++) {
-        if (i == 0 || !(known & ONE_COLUMN)) {
-            kl_copy_add_column(names, kl_slice_str(called[i]), types[i], false);
+    r->raw_only = flags & RAW_ONLY;
+    r->discovers_columns = json && (flags & DISCOVER_COLUMNS);
+    r->delimiter = r->delimiter == '\0' && (flags & COMMA) ? ',' : r->delimiter;
+    for (size_t i = 0; !r->discovers_columns && (json || !(flags & HEADER)) && i < KL_LEN(types); i++) {
+        if (i == 0 || !(flags & ONE_COLUMN)) {
+            kl_copy_add_column(names, kl_slice_str(column_names[i]), types[i], false);
         }
     }
 }
 
-static enum kl_rc take_first(struct kl_copy_reader *r, struct kl_err *err) {
+static enum kl_rc read_first_line(struct kl_copy_reader *r, struct kl_err *err) {
     bool csv = r->format == KL_COPY_CSV || r->format == KL_COPY_TSV;
     if (!csv) {
         return KL_OK;
@@ -91,21 +91,21 @@ static enum kl_rc take_first(struct kl_copy_reader *r, struct kl_err *err) {
 
 /* Feeds `text` to a reader in chunks of `step` bytes, and returns the serialized rows and the final result code. The
  * caller frees the rows. */
-static struct taken take(struct kl_slice text, size_t step, enum kl_copy_format format, uint8_t known) {
+static struct read_result read_rows(struct kl_slice text, size_t step, enum kl_copy_format format, uint8_t flags) {
     struct kl_copy_input in = {.name = "text", .line = 1};
     struct kl_copy_columns names = {0};
     struct kl_copy_reader r;
     struct kl_copy_row row;
     struct kl_err err;
-    struct taken ret = {.rc = KL_E_AGAIN};
+    struct read_result ret = {.rc = KL_E_AGAIN};
     bool begun = false;
-    init_reader(&r, &in, &names, format, known);
+    init_reader(&r, &in, &names, format, flags);
     while (ret.rc == KL_E_AGAIN) {
         size_t n = KL_MIN(step, text.len);
         kl_copy_add(&in, kl_slice(text.ptr, n));
         text = kl_slice_from(text, n);
         in.ended = text.len == 0;
-        ret.rc = begun ? KL_OK : take_first(&r, &err);
+        ret.rc = begun ? KL_OK : read_first_line(&r, &err);
         begun = begun || ret.rc == KL_OK;
         while (ret.rc == KL_OK && (ret.rc = kl_copy_next(&r, &row, &err)) == KL_OK) {
             put_row(&r, &row, &ret.rows);
@@ -125,8 +125,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     }
     struct kl_slice text = kl_slice(data + 3, size - 3);
     enum kl_copy_format format = formats[data[0] % KL_LEN(formats)];
-    struct taken whole = take(text, SIZE_MAX, format, data[2]);
-    struct taken pieces = take(text, data[1] > 0 ? data[1] : 65536, format, data[2]);
+    struct read_result whole = read_rows(text, SIZE_MAX, format, data[2]);
+    struct read_result pieces = read_rows(text, data[1] > 0 ? data[1] : 65536, format, data[2]);
     KL_ASSERT(whole.rc == pieces.rc && kl_slice_eq(kl_buf_view(&whole.rows), kl_buf_view(&pieces.rows)));
     kl_buf_deinit(&whole.rows);
     kl_buf_deinit(&pieces.rows);

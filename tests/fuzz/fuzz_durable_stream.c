@@ -16,7 +16,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
         KL_ASSERT(kl__durable_decode(kl_buf_view(&first), &again));
         kl__durable_encode(&again, &second);
         KL_ASSERT(kl_slice_eq(kl_buf_view(&first), kl_buf_view(&second)));
-        KL_ASSERT(kl__durable_is_over(&s, INT64_MAX) == (s.deleted || kl__durable_end_us(&s) != 0));
+        KL_ASSERT(kl__durable_has_ended(&s, INT64_MAX) == (s.deleted || kl__durable_end_us(&s) != 0));
         KL_ASSERT(!kl_durable_is_json(s.content_type) || kl_durable_is_text(s.content_type));
         kl_buf_deinit(&first);
         kl_buf_deinit(&second);

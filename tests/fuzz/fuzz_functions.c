@@ -31,7 +31,7 @@ static const struct kl_type types[] = {KL_TYPE(BOOLEAN), KL_TYPE(SMALLINT), KL_T
 enum { KIND_TEXT, KIND_UNKNOWN, KIND_NULL, KIND_TYPE };
 
 struct input {
-    size_t what;
+    size_t operation;
     size_t n;
     uint8_t kinds[ARGS];
     struct kl_slice texts[ARGS];
@@ -58,7 +58,7 @@ static size_t pick(struct kl_slice name) {
 static bool read_input(const uint8_t *data, size_t size, struct input *ret) {
     struct kl_reader r;
     kl_reader_init(&r, kl_slice(data, size));
-    *ret = (struct input){.what = pick(read_text(&r))};
+    *ret = (struct input){.operation = pick(read_text(&r))};
     while (!r.failed && r.ptr < r.end && ret->n < ARGS) {
         ret->kinds[ret->n] = kl_read_u8(&r);
         struct kl_slice text = read_text(&r);
@@ -95,33 +95,35 @@ static bool argument(struct kl_expr_builder *b, const struct input *in, size_t i
 static enum kl_rc build(
     struct kl_expr_builder *b, const struct input *in, bool column, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr *args[ARGS];
-    size_t what = in->what;
+    size_t operation = in->operation;
     for (size_t i = 0; i < in->n; i++) {
         if (!argument(b, in, i, column, &args[i])) {
             return KL_E_TYPE;
         }
     }
-    if (what < KL_LEN(functions)) {
-        return kl_expr_call(b, kl_slice_str(functions[what]), args, in->n, 1, ret, err);
+    if (operation < KL_LEN(functions)) {
+        return kl_expr_call(b, kl_slice_str(functions[operation]), args, in->n, 1, ret, err);
     }
     if (in->n == 0) {
         return KL_E_TYPE;
     }
-    what -= KL_LEN(functions);
-    if (what >= KL_LEN(operators)) {
-        return kl_expr_cast(b, args[0], types[what - KL_LEN(operators)], 1, ret, err);
+    operation -= KL_LEN(functions);
+    if (operation >= KL_LEN(operators)) {
+        return kl_expr_cast(b, args[0], types[operation - KL_LEN(operators)], 1, ret, err);
     }
-    if (what + 1 == KL_LEN(operators)) {
+    if (operation + 1 == KL_LEN(operators)) {
         if (in->n < 2) {
             return KL_E_TYPE;
         }
         return kl_expr_like(b, false, in->n & 1, args[0], args[1], in->n > 2 ? args[2] : NULL, 1, ret, err);
     }
-    struct kl_slice op = kl_slice_str(operators[what]);
+    struct kl_slice op = kl_slice_str(operators[operation]);
     return in->n < 2 ? kl_expr_op(b, op, NULL, args[0], 1, ret, err) : kl_expr_op(b, op, args[0], args[1], 1, ret, err);
 }
 
-static bool internal(const struct input *in) { return in->what < KL_LEN(functions) && functions[in->what][0] == ':'; }
+static bool internal(const struct input *in) {
+    return in->operation < KL_LEN(functions) && functions[in->operation][0] == ':';
+}
 
 /* Builds and evaluates the expression, writes its value to `out` as text, and returns the result code. Sets *ret_stable
  * to false if the expression is volatile. */

@@ -28,23 +28,23 @@ static void check_record(struct kl_slice bytes) {
 
 /* Decodes a history entry, and checks that its old and new rows survive encoding and decoding. */
 static void check_entry(struct kl_slice bytes) {
-    struct kl_buf room = {0}, room_again = {0}, value = {0};
+    struct kl_buf buffer = {0}, buffer_again = {0}, value = {0};
     struct kl__history_entry x, again;
     struct kl_slice after, after_again;
     struct kl_row_head head;
     struct kl_err err;
-    if (kl__entry_decode(bytes, SEQ, &x, &err) == KL_OK && kl__entry_after(&x, &room, &after, &err) == KL_OK &&
+    if (kl__entry_decode(bytes, SEQ, &x, &err) == KL_OK && kl__entry_after(&x, &buffer, &after, &err) == KL_OK &&
         !x.is_erased && (after.len == 0 || kl_row_head(after, SEQ, &head) == KL_OK)) {
         kl__entry_encode(x.before, x.before_seq, after, SEQ, &value);
         if (x.before_seq == 0 && x.origin_seq != SEQ) {
             kl__entry_add_origin(after, SEQ, &value);
         }
         KL_ASSERT(kl__entry_decode(kl_buf_view(&value), SEQ, &again, &err) == KL_OK);
-        KL_ASSERT(kl__entry_after(&again, &room_again, &after_again, &err) == KL_OK);
+        KL_ASSERT(kl__entry_after(&again, &buffer_again, &after_again, &err) == KL_OK);
         KL_ASSERT(kl_slice_eq(x.before, again.before) && kl_slice_eq(after, after_again));
     }
-    kl_buf_deinit(&room);
-    kl_buf_deinit(&room_again);
+    kl_buf_deinit(&buffer);
+    kl_buf_deinit(&buffer_again);
     kl_buf_deinit(&value);
 }
 

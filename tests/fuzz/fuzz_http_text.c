@@ -22,13 +22,13 @@ static void check_range(struct kl_slice text) {
 
 /* Parses the input as an IP address, a CIDR block and a list of forwarded addresses. */
 static void check_address(struct kl_slice text) {
-    char shown[KL_IP_TEXT_MAX];
+    char formatted[KL_IP_TEXT_MAX];
     struct kl_ip ip, again;
     struct kl_cidr net;
     if (kl_ip_parse(text, &ip)) {
-        kl_ip_format(&ip, shown);
-        KL_ASSERT(kl_ip_parse(kl_slice_str(shown), &again) && memcmp(&ip, &again, sizeof(ip)) == 0);
-        KL_ASSERT(kl_ip_site(&ip).len <= sizeof(ip));
+        kl_ip_format(&ip, formatted);
+        KL_ASSERT(kl_ip_parse(kl_slice_str(formatted), &again) && memcmp(&ip, &again, sizeof(ip)) == 0);
+        KL_ASSERT(kl_ip_limit_key(&ip).len <= sizeof(ip));
     }
     if (kl_cidr_parse(text, &net)) {
         KL_ASSERT(net.bits <= 128 && kl_cidr_match(&net, &net.net));

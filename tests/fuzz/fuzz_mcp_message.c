@@ -21,7 +21,7 @@ static struct kl_slice take_line(struct kl_slice *rest) {
 static void check_as_row(struct kl_slice text) {
     const struct kl_sink_col cols[] = {{.name = text}, {.name = KL_S("bytes")}};
     const struct kl_val row[] = {kl_val_text(text), kl_val_str(KL_T_BYTES, text)};
-    struct kl_mcp__answer a = {0};
+    struct kl_mcp__result a = {0};
     struct kl_buf structured = {0}, plain = {0}, quoted = {0};
     KL_ASSERT(kl_mcp__begin_table(&a, ",", cols, KL_LEN(cols), NULL) == KL_OK && kl_mcp__add_row(&a, row));
     while (kl_mcp__add_row(&a, row)) {
@@ -30,12 +30,12 @@ static void check_as_row(struct kl_slice text) {
     kl_mcp__put_structured(&a, &structured);
     kl_mcp__put_text(&a, &plain);
     kl_json_str(&quoted, kl_buf_view(&plain));
-    KL_ASSERT(kl_json_valid(kl_buf_view(&structured)) && structured.len + quoted.len <= KL_MCP_ANSWER_MAX - 1500);
+    KL_ASSERT(kl_json_valid(kl_buf_view(&structured)) && structured.len + quoted.len <= KL_MCP_RESPONSE_MAX - 1500);
     KL_ASSERT(memmem(plain.data, plain.len, "</", 2) == plain.data + plain.len - strlen("</data>"));
     kl_buf_deinit(&structured);
     kl_buf_deinit(&plain);
     kl_buf_deinit(&quoted);
-    kl_mcp__answer_deinit(&a);
+    kl_mcp__result_deinit(&a);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
@@ -48,12 +48,12 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     r.method_header = take_line(&r.body);
     r.name_header = take_line(&r.body);
     enum kl_mcp_need need = kl_mcp_read(&r);
-    if (need != KL_MCP_ANSWERED) {
+    if (need != KL_MCP_COMPLETE) {
         const struct kl_mcp__call *c = r.call;
         KL_ASSERT(c->start != NULL && out.len == 0 && kl_json_valid(c->id));
         KL_ASSERT(c->rc != KL_OK ? c->err.msg[0] != '\0' : c->tool == NULL || c->tool->scopes & agent.scopes);
     } else if (r.status != 202) {
-        KL_ASSERT(kl_json_valid(kl_buf_view(&out)) && out.len <= KL_MCP_ANSWER_MAX);
+        KL_ASSERT(kl_json_valid(kl_buf_view(&out)) && out.len <= KL_MCP_RESPONSE_MAX);
     }
     check_as_row(r.body);
     kl_buf_deinit(&out);

@@ -37,7 +37,7 @@ static bool feed(struct kl_multipart *m, struct kl_chunked *chunks, struct kl_sl
     return ok;
 }
 
-static bool take(struct kl_slice body, size_t step, bool chunked, struct kl_buf *out) {
+static bool parse_body(struct kl_slice body, size_t step, bool chunked, struct kl_buf *out) {
     static const struct kl_multipart_ops ops = {on_part, on_data, on_end};
     struct kl_chunked chunks = {0};
     struct kl_multipart m;
@@ -59,8 +59,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
         return 0;
     }
     const struct kl_slice body = kl_slice(data + 2, size - 2);
-    bool ok = take(body, SIZE_MAX, data[1] & 1, &whole);
-    bool again = take(body, data[0] > 0 ? data[0] : SIZE_MAX, data[1] & 1, &pieces);
+    bool ok = parse_body(body, SIZE_MAX, data[1] & 1, &whole);
+    bool again = parse_body(body, data[0] > 0 ? data[0] : SIZE_MAX, data[1] & 1, &pieces);
     /* With chunked encoding, the results may differ: whether an invalid chunk after the final boundary is detected
      * depends on how far the input is read. */
     KL_ASSERT((data[1] & 1) || ok == again);

@@ -13,8 +13,8 @@ static void check_registration(struct kl_slice text, struct kl_arena *arena) {
     struct kl_oauth_client client, again;
     struct kl_oauth_code code;
     struct kl_buf id = {0};
-    const char *refusal;
-    if (kl_oauth_client_read(text, arena, &client, &refusal, NULL) != KL_OK) {
+    const char *error_code;
+    if (kl_oauth_client_read(text, arena, &client, &error_code, NULL) != KL_OK) {
         return;
     }
     KL_ASSERT(client.name[0] != '\0' && kl_utf8_valid(kl_slice_str(client.name)));
@@ -36,11 +36,12 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     struct kl_slice text = kl_slice(copy, size);
     kl_arena_init(&arena, 0);
     if (kl_redirect_parse(text, &to, NULL) == KL_OK) {
-        KL_ASSERT(to.place.len > 0 && to.place.ptr + to.place.len <= copy + size);
-        KL_ASSERT(!memchr(copy, '\n', size) && !memchr(copy, '\0', size) && !memchr(to.place.ptr, '@', to.place.len));
+        KL_ASSERT(to.destination.len > 0 && to.destination.ptr + to.destination.len <= copy + size);
+        KL_ASSERT(!memchr(copy, '\n', size) && !memchr(copy, '\0', size) &&
+                  !memchr(to.destination.ptr, '@', to.destination.len));
     }
     KL_ASSERT(!kl_oauth_client_open(&keys, text, &client) && !kl_oauth_client_has(&client, text));
-    KL_ASSERT(!kl_oauth_code_open(&keys, text, &arena, &code) && !kl_oauth_verifies(text, text));
+    KL_ASSERT(!kl_oauth_code_open(&keys, text, &arena, &code) && !kl_oauth_check_verifier(text, text));
     kl_oauth_is_challenge(text);
     check_registration(text, &arena);
     kl_arena_deinit(&arena);

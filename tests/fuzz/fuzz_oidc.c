@@ -15,7 +15,7 @@ static void try_keys(struct kl_slice text) {
         const struct kl_oidc__algorithm *a = kl_oidc__algorithm(kl_slice_str(names[i]));
         EVP_PKEY *key = kl_oidc__keys_find(&keys, KL_SLICE_NONE, a);
         KL_ASSERT(!key || EVP_PKEY_is_a(key, names[i][1] == 'E' ? "EC" : "RSA"));
-        KL_ASSERT(!key || !kl_oidc__is_signed(key, a, text, kl_slice_head(text, 64)));
+        KL_ASSERT(!key || !kl_oidc__verify_signature(key, a, text, kl_slice_head(text, 64)));
     }
     kl_oidc__keys_deinit(&keys);
 }

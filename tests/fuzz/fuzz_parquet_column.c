@@ -18,9 +18,9 @@ static void put_number(struct kl_buf *b, uint64_t n) {
 }
 
 static void put_page(struct kl_buf *b, struct kl_slice page, size_t n_levels, unsigned encoding) {
-    size_t room = ZSTD_compressBound(page.len);
-    kl_autofree char *packed = kl_xmalloc(room);
-    size_t len = ZSTD_compress(packed, room, page.ptr, page.len, 1);
+    size_t capacity = ZSTD_compressBound(page.len);
+    kl_autofree char *compressed = kl_xmalloc(capacity);
+    size_t len = ZSTD_compress(compressed, capacity, page.ptr, page.len, 1);
     put_number(b, 0);
     put_number(b, page.len);
     put_number(b, len);
@@ -29,7 +29,7 @@ static void put_page(struct kl_buf *b, struct kl_slice page, size_t n_levels, un
     put_number(b, encoding);
     kl_buf_u8(b, 0);
     kl_buf_u8(b, 0);
-    kl_buf_append(b, packed, len);
+    kl_buf_append(b, compressed, len);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

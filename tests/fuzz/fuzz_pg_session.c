@@ -15,9 +15,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 struct owner {
     struct kl_pg *session;
-    bool scram, later, in_transaction;
+    bool scram, deferred, in_transaction;
     struct kl_pg_request *pending;
-    struct kl_buf said;
+    struct kl_buf output;
     struct kl_advisory *table;
     uint64_t claims;
     bool holds_locks;
@@ -59,20 +59,20 @@ static void run_engine(struct owner *o, struct kl_pg_request *r) {
 static void finish(struct owner *o, struct kl_pg_request *r) {
     struct kl_buf bytes = {0};
     kl_pg_request_encode(r, &bytes);
-    struct kl_pg_relayed *there = kl_pg_relayed_decode(kl_buf_view(&bytes), NULL, 1 << 16);
-    KL_ASSERT(there != NULL);
-    run_engine(o, &there->request);
+    struct kl_pg_relayed *forwarded = kl_pg_relayed_decode(kl_buf_view(&bytes), NULL, 1 << 16);
+    KL_ASSERT(forwarded != NULL);
+    run_engine(o, &forwarded->request);
     kl_buf_clear(&bytes);
-    kl_pg_answer_encode(&there->request, &bytes);
-    kl_pg_relayed_free(there);
-    KL_ASSERT(kl_pg_answer_decode(r, kl_buf_view(&bytes)));
+    kl_pg_response_encode(&forwarded->request, &bytes);
+    kl_pg_relayed_free(forwarded);
+    KL_ASSERT(kl_pg_response_decode(r, kl_buf_view(&bytes)));
     kl_buf_deinit(&bytes);
     r->x.done(&r->x);
 }
 
 static void exec(void *ctx, struct kl_pg_request *r) {
     struct owner *o = ctx;
-    if (o->later) {
+    if (o->deferred) {
         o->pending = r;
     } else {
         finish(o, r);
@@ -86,17 +86,17 @@ static void find_account(void *ctx, struct kl_slice user) {
 
 static void log_in(void *ctx, const struct kl_pg_login *l) {
     struct owner *o = ctx;
-    KL_ASSERT(!l->proven);
+    KL_ASSERT(!l->proof_is_valid);
     kl_pg_accept(o->session, &(struct kl_session){.user = KL_S("alice"), .role = KL_ROLE_USER});
 }
 
-static void lock(void *ctx, struct kl_pg_locking *r) {
+static void lock(void *ctx, struct kl_pg_lock_request *r) {
     struct owner *o = ctx;
-    struct kl_advisory_claim claim = {KL_S("alice"), 1, ++o->claims, r->held, r->wish, r->wanted};
-    KL_ASSERT(kl_advisory_decide(o->table, &claim, 1, 0) == KL_ADVISORY_GRANTED);
-    o->holds_locks = r->held.len > 0 || r->wish != KL_ADVISORY_NOTHING;
+    struct kl_advisory_claim claim = {KL_S("alice"), 1, ++o->claims, r->held, r->action, r->wanted};
+    KL_ASSERT(kl_advisory_apply(o->table, &claim, 1, 0) == KL_ADVISORY_GRANTED);
+    o->holds_locks = r->held.len > 0 || r->action != KL_ADVISORY_NOTHING;
     r->outcome = KL_PG_LOCK_GRANTED;
-    kl_pg_locked(o->session);
+    kl_pg_lock_done(o->session);
 }
 
 static void queue(struct owner *o, enum kl_pg_feed feed, struct kl_slice id, const char *rest) {
@@ -140,12 +140,12 @@ static uint64_t catalog_version(void *ctx) { return 1; }
 static bool has_namespace(void *ctx, struct kl_slice name) { return name.len % 2 == 0; }
 static void wake(void *ctx) {}
 
-static void settle(struct owner *o) {
+static void run_until_idle(struct owner *o) {
     for (bool more = true; more;) {
         more = kl_pg_run(o->session);
         struct kl_slice out = kl_pg_output(o->session);
         struct kl_pg_request *r = o->pending;
-        kl_buf_slice(&o->said, out);
+        kl_buf_slice(&o->output, out);
         kl_pg_sent(o->session, out.len);
         o->pending = NULL;
         if (r != NULL) {
@@ -157,10 +157,10 @@ static void settle(struct owner *o) {
 
 /* Runs one session, feeding it `in` in pieces of `step` bytes, and returns everything that the server sent. The caller
  * frees the buffer. */
-static struct kl_buf converse(uint8_t mode, struct kl_slice in, size_t step) {
+static struct kl_buf run_session(uint8_t mode, struct kl_slice in, size_t step) {
     static const struct kl_pg_ops ops = {start_tls, cancel, find_account, log_in, exec, catalog_version, has_namespace,
         wake, lock, subscribe, unsubscribe, next_message};
-    struct owner o = {.scram = (mode & 3) == 2, .later = step == 1, .table = kl_advisory_new()};
+    struct owner o = {.scram = (mode & 3) == 2, .deferred = step == 1, .table = kl_advisory_new()};
     o.session = kl_pg_new(
         &(struct kl_pg_options){.ops = &ops, .ctx = &o, .max_message_bytes = 1 << 16, .max_result_bytes = 1 << 16});
     if (mode & 1) {
@@ -168,21 +168,21 @@ static struct kl_buf converse(uint8_t mode, struct kl_slice in, size_t step) {
     }
     for (size_t at = 0; at < in.len; at += step) {
         kl_pg_input(o.session, kl_slice_head(kl_slice_from(in, at), step));
-        settle(&o);
+        run_until_idle(&o);
     }
     kl_pg_end(o.session, NULL, NULL);
-    settle(&o);
-    KL_ASSERT(kl_pg_is_over(o.session) && !o.in_transaction && !o.holds_locks);
+    run_until_idle(&o);
+    KL_ASSERT(kl_pg_is_closed(o.session) && !o.in_transaction && !o.holds_locks);
     kl_pg_free(o.session);
     kl_advisory_free(o.table);
     kl_buf_deinit(&o.queues[KL_PG_ROWS]);
     kl_buf_deinit(&o.queues[KL_PG_NOTIFICATIONS]);
-    return o.said;
+    return o.output;
 }
 
-static void check_messages(struct kl_slice said) {
+static void check_messages(struct kl_slice output) {
     struct kl_reader r;
-    for (kl_reader_init(&r, said); r.ptr != r.end;) {
+    for (kl_reader_init(&r, output); r.ptr != r.end;) {
         uint8_t type = kl_read_u8(&r);
         struct kl_slice body = kl_read_bytes(&r, (size_t)kl_read_be32(&r) - 4);
         KL_ASSERT(!r.failed && strchr("RSKZTDCENIst123nvGHdcA", type) != NULL);
@@ -195,7 +195,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
         return 0;
     }
     struct kl_slice in = kl_slice(data + 1, size - 1);
-    struct kl_buf whole = converse(data[0], in, in.len), cut = converse(data[0], in, 1);
+    struct kl_buf whole = run_session(data[0], in, in.len), cut = run_session(data[0], in, 1);
     if (data[0] & 1) {
         /* Compare only sessions that start logged in. The login exchange contains random nonces and the unframed
          * one-byte response to a TLS request. */
@@ -207,12 +207,12 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     struct kl_advisory_claim claim;
     if (kl_advisory_claim_decode(in, &claim)) {
         struct kl_advisory *table = kl_advisory_new();
-        kl_advisory_decide(table, &claim, 2, 1);
+        kl_advisory_apply(table, &claim, 2, 1);
         kl_advisory_free(table);
     }
     struct kl_pg_relayed *relayed = kl_pg_relayed_decode(in, NULL, 1 << 16);
     if (relayed != NULL) {
-        (void)kl_pg_answer_decode(&relayed->request, in);
+        (void)kl_pg_response_decode(&relayed->request, in);
         kl_pg_relayed_free(relayed);
     }
     return 0;

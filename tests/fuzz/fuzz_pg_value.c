@@ -7,7 +7,7 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-static void check_comes_back(struct kl_type t, bool binary, const struct kl_val *v, struct kl_arena *arena) {
+static void check_round_trip(struct kl_type t, bool binary, const struct kl_val *v, struct kl_arena *arena) {
     struct kl_buf out = {0};
     struct kl_val back;
     kl_buf_reserve(&out, 1); /* ensures a non-NULL pointer, so that an empty value is not mistaken for NULL */
@@ -28,10 +28,10 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     struct kl_err err;
     struct kl_val v;
     if (kl_pg_read_value(t, data[1] & 1, bytes, &arena, &v, &err) == KL_OK && !(v.flags & KL_VAL_UNKNOWN)) {
-        check_comes_back(t, true, &v, &arena);
+        check_round_trip(t, true, &v, &arena);
         if (t.id != KL_T_INTERVAL) {
             /* as in PostgreSQL, the text form of the smallest interval cannot be parsed back */
-            check_comes_back(t, false, &v, &arena);
+            check_round_trip(t, false, &v, &arena);
         }
     }
     v = kl_val_text(bytes);

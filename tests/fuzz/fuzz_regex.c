@@ -39,7 +39,7 @@ static void check_spans(struct kl_slice text, size_t from, const struct kl_regex
 
 /* Returns an upper bound on the steps of a search. Without lookaround and backreferences, a search executes each
  * instruction at most once per character. */
-static int64_t most_steps(const struct kl_regex *re, struct kl_slice text) {
+static int64_t max_steps(const struct kl_regex *re, struct kl_slice text) {
     int64_t cost = 100;
     for (size_t i = 0; i < re->n_instrs; i++) {
         if (re->instrs[i].op == KL_REGEX__OP_LOOK) {
@@ -47,7 +47,7 @@ static int64_t most_steps(const struct kl_regex *re, struct kl_slice text) {
         }
         cost += 8 + (re->instrs[i].op == KL_REGEX__OP_SET ? re->sets[re->instrs[i].a].cost : 0);
     }
-    return re->nodes[re->root].refers ? BUDGET : KL_MIN(BUDGET, cost * (int64_t)(text.len + 2));
+    return re->nodes[re->root].has_backrefs ? BUDGET : KL_MIN(BUDGET, cost * (int64_t)(text.len + 2));
 }
 
 /* Finds up to three successive matches, and checks that searches with and without captures agree. */
@@ -55,7 +55,7 @@ static void search(struct kl_regex *re, struct kl_slice text) {
     struct kl_regex_span m[KL_REGEX_MAX_CAPTURES + 1], again;
     struct kl_err err = {0};
     size_t n = kl_regex_captures(re) + 1, from = 0;
-    int64_t most = most_steps(re, text);
+    int64_t most = max_steps(re, text);
     for (int round = 0; round < 3 && from <= text.len; round++) {
         struct kl_steps plain = {.left = most, .brief = true}, full = {.left = BUDGET, .brief = true};
         bool is = false, found = false;

@@ -73,7 +73,7 @@ static void start(const struct kl_session *session) {
     atexit(finish);
 }
 
-static void make_rows(const struct kl_bound *b, const struct kl_session *session, struct kl_arena *arena) {
+static void evaluate_rows(const struct kl_bound *b, const struct kl_session *session, struct kl_arena *arena) {
     struct kl_val vals[16];
     struct kl_err err;
     struct kl_eval ev = {
@@ -84,7 +84,7 @@ static void make_rows(const struct kl_bound *b, const struct kl_session *session
 }
 
 /* Evaluates the predicate range of a bound subscription. */
-static void work_out(const struct kl_bound *b, const struct kl_session *session, struct kl_arena *arena) {
+static void evaluate_range(const struct kl_bound *b, const struct kl_session *session, struct kl_arena *arena) {
     struct kl_range_values range;
     struct kl_err err;
     struct kl_eval ev = {.params = b->vals, .n_params = b->n_vals, .session = session, .now_us = 1, .arena = arena};
@@ -122,7 +122,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
         first = rc;
         if (rc == KL_OK) {
             if (b.plan->kind == KL_PLAN_INSERT) {
-                make_rows(&b, &session, &arena);
+                evaluate_rows(&b, &session, &arena);
             }
             kl_bound_release(&b);
         }
@@ -133,7 +133,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
         KL_ASSERT(pass == 0 || rc == first);
         first = rc;
         if (rc == KL_OK) {
-            work_out(&b, &session, &arena);
+            evaluate_range(&b, &session, &arena);
             kl_bound_release(&b);
         }
     }

@@ -10,7 +10,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 static uint64_t mix(uint64_t h, uint64_t v) { return (h ^ v) * 0x9E3779B97F4A7C15ULL + (h >> 29); }
 
-static uint64_t note(uint64_t h, const struct kl_ws_parser *p, enum kl_ws_event e) {
+static uint64_t hash_event(uint64_t h, const struct kl_ws_parser *p, enum kl_ws_event e) {
     h = mix(h, (uint64_t)e);
     if (e == KL_WS_ON_BAD || e == KL_WS_ON_CLOSE) {
         KL_ASSERT(p->close_code >= 1000 && p->close_code <= 4999 && p->reason != NULL);
@@ -39,9 +39,9 @@ static uint64_t run(struct kl_slice in, size_t step, bool renew) {
             enum kl_ws_event e = kl_ws_feed(&p, &piece);
             KL_ASSERT(e == KL_WS_NEED_MORE || !ended);
             ended = ended || e == KL_WS_ON_BAD || e == KL_WS_ON_CLOSE;
-            h = e == KL_WS_NEED_MORE ? h : note(h, &p, e);
+            h = e == KL_WS_NEED_MORE ? h : hash_event(h, &p, e);
         }
-        if (kl_ws_settle(&p) && renew && !ended) {
+        if (kl_ws_release_buffers(&p) && renew && !ended) {
             kl_ws_parser_deinit(&p);
             kl_ws_parser_init(&p, LIMIT);
         }

@@ -41,7 +41,7 @@ static int replay_file(const char *path) {
 }
 
 /* Replays every regular file in the directory, and returns the number of read errors. */
-static int replay_folder(const char *path) {
+static int replay_directory(const char *path) {
     struct dirent **entries;
     int failures = 0;
     int count = scandir(path, &entries, NULL, alphasort);
@@ -70,7 +70,7 @@ int main(int argc, char **argv) {
             perror(argv[i]);
             failures++;
         } else {
-            failures += S_ISDIR(st.st_mode) ? replay_folder(argv[i]) : replay_file(argv[i]);
+            failures += S_ISDIR(st.st_mode) ? replay_directory(argv[i]) : replay_file(argv[i]);
         }
     }
     printf("%zu inputs replayed\n", inputs);

@@ -24,14 +24,14 @@ before(async () => {
 });
 after(async () => await server.stop());
 
-interface Answer {
+interface JsonResponse {
   status: number;
   headers: Record<string, string | string[] | undefined>;
   json: any;
 }
 // Sends a request from the loopback address `from`. The server treats every address but 127.0.0.1 as a remote client.
-async function ask(method: string, path: string, body?: unknown, headers: Record<string, string | string[]> = {},
-  from = '127.0.0.1', to = server.url, signal?: AbortSignal): Promise<Answer> {
+async function call(method: string, path: string, body?: unknown, headers: Record<string, string | string[]> = {},
+  from = '127.0.0.1', to = server.url, signal?: AbortSignal): Promise<JsonResponse> {
   return await new Promise((done, fail) => {
     const all = { ...(body === undefined ? {} : { 'content-type': 'application/json' }), ...headers };
     const r = request(to + path, { method, headers: all, localAddress: from, agent: false, signal }, (reply) => {
@@ -44,9 +44,9 @@ async function ask(method: string, path: string, body?: unknown, headers: Record
   });
 }
 const login = async (user: string, word = password, from = '127.0.0.1', headers = {}) =>
-  await ask('POST', '/v1/api/auth/login', { user, password: word }, headers, from);
+  await call('POST', '/v1/api/auth/login', { user, password: word }, headers, from);
 const refresh = async (token: string) =>
-  await ask('POST', '/v1/api/auth/refresh', undefined, { authorization: `Bearer ${token}` });
+  await call('POST', '/v1/api/auth/refresh', undefined, { authorization: `Bearer ${token}` });
 const bearer = (token: string) => new Client(() => server.url, () => token, '');
 
 describe('wrong passwords', () => {
@@ -75,7 +75,7 @@ describe('wrong passwords', () => {
     const gone = new AbortController();
     // The server keeps hashing while this process is paused, so hashing half of these logins must take several seconds.
     const storm = Array.from({ length: 240 }, async (_, i) => {
-      await ask('POST', '/v1/api/auth/login', { user: `stranger${i}`, password: 'x' }, {}, `127.0.1.${1 + (i % 6)}`,
+      await call('POST', '/v1/api/auth/login', { user: `stranger${i}`, password: 'x' }, {}, `127.0.1.${1 + (i % 6)}`,
         server.url, gone.signal);
       answered++;
     });
@@ -102,7 +102,7 @@ describe('sessions', () => {
     assert.notEqual(second.refresh_token, first.refresh_token);
     await bearer(second.access_token).ok('SELECT 1');
     const third = (await refresh(second.refresh_token)).json;
-    await ask('POST', '/v1/api/auth/logout', undefined, { authorization: `Bearer ${third.access_token}` });
+    await call('POST', '/v1/api/auth/logout', undefined, { authorization: `Bearer ${third.access_token}` });
     for (const token of [first.access_token, second.access_token, third.access_token]) {
       assert.equal((await bearer(token).sql('SELECT 1')).http, 401, 'a logout revokes every token of the session');
     }
@@ -111,7 +111,7 @@ describe('sessions', () => {
   test('a user can change their own password', async () => {
     const paul = await server.createUser('paul');
     const change = async (old_password: string, new_password: string, token: string) =>
-      await ask('POST', '/v1/api/auth/password', { old_password, new_password }, { authorization: `Bearer ${token}` });
+      await call('POST', '/v1/api/auth/password', { old_password, new_password }, { authorization: `Bearer ${token}` });
     const wrong = await change('wrong', "It's-Paul-9!", paul.token);
     assert.deepEqual([wrong.status, wrong.json.message], [403, 'the old password is incorrect']);
     assert.equal((await change(password, 'short', paul.token)).status, 400);
@@ -149,13 +149,13 @@ describe('client addresses', () => {
   test('an address over its rate limit is throttled temporarily, except on /health', async () => {
     const s = await Server.start({ config: { 'rate_limit.max_requests_per_ip_per_sec': 20 } });
     try {
-      const get = async (path: string) => await ask('GET', path, undefined, {}, '127.0.0.2', s.url);
+      const get = async (path: string) => await call('GET', path, undefined, {}, '127.0.0.2', s.url);
       const start = performance.now();
       const replies = await Promise.all(Array.from({ length: 200 }, () => get('/v1/api/auth/status')));
-      const refused = replies.filter((r) => r.status === 429);
+      const rejected = replies.filter((r) => r.status === 429);
       const refilled = 20 * Math.floor((performance.now() - start) / 1000);
-      assert.ok(refused.length > 100 - refilled, String(refused.length));
-      assert.equal(refused[0].headers['retry-after'], '1');
+      assert.ok(rejected.length > 100 - refilled, String(rejected.length));
+      assert.equal(rejected[0].headers['retry-after'], '1');
       assert.equal((await get('/health')).status, 200);
       await new Promise((later) => setTimeout(later, 1000)); // the delay given in Retry-After
       assert.equal((await get('/v1/api/auth/status')).status, 200);
@@ -180,13 +180,13 @@ test('the server accepts any spelling of the Bearer scheme, gzip bodies and abso
   const sql = { sql: 'SELECT 1' };
   for (const scheme of ['bearer', 'BEARER', 'Bearer ']) {
     assert.equal(
-      (await ask('POST', '/v1/api/sql', sql, { authorization: `${scheme} ${root.token}` })).status, 200, scheme);
+      (await call('POST', '/v1/api/sql', sql, { authorization: `${scheme} ${root.token}` })).status, 200, scheme);
   }
   const authorization = `Bearer ${root.token}`;
-  const packed = await ask('POST', '/v1/api/sql', gzipSync(JSON.stringify(sql)),
+  const packed = await call('POST', '/v1/api/sql', gzipSync(JSON.stringify(sql)),
     { authorization, 'content-type': 'application/json', 'content-encoding': 'gzip' });
   assert.equal(packed.status, 200, JSON.stringify(packed.json));
-  const bomb = await ask('POST', '/v1/api/sql', gzipSync(Buffer.alloc(20 << 20, 32)),
+  const bomb = await call('POST', '/v1/api/sql', gzipSync(Buffer.alloc(20 << 20, 32)),
     { authorization, 'content-type': 'application/json', 'content-encoding': 'gzip' });
   assert.equal(bomb.status, 400);
   const absolute = await new Promise<number>((done, fail) => {
@@ -228,15 +228,15 @@ test('/health reports success only after root can log in', async () => {
   try {
     const url =
       await new Promise<string>((found) => child.stdout.on('data', (d) => found(/http:\S+/.exec(String(d))![0])));
-    const health = await ask('GET', '/health', undefined, {}, '127.0.0.1', url);
+    const health = await call('GET', '/health', undefined, {}, '127.0.0.1', url);
     assert.equal(health.status, 503, 'the root password is still being hashed');
-    assert.equal((await ask('GET', '/health/live', undefined, {}, '127.0.0.1', url)).status, 200);
+    assert.equal((await call('GET', '/health/live', undefined, {}, '127.0.0.1', url)).status, 200);
     assert.equal(
-      (await ask('POST', '/v1/api/auth/login', { user: 'root', password: 'From-The-Env-1!' }, {}, '127.0.0.1', url))
+      (await call('POST', '/v1/api/auth/login', { user: 'root', password: 'From-The-Env-1!' }, {}, '127.0.0.1', url))
         .status,
       200);
-    assert.equal((await ask('GET', '/health', undefined, {}, '127.0.0.1', url)).status, 200);
-    assert.equal((await ask('GET', '/health/ready', undefined, {}, '127.0.0.1', url)).status, 200);
+    assert.equal((await call('GET', '/health', undefined, {}, '127.0.0.1', url)).status, 200);
+    assert.equal((await call('GET', '/health/ready', undefined, {}, '127.0.0.1', url)).status, 200);
   } finally {
     child.kill('SIGTERM');
     await new Promise((gone) => child.once('exit', gone));
@@ -255,7 +255,7 @@ test('a bound service account cannot access other users through SQL, files, subs
   await acme.fail("EXECUTE AS USER 'other' (SELECT * FROM ac.t)", 'PERMISSION_DENIED', denied);
   assert.deepEqual(await acme.rows("EXECUTE AS USER 'acme-1' (SELECT id FROM ac.t)"), [[2]]);
 
-  const file = (user: string) => ask('GET', `/v1/files/ac/t/f0001/1-a?user_id=${user}`, undefined,
+  const file = (user: string) => call('GET', `/v1/files/ac/t/f0001/1-a?user_id=${user}`, undefined,
     { authorization: `Bearer ${acme.token}` });
   assert.equal((await file('other')).status, 403);
   assert.equal((await file('acme-1')).status, 404);
@@ -273,8 +273,8 @@ test('a bound service account cannot access other users through SQL, files, subs
     "ACK ac.log GROUP 'acme-1' UPTO OFFSET 0", "NACK ac.log GROUP 'g' OFFSET 0"]) {
     await acme.fail(statement, 'PERMISSION_DENIED', /its own groups: "acme" or "acme\/<name>"/);
   }
-  const taken = await acme.objects("CONSUME FROM ac.log GROUP 'acme/worker' FROM EARLIEST");
-  assert.deepEqual(taken.map((m) => m.user_id), ['acme-1']);
+  const consumed = await acme.objects("CONSUME FROM ac.log GROUP 'acme/worker' FROM EARLIEST");
+  assert.deepEqual(consumed.map((m) => m.user_id), ['acme-1']);
   const consume = async (group_id: string) =>
     await acme.post('/v1/api/topics/consume', { topic_id: 'ac.log', group_id, start: 'Earliest' });
   assert.equal((await consume('g')).status, 403);

@@ -29,11 +29,11 @@ function kill(worker: ChildProcess): void {
   }
 }
 
-const ask = (who: Client, question: string) =>
-  who.ok("INSERT INTO agent.messages (conversation_id, role_id, content) VALUES (1, 'user', $1)", [question]);
-async function answers(who: Client, ...questions: string[]): Promise<void> {
+const postQuestion = (user: Client, question: string) =>
+  user.ok("INSERT INTO agent.messages (conversation_id, role_id, content) VALUES (1, 'user', $1)", [question]);
+async function expectAnswers(user: Client, ...questions: string[]): Promise<void> {
   await eventually(async () => {
-    const rows = await who.rows("SELECT content FROM agent.messages WHERE role_id = 'assistant'");
+    const rows = await user.rows("SELECT content FROM agent.messages WHERE role_id = 'assistant'");
     const answered = rows.map(([text]) => /"(.*)"/.exec(text as string)![1]);
     assert.deepEqual(answered.sort(), questions.sort());
   }, 30_000);
@@ -44,19 +44,19 @@ test('each message gets exactly one answer, even if workers are killed', async (
   await eventually(() => server.root().ok('CONSUME FROM agent.questions'), 30_000);
   const ann = await server.createUser('ann');
   const bob = await server.createUser('bob');
-  await ask(ann, 'Can you check my invoice?');
-  await ask(bob, 'Hello');
-  await answers(ann, 'Can you check my invoice?');
-  await answers(bob, 'Hello');
+  await postQuestion(ann, 'Can you check my invoice?');
+  await postQuestion(bob, 'Hello');
+  await expectAnswers(ann, 'Can you check my invoice?');
+  await expectAnswers(bob, 'Hello');
   // Messages that were in flight when a worker died are redelivered to another worker.
   await server.root().ok('ALTER TOPIC agent.questions SET (visibility_timeout_seconds = 5)');
   kill(first);
-  await ask(ann, 'Are you there?');
+  await postQuestion(ann, 'Are you there?');
   start();
   start();
-  await ask(bob, 'And you?');
-  await answers(ann, 'Can you check my invoice?', 'Are you there?');
-  await answers(bob, 'Hello', 'And you?');
+  await postQuestion(bob, 'And you?');
+  await expectAnswers(ann, 'Can you check my invoice?', 'Are you there?');
+  await expectAnswers(bob, 'Hello', 'And you?');
   const left = await server.root().objects('SELECT count(*) AS n FROM agent.messages');
   assert.deepEqual(left, [{ n: '0' }], "the worker writes only to the users' partitions");
 });

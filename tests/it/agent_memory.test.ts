@@ -9,14 +9,14 @@ import { after, before, test } from 'node:test';
 import type { Client } from './lib/http.js';
 import { Server } from './lib/server.js';
 
-interface Piece {
+interface Chunk {
   text: string;
   embedding: string;
 }
 type Name = 'alice' | 'bob';
 const book = JSON.parse(readFileSync(new URL('data/house_book.json', import.meta.url), 'utf8')) as
-  Record<Name, Piece[]> & { questions: (Piece & { best: Partial<Record<Name, number>> })[] };
-const numbers = (piece: Piece) => [...new Int8Array(Buffer.from(piece.embedding, 'base64'))];
+  Record<Name, Chunk[]> & { questions: (Chunk & { best: Partial<Record<Name, number>> })[] };
+const numbers = (piece: Chunk) => [...new Int8Array(Buffer.from(piece.embedding, 'base64'))];
 
 // Returns a minimal one-page PDF that contains the given lines.
 function pdf(lines: string[]): Buffer {
@@ -29,13 +29,13 @@ function pdf(lines: string[]): Buffer {
     '<< /Type /Font /Subtype /Type1 /BaseFont /Helvetica >>',
   ];
   let out = '%PDF-1.4\n';
-  const places = objects.map((object, i) => {
+  const offsets = objects.map((object, i) => {
     const at = out.length;
     out += `${i + 1} 0 obj\n${object}\nendobj\n`;
     return `${String(at).padStart(10, '0')} 00000 n \n`;
   });
   const table = out.length;
-  return Buffer.from(`${out}xref\n0 ${objects.length + 1}\n0000000000 65535 f \n${places.join('')}` +
+  return Buffer.from(`${out}xref\n0 ${objects.length + 1}\n0000000000 65535 f \n${offsets.join('')}` +
     `trailer << /Size ${objects.length + 1} /Root 1 0 R >>\nstartxref\n${table}\n%%EOF\n`, 'latin1');
 }
 
@@ -58,11 +58,11 @@ before(async () => {
     form.set('file:book', new Blob([new Uint8Array(documents[name])], { type: 'application/pdf' }), 'house book.pdf');
     const reply = await fetch(`${person.url}/v1/api/sql`, {
       method: 'POST', headers: { authorization: `Bearer ${person.token}` }, body: form });
-    const answer = (await reply.json()) as { results: { rows: unknown[][] }[] };
-    assert.equal(reply.status, 200, JSON.stringify(answer));
+    const response = (await reply.json()) as { results: { rows: unknown[][] }[] };
+    assert.equal(reply.status, 200, JSON.stringify(response));
     for (const [id, piece] of book[name].entries()) {
       await person.ok('INSERT INTO memory.pieces VALUES ($1, $2, $3, $4)',
-        [id, answer.results[0]!.rows[0]![0], piece.text, numbers(piece)]);
+        [id, response.results[0]!.rows[0]![0], piece.text, numbers(piece)]);
     }
   }
 });

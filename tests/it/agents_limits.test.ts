@@ -57,7 +57,7 @@ test('every kind of read of a durable stream is logged', async () => {
   const follower = await agent.follow('s');
   await own.append('s', 'c');
   await eventually(async () => assert.equal(follower.text, 'abc'));
-  await follower.leave();
+  await follower.cancel();
   const call = (action: string, path: string, rows: number, failed = false, source?: string) =>
     ['stream', JSON.stringify({ action, path, source }), rows, failed];
   assert.deepEqual(await callsOf(cat), [call('read', 's', 2), call('head', 's', 0), call('read', 's', 2),
@@ -85,12 +85,12 @@ test('appends count against MAX_READS, also in a live read', async () => {
 test('a commit that is too large to undo is rejected', async () => {
   const eve = await server.createUser('eve');
   const agent = await Agent.create(eve, 'tidy', "SCOPE = 'read, write', MAX_WRITES = NULL");
-  const refusal = (...sql: string[]) =>
+  const rejection = (...sql: string[]) =>
     agent.fails('write', { statements: sql.map((text) => ({ sql: text })), reason: 'a test' });
-  assert.match(await refusal('INSERT INTO docs (id) SELECT i FROM generate_series(1, 25001) i'), /too large to undo/);
+  assert.match(await rejection('INSERT INTO docs (id) SELECT i FROM generate_series(1, 25001) i'), /too large to undo/);
   await eve.ok("INSERT INTO docs VALUES (1, repeat('x', 15 << 20)), (2, repeat('x', 15 << 20))");
   const more = "INSERT INTO docs VALUES (3, repeat('x', 5 << 20))";
-  assert.match(await refusal("UPDATE docs SET body = body || 'x' WHERE TRUE", more), /too large to undo/);
+  assert.match(await rejection("UPDATE docs SET body = body || 'x' WHERE TRUE", more), /too large to undo/);
   assert.deepEqual([await eve.value('SELECT count(*) FROM docs'), await eve.rows('SELECT * FROM system.changes')],
     ['2', []]);
 });

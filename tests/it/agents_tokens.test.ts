@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { request } from 'node:http';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
-import { movedClock } from './lib/clock.js';
+import { adjustableClock } from './lib/clock.js';
 import { findLeader, startCluster } from './lib/cluster.js';
 import { filesWith } from './lib/files.js';
 import { Client } from './lib/http.js';
@@ -14,7 +14,7 @@ import { Server, makeTempDir } from './lib/server.js';
 import { Wire } from './lib/wire.js';
 import { Socket } from './lib/ws.js';
 
-const clock = movedClock();
+const clock = adjustableClock();
 let server: Server, root: Client, ann: Client, bob: Client, dora: Client, acme: Client;
 before(async () => {
   server = await Server.start({ env: clock.env, config: { 'auth.allow_signup': true } });
@@ -33,24 +33,24 @@ before(async () => {
 after(async () => await server.stop());
 
 const status = async (agent: Agent) => (await agent.call('query', { sql: 'SELECT 1' })).http;
-const refusal = (agent: Agent, sql: string) => agent.fails('write', { statements: [{ sql }], reason: 'a test' });
-const names = async (who: Client, where = 'TRUE') =>
-  (await who.rows(`SELECT name FROM system.tokens WHERE ${where} ORDER BY created_at`)).flat();
+const writeError = (agent: Agent, sql: string) => agent.fails('write', { statements: [{ sql }], reason: 'a test' });
+const names = async (client: Client, where = 'TRUE') =>
+  (await client.rows(`SELECT name FROM system.tokens WHERE ${where} ORDER BY created_at`)).flat();
 
 test('a token acts as its user in its namespace, and is listed only for that user and administrators', async () => {
-  const [made] = await ann.objects('CREATE TOKEN $1 WITH (NAMESPACE = app, MAX_READS = $2)', ['first', 77]);
-  assert.deepEqual([made.user_id, made.name, made.scope], ['ann', 'first', 'read, write']);
-  assert.match(made.secret as string, /^kalam_[0-9a-f]{80}$/);
+  const [token] = await ann.objects('CREATE TOKEN $1 WITH (NAMESPACE = app, MAX_READS = $2)', ['first', 77]);
+  assert.deepEqual([token.user_id, token.name, token.scope], ['ann', 'first', 'read, write']);
+  assert.match(token.secret as string, /^kalam_[0-9a-f]{80}$/);
   const listed = async () => (await ann.objects("SELECT * FROM system.tokens WHERE name = 'first'"))[0];
   const { created_at, expires_at, ...rest } = await listed();
-  assert.deepEqual(rest, { token_id: made.token_id, user_id: 'ann', name: 'first', scope: 'read, write',
+  assert.deepEqual(rest, { token_id: token.token_id, user_id: 'ann', name: 'first', scope: 'read, write',
     namespace_id: 'app', max_reads: '77', max_writes: '10000', created_by: 'ann', used_at: null, kept_at: null });
   assert.equal(Math.round(((expires_at as number) - (created_at as number)) / 86400e6), 90);
   assert.deepEqual([await names(bob), await names(acme), await names(dora)], [[], [], ['first']]);
 
-  const agent = new Agent(() => server.url, made.secret as string);
+  const agent = new Agent(() => server.url, token.secret as string);
   assert.deepEqual(await agent.rows("SELECT CURRENT_USER, auth.jwt() ->> 'token_id', count(*) FROM notes"),
-    [['ann', made.token_id, 0]]);
+    [['ann', token.token_id, 0]]);
   await ann.all("ALTER TOKEN 'first' SET (MAX_READS = NULL, MAX_WRITES = 5); ALTER TOKEN first KEEP CHANGES");
   const now = await listed();
   assert.deepEqual([now.max_reads, now.max_writes], [null, '5']);
@@ -69,7 +69,7 @@ test('a token acts as its user in its namespace, and is listed only for that use
   assert.equal(await ann.message('DROP TOKEN $1', [agent.secret]), "Token 'first' dropped");
   assert.equal(await status(agent), 401);
   assert.deepEqual(filesWith(server.dir, (bytes) => bytes.includes(agent.secret.slice(22))), []);
-  const audited = await root.rows('SELECT action FROM system.audit_log WHERE target = $1', [`token:${made.token_id}`]);
+  const audited = await root.rows('SELECT action FROM system.audit_log WHERE target = $1', [`token:${token.token_id}`]);
   assert.deepEqual(audited.flat(), ['CREATE_TOKEN', ...Array<string>(4).fill('ALTER_TOKEN'), 'DROP_TOKEN']);
 });
 
@@ -121,11 +121,11 @@ test("managing another user's tokens requires the right to act as that user", as
   const [{ token_id }] = await acme.objects("CREATE TOKEN 'given' FOR USER 'ann' WITH (EXPIRES = 'never')");
   assert.deepEqual(await ann.rows("SELECT created_by, expires_at FROM system.tokens WHERE name = 'given'"),
     [['acme', null]]);
-  for (const [who, target] of [[bob, 'ann'], [bob, 'nobody'], [acme, 'bob'], [acme, 'dora'],
+  for (const [client, target] of [[bob, 'ann'], [bob, 'nobody'], [acme, 'bob'], [acme, 'dora'],
     [dora, 'root']] as const) {
     for (const sql of ["CREATE TOKEN 'x' FOR USER $1", "DROP TOKEN 'given' FOR USER $1",
       "ALTER TOKEN 'given' FOR USER $1 KEEP CHANGES"]) {
-      await who.fail(sql, 'PERMISSION_DENIED', undefined, [target]);
+      await client.fail(sql, 'PERMISSION_DENIED', undefined, [target]);
     }
   }
   await bob.fail(`DROP TOKEN '${token_id}'`, undefined, /has no token/);
@@ -155,18 +155,18 @@ test('all other endpoints reject an agent token and name the endpoints that acce
 
 test('a password change, a role change and DROP USER revoke all tokens, and erasure deletes them', async () => {
   await root.ok("CREATE USER 'eve'");
-  const make = async () =>
+  const createAgent = async () =>
     new Agent(() => server.url, (await root.objects("CREATE TOKEN 'hers' FOR USER 'eve'"))[0].secret as string);
   for (const sql of ["ALTER USER 'eve' SET PASSWORD 'Long-Enough-7!'", "ALTER USER 'eve' SET ROLE 'service'",
     "DROP USER 'eve'; RESTORE USER 'eve'"]) {
-    const agent = await make(); // the name of a revoked token can be reused
+    const agent = await createAgent(); // the name of a revoked token can be reused
     await root.ok("ALTER USER 'eve' SET EMAIL 'eve@example.com'");
     assert.equal(await status(agent), 200);
     await root.all(sql);
     assert.equal(await status(agent), 401, sql);
     assert.deepEqual(await names(root, "user_id = 'eve' AND expires_at <= now()"), ['hers']);
   }
-  const agent = await make();
+  const agent = await createAgent();
   await root.ok("DROP USER 'eve' IMMEDIATELY");
   await eventually(async () => await root.ok("CREATE USER 'eve'"), 30_000);
   assert.deepEqual([await names(root, "user_id = 'eve'"), await status(agent)], [[], 401]);
@@ -187,8 +187,8 @@ test('a request that started before a password change cannot create a token afte
 test('a request whose token is dropped before its body arrives is rejected without waiting', async () => {
   const agent = await Agent.create(bob, 'patient');
   const params = { name: 'query', arguments: { sql: 'SELECT 1' } };
-  const doors = [['POST', '/mcp'], ['PUT', '/v1/streams/late'], ['POST', '/mcp']];
-  const held = doors.map(([method, path]) => request(server.url + path, {
+  const endpoints = [['POST', '/mcp'], ['PUT', '/v1/streams/late'], ['POST', '/mcp']];
+  const held = endpoints.map(([method, path]) => request(server.url + path, {
     method, headers: { authorization: `Bearer ${agent.secret}`, 'content-type': 'application/json',
       'transfer-encoding': 'chunked', expect: '100-continue' } }));
   await Promise.all(held.map((one) => once(one, 'continue'))); // the server has accepted the token
@@ -205,8 +205,8 @@ test('a user can drop the token of an agent that has exhausted its rate limit', 
   const limited = await Server.start({ config: { 'rate_limit.max_queries_per_sec': 1 } });
   try {
     const owner = await limited.createUser('owner');
-    const [made] = await eventually(() => limited.root().objects("CREATE TOKEN 'wild' FOR USER 'owner'"));
-    const agent = new Agent(() => limited.url, made.secret as string);
+    const [token] = await eventually(() => limited.root().objects("CREATE TOKEN 'wild' FOR USER 'owner'"));
+    const agent = new Agent(() => limited.url, token.secret as string);
     await eventually(async () => assert.equal(await status(agent), 429));
     await owner.ok("DROP TOKEN 'wild'");
   } finally {
@@ -232,10 +232,10 @@ test('the error names the missing scope, even if the user has already run the sa
   const writer = await Agent.create(ann, 'writer');
   const sharer = await Agent.create(ann, 'sharer', "SCOPE = 'read write:shared'");
   await ann.ok("INSERT INTO app.board VALUES (1, 'in person')"); // this caches the statement's plan
-  assert.match(await refusal(writer, "INSERT INTO app.board VALUES (2, 'no')"), /requires the scope "write:shared"/);
+  assert.match(await writeError(writer, "INSERT INTO app.board VALUES (2, 'no')"), /requires the scope "write:shared"/);
   await sharer.write(["INSERT INTO app.board VALUES (2, 'yes')", "INSERT INTO app.notes (body) VALUES ('own')"]);
-  assert.match(await refusal(sharer, "INSERT INTO app.closed VALUES (1, 'no')"), /Permission denied/);
-  assert.match(await refusal(writer, "SELECT setval('app.notes_id_seq', 9)"), /not allowed for an agent token/);
+  assert.match(await writeError(sharer, "INSERT INTO app.closed VALUES (1, 'no')"), /Permission denied/);
+  assert.match(await writeError(writer, "SELECT setval('app.notes_id_seq', 9)"), /not allowed for an agent token/);
   await root.ok(`CREATE POLICY in_person ON app.board AS RESTRICTIVE USING (auth.jwt() ->> 'token_id' IS NULL)`);
   assert.deepEqual([await sharer.rows('SELECT id FROM app.board'), await ann.rows('SELECT id FROM app.board')],
     [[], [[1], [2]]]);
@@ -246,9 +246,9 @@ test('the error names the missing scope, even if the user has already run the sa
   assert.match(await reader.fails('query', { sql: 'DELETE FROM app.notes WHERE TRUE' }), /scope "write"/);
   assert.match(await reader.fails('query', { sql: "SELECT nextval('app.notes_id_seq')" }), /scope "write"/);
   const admin = await Agent.create(dora, 'plain');
-  assert.match(await refusal(admin, 'CREATE USER TABLE app.t (id INT PRIMARY KEY)'),
+  assert.match(await writeError(admin, 'CREATE USER TABLE app.t (id INT PRIMARY KEY)'),
     /requires the scope "define"/);
-  assert.match(await refusal(admin, "PUBLISH TO app.events VALUE 'a'"), /requires the scope "topic"/);
+  assert.match(await writeError(admin, "PUBLISH TO app.events VALUE 'a'"), /requires the scope "topic"/);
 });
 
 test('the define scope allows only additions to the schema of private tables', async () => {
@@ -295,7 +295,7 @@ test("the topic scope is limited to the account's privileges and excludes sign-u
 test('a standing query requires the topic scope', async () => {
   await root.ok('CREATE TOPIC app.wake WITH (user_queries = 5)');
   const sql = 'ALTER TOPIC app.wake ADD QUERY mine (SELECT * FROM app.notes)';
-  assert.match(await refusal(await Agent.create(ann, 'asleep'), sql), /requires the scope "topic"/);
+  assert.match(await writeError(await Agent.create(ann, 'asleep'), sql), /requires the scope "topic"/);
 });
 
 test('tokens expire, and expired tokens do not count against the limit of 100 per user', async () => {

@@ -21,17 +21,17 @@ test('no concurrently written row violates a new constraint', async () => {
   await users[0]!.ok('INSERT INTO a.t SELECT -g, 0 FROM generate_series(1, 5000) AS s(g)');
   await flush(root, 'a.t');
   let ended = false;
-  let refused = 0;
-  let taken = 0;
+  let rejected = 0;
+  let accepted = 0;
   const writers = users.map(async (user, k) => {
     for (let id = 1 + k; !ended; id += 3) {
       const bad = await user.sql(`INSERT INTO a.t VALUES (${id}, ${id % 2 ? -1 : 'NULL'})`);
       if (bad.status === 'success') {
-        taken++;
+        accepted++;
         await user.ok(`DELETE FROM a.t WHERE id = ${id}`);
       } else {
         assert.match(bad.error!.message, /check constraint|NOT NULL/i);
-        refused++;
+        rejected++;
       }
       await user.ok(`INSERT INTO a.t VALUES (${id}, 1)`);
     }
@@ -57,5 +57,5 @@ test('no concurrently written row violates a new constraint', async () => {
     ended = true;
     await Promise.all(writers);
   }
-  assert.ok(refused > 0 && taken > 0, `${refused} rejected, ${taken} accepted`);
+  assert.ok(rejected > 0 && accepted > 0, `${rejected} rejected, ${accepted} accepted`);
 });

@@ -12,12 +12,12 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { after, before, test } from 'node:test';
 import { Streams } from './lib/durable.js';
-import { reference, storedName, uploaded } from './lib/files.js';
+import { reference, storedName, uploadOk } from './lib/files.js';
 import type { Client } from './lib/http.js';
 import { Agent } from './lib/mcp.js';
 import { eventually } from './lib/random.js';
 import { makeStorageDir, Server } from './lib/server.js';
-import { clientOf, granted } from './lib/signup.js';
+import { clientOf, authOk } from './lib/signup.js';
 import { fieldsOf, PASSWORD, query, Wire, type WireError } from './lib/wire.js';
 import { Socket } from './lib/ws.js';
 
@@ -35,7 +35,7 @@ interface Probe {
   route?: [method: string, path: string, body?: unknown];
   subscribe?: string; // query to subscribe to over a WebSocket
   wire?: string; // statements to send over the PostgreSQL protocol
-  given?: string; // SQL that runs as root before each caller's attempt
+  setup?: string; // SQL that runs as root before each caller's attempt
   topic?: Record<string, unknown>; // arguments that request the same operation from the MCP tool `topic`
   rejects?: RegExp; // a rejection may also be this error, in place of a permission error
   fails?: RegExp; // an error that a permitted caller may receive
@@ -49,14 +49,14 @@ const VICTIM = 'globex-vic';
 const MISSING = /^404|not found|has no token|has not consumed any messages|directory \S+ does not exist/;
 const GUESS = "'canary-a'"; // equals the canary on the first server only
 const asVictim = (text: string) => `EXECUTE AS USER '${VICTIM}' (${text})`;
-const scratch = { given: 'CREATE USER TABLE app.{n} (id INT PRIMARY KEY, v INT); CREATE INDEX {n}_v ON app.{n} (v)' };
-const topic = { given: 'CREATE TOPIC IF NOT EXISTS app.{n}' };
-const storage = { given: "CREATE STORAGE {n} TYPE filesystem BASE_DIRECTORY '{dir}/{n}'" };
-const schedule = { given: "CREATE BACKUP SCHEDULE {n} TO '{dir}/{n}' EVERY '1 day'" };
-const enumType = { given: "CREATE TYPE app.{n} AS ENUM ('a')" };
+const scratch = { setup: 'CREATE USER TABLE app.{n} (id INT PRIMARY KEY, v INT); CREATE INDEX {n}_v ON app.{n} (v)' };
+const topic = { setup: 'CREATE TOPIC IF NOT EXISTS app.{n}' };
+const storage = { setup: "CREATE STORAGE {n} TYPE filesystem BASE_DIRECTORY '{dir}/{n}'" };
+const schedule = { setup: "CREATE BACKUP SCHEDULE {n} TO '{dir}/{n}' EVERY '1 day'" };
+const enumType = { setup: "CREATE TYPE app.{n} AS ENUM ('a')" };
 // this error occurs if the temporary directory is below /dev or /run
 const dataFile = { fails: /the server's own files/ };
-const account = { given: "CREATE USER 'globex-{n}'" };
+const account = { setup: "CREATE USER 'globex-{n}'" };
 const consume = (name: string, by: string) => sql('CONSUME', `CONSUME FROM ${name} GROUP '${by}' FROM EARLIEST`,
   { topic: { action: 'receive', topic: name, group: by }, entitled: 'agent of a dba' });
 const group = { topic_id: 'app.events', group_id: '{me}/{n}' };
@@ -116,7 +116,7 @@ const PROBES: Record<string, Probe[]> = {
     sql('USE', 'USE app'),
     sql('LOCK', 'BEGIN; LOCK TABLE app.notes; COMMIT'),
     sql('ROLLBACK', 'BEGIN; DELETE FROM app.notes WHERE TRUE; ROLLBACK', { rejects: /rollback is not allowed/ }),
-    sql('NOTHING', 'CREATE EXTENSION vector'),
+    sql('NO_OP', 'CREATE EXTENSION vector'),
     sql('DELETE', 'TRUNCATE app.notes RESTART IDENTITY'),
     sql('SELECT', "SELECT setval('app.notes_id_seq', 500)"),
     route('POST', '/v1/api/copy?sql=COPY app.notes (id, secret) FROM STDIN', '2\tcopied\n', { kind: 'COPY' }),
@@ -144,7 +144,7 @@ const PROBES: Record<string, Probe[]> = {
   ],
   'Create and drop users of the tenant (services need `CREATEROLE`)': [
     sql('CREATE_USER', "CREATE USER 'acme-{n}'"),
-    sql('DROP_USER', "DROP USER 'acme-{n}'", { given: "CREATE USER 'acme-{n}'" }),
+    sql('DROP_USER', "DROP USER 'acme-{n}'", { setup: "CREATE USER 'acme-{n}'" }),
   ],
   'Publish, and consume the messages of own users': [
     consume('app.events', '{me}/{n}'),
@@ -230,10 +230,10 @@ const PROBES: Record<string, Probe[]> = {
   ],
   'Drop tables and views; manage namespaces and topics': [
     sql('DROP_TABLE', 'DROP TABLE app.{n}', scratch),
-    sql('DROP_VIEW', 'DROP VIEW app.{n}', { given: 'CREATE VIEW app.{n} AS SELECT 1 AS one' }),
+    sql('DROP_VIEW', 'DROP VIEW app.{n}', { setup: 'CREATE VIEW app.{n} AS SELECT 1 AS one' }),
     sql('CREATE_NAMESPACE', 'CREATE NAMESPACE {n}'),
     sql('ALTER_NAMESPACE', "ALTER NAMESPACE app SET OPTIONS (a = 'b')"),
-    sql('DROP_NAMESPACE', 'DROP NAMESPACE {n}', { given: 'CREATE NAMESPACE {n}' }),
+    sql('DROP_NAMESPACE', 'DROP NAMESPACE {n}', { setup: 'CREATE NAMESPACE {n}' }),
     sql('CREATE_TOPIC', 'CREATE TOPIC app.{n} FROM QUERY (SELECT * FROM app.notes)'),
     sql('ALTER_TOPIC', 'ALTER TOPIC app.{n} ADD SOURCE app.notes ON INSERT', topic),
     sql('CLEAR_TOPIC', 'CLEAR TOPIC app.events'),
@@ -246,20 +246,20 @@ const PROBES: Record<string, Probe[]> = {
     sql('ALTER_USER', 'ALTER USER CURRENT_USER SET STORAGE LIMIT NONE'),
     sql('ALTER_USER', `ALTER USER CURRENT_USER STORAGE LIMIT NONE PASSWORD '${PASSWORD}' OLD PASSWORD '${PASSWORD}'`),
     sql('CREATE_USER', "CREATE USER 'acme-{n}' ROLE 'service'"),
-    sql('RESTORE_USER', "RESTORE USER 'globex-{n}'", { given: `${account.given}; DROP USER 'globex-{n}'` }),
+    sql('RESTORE_USER', "RESTORE USER 'globex-{n}'", { setup: `${account.setup}; DROP USER 'globex-{n}'` }),
     sql('KILL_SESSION', "KILL SESSION '{session}'", { rejects: MISSING }),
     sql('KILL_LIVE', "KILL LIVE QUERY 'none'", { fails: MISSING }),
     sql('KILL_JOB', "KILL JOB 'none'", { fails: MISSING }),
     route('GET', `/v1/exports/${VICTIM}/{export}`),
   ],
   'Manage storages; backups, the cluster, `EXPLAIN`, `SET` over HTTP, administrative tables': [
-    sql('CREATE_STORAGE', storage.given),
+    sql('CREATE_STORAGE', storage.setup),
     sql('ALTER_STORAGE', "ALTER STORAGE {n} SET DESCRIPTION 'x'", storage),
     sql('DROP_STORAGE', 'DROP STORAGE {n}', storage),
     sql('CHECK_STORAGE', 'STORAGE CHECK local'),
     sql('COPY_TO', "COPY app.posts TO STORAGE 'local' 'out/posts.csv'", dataFile),
     sql('DUCK', "SELECT * FROM read_csv(STORAGE 'local', 'out/posts.csv')", dataFile),
-    sql('CREATE_BACKUP_SCHEDULE', schedule.given),
+    sql('CREATE_BACKUP_SCHEDULE', schedule.setup),
     sql('ALTER_BACKUP_SCHEDULE', 'ALTER BACKUP SCHEDULE {n} PAUSE', schedule),
     sql('DROP_BACKUP_SCHEDULE', 'DROP BACKUP SCHEDULE {n}', schedule),
     sql('SELECT', 'SHOW BACKUP SCHEDULES'),
@@ -345,12 +345,12 @@ class World {
       CREATE USER 'acme-ann';
       CREATE USER 'acme' WITH PASSWORD '${PASSWORD}' ROLE 'service' FOR 'acme-%' CREATEROLE;
       CREATE USER 'backend' WITH PASSWORD '${PASSWORD}' ROLE 'service' CREATEROLE`);
-    await this.plant(canary, rows);
+    await this.plantCanary(canary, rows);
     await this.logIn();
   }
 
   /** Stores the canary in every kind of user data. Only `rows` and `canary` differ between the two servers. */
-  private async plant(canary: string, rows: number): Promise<void> {
+  private async plantCanary(canary: string, rows: number): Promise<void> {
     const victim = await this.server.createUser(VICTIM);
     await this.root.ok(`ALTER USER '${VICTIM}' SET STORAGE LIMIT '1 GB'`);
     const series = `FROM generate_series(1, ${rows}) g(i)`;
@@ -360,7 +360,7 @@ class World {
       INSERT INTO app.typing VALUES ('${canary}');
       INSERT INTO app.notes (secret) VALUES ('${canary}'), ('${canary}'); DELETE FROM app.notes WHERE id = 2;
       ALTER TOPIC app.wake ADD QUERY mine (SELECT id FROM app.photos WHERE '${canary}' = id::TEXT)`);
-    await uploaded(victim, "INSERT INTO app.photos VALUES (1, FILE('p'))", { p: canary });
+    await uploadOk(victim, "INSERT INTO app.photos VALUES (1, FILE('p'))", { p: canary });
     const file = await reference(victim, 'SELECT photo FROM app.photos');
     await new Streams(this.server, victim.token).create('diary', canary);
     const agent = await Agent.create(victim, 'private');
@@ -379,7 +379,7 @@ class World {
 
   private async logIn(): Promise<void> {
     const clients = {
-      'anonymous user': clientOf(this.server, await granted(this.server, 'anonymous')),
+      'anonymous user': clientOf(this.server, await authOk(this.server, 'anonymous')),
       user: await this.server.createUser('eve'),
       'bound service': await this.server.login('acme'),
       service: await this.server.login('backend'),
@@ -417,16 +417,16 @@ class World {
   async attempt(caller: Caller, probe: Probe, name: string): Promise<Outcome> {
     const { user, token, client, agent } = this.logins[caller];
     const ids: Record<string, string> = { ...this.ids, n: name, me: user };
-    const fill = (text: string) => text.replace(/\{(\w+)\}/g, (_, id: string) => ids[id]);
-    if (probe.given) {
-      await this.root.all(fill(probe.given));
+    const expand = (text: string) => text.replace(/\{(\w+)\}/g, (_, id: string) => ids[id]);
+    if (probe.setup) {
+      await this.root.all(expand(probe.setup));
     }
     if (probe.route) {
       const [method, path, body] = probe.route;
       const bodyText = typeof body === 'string' ? body : JSON.stringify(body);
-      const reply = await fetch(this.server.url + fill(path), {
+      const reply = await fetch(this.server.url + expand(path), {
         method,
-        body: body === undefined ? undefined : fill(bodyText),
+        body: body === undefined ? undefined : expand(bodyText),
         headers: { authorization: `Bearer ${token}`, 'content-type': 'application/json',
           'x-forwarded-for': '192.0.2.1' },
       });
@@ -434,16 +434,16 @@ class World {
         requestId: reply.headers.get('x-request-id') };
     }
     if (probe.subscribe) {
-      return await this.subscribe(token, fill(probe.subscribe));
+      return await this.subscribe(token, expand(probe.subscribe));
     }
     if (probe.wire) {
-      return await this.sendOverWire(token, fill(probe.wire));
+      return await this.sendOverWire(token, expand(probe.wire));
     }
     if (agent) {
-      const topicArguments = probe.topic && JSON.parse(fill(JSON.stringify(probe.topic)));
-      return await this.callTool(agent, fill(probe.sql!), topicArguments);
+      const topicArguments = probe.topic && JSON.parse(expand(JSON.stringify(probe.topic)));
+      return await this.callTool(agent, expand(probe.sql!), topicArguments);
     }
-    const reply = await client!.sql(fill(probe.sql!));
+    const reply = await client!.sql(expand(probe.sql!));
     return { error: reply.error?.code, text: JSON.stringify([reply.results, reply.error]),
       requestId: reply.headers.get('x-request-id') };
   }

@@ -4,7 +4,7 @@ import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, statS
   writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
-import { check, ended, flush } from './lib/cold.js';
+import { checkData, awaitJob, flush } from './lib/cold.js';
 import { SmallDisk, withoutSmallDisks } from './lib/disks.js';
 import type { Client, Row } from './lib/http.js';
 import { eventually, pace, scaled, seeded, sleep } from './lib/random.js';
@@ -17,19 +17,19 @@ async function start(root: Client, sql: string): Promise<string> {
     message)![1]!;
 }
 async function run(root: Client, sql: string): Promise<Row> {
-  const job = await ended(root, await start(root, sql));
+  const job = await awaitJob(root, await start(root, sql));
   assert.equal(job.status, 'completed', JSON.stringify(job));
   return job;
 }
-async function failing(root: Client, sql: string, why: RegExp): Promise<void> {
-  const job = await ended(root, await start(root, sql));
+async function expectJobFailure(root: Client, sql: string, pattern: RegExp): Promise<void> {
+  const job = await awaitJob(root, await start(root, sql));
   assert.equal(job.status, 'failed', JSON.stringify(job));
-  assert.match(String(job.exception_trace), why);
+  assert.match(String(job.exception_trace), pattern);
 }
 
 const tables = ['types', 'notes', 'grown', 'plain', 'log', 'live', 'shown'];
 // Returns the rows and definitions of all tables and views in a namespace, as each client sees them.
-async function picture(ns: string, clients: Client[]): Promise<unknown> {
+async function snapshotOf(ns: string, clients: Client[]): Promise<unknown> {
   const [root] = clients as [Client];
   const rows: Record<string, unknown> = {};
   for (const table of tables) {
@@ -51,7 +51,7 @@ async function picture(ns: string, clients: Client[]): Promise<unknown> {
   return rows;
 }
 
-async function fill(ns: string, root: Client, users: Client[]): Promise<void> {
+async function populate(ns: string, root: Client, users: Client[]): Promise<void> {
   await root.all(`CREATE NAMESPACE ${ns};
     CREATE TABLE ${ns}.types (id INT PRIMARY KEY, a BOOLEAN, b SMALLINT, c INT, d BIGINT, e FLOAT, f DOUBLE, g TEXT,
     h TIMESTAMP, i DATE, j DATETIME, k TIME, l UUID, m JSON,
@@ -91,7 +91,7 @@ async function fill(ns: string, root: Client, users: Client[]): Promise<void> {
   }
 }
 
-async function spoil(ns: string, root: Client, users: Client[]): Promise<void> {
+async function modifyHeavily(ns: string, root: Client, users: Client[]): Promise<void> {
   for (const client of users) {
     await client.ok(`DELETE FROM ${ns}.notes WHERE id > 3`);
     await client.ok(`INSERT INTO ${ns}.notes VALUES (9001, 'later', 'later', 9001)`);
@@ -103,7 +103,7 @@ async function spoil(ns: string, root: Client, users: Client[]): Promise<void> {
 }
 
 // Checks that the constraints and indexes exist and cover the restored rows.
-async function works(ns: string, client: Client): Promise<void> {
+async function assertConstraintsWork(ns: string, client: Client): Promise<void> {
   await client.fail(`INSERT INTO ${ns}.notes VALUES (30, 'r2', 'again', 90001)`, undefined, /already exists/);
   await client.fail(`INSERT INTO ${ns}.notes VALUES (90001, 'r2', 'again', 30)`, undefined, /notes_code_key/);
   await client.fail(`INSERT INTO ${ns}.notes VALUES (0, 'r2', 'again', 90001)`, undefined, /check/i);
@@ -118,12 +118,12 @@ async function works(ns: string, client: Client): Promise<void> {
 
 // Waits for all jobs, stops the server, and verifies with --check that the data directory is consistent and has no
 // leftovers from replaced tables or from interrupted or canceled jobs.
-async function close(server: Server): Promise<void> {
+async function stopAndCheck(server: Server): Promise<void> {
   await eventually(
     async () => assert.equal(
       await server.root().value("SELECT count(*) FROM system.jobs WHERE status IN ('queued', 'running')"), '0'));
   await server.stop();
-  assert.match(check(server.dataDir), /: all is well$/);
+  assert.match(checkData(server.dataDir), /: all is well$/);
 }
 
 const archived = (server: Server) => (readdirSync(join(server.dataDir, 'storage'), { recursive: true }) as string[])
@@ -143,11 +143,11 @@ describe('round trips', { concurrency: false }, () => {
     server = await Server.start();
     root = server.root();
     users = [await server.createUser('ann'), await server.createUser('bob')];
-    await fill('app', root, users);
-    first = await picture('app', [root, ...users]);
+    await populate('app', root, users);
+    first = await snapshotOf('app', [root, ...users]);
   });
   after(async () => {
-    await close(server);
+    await stopAndCheck(server);
   });
 
   test('a namespace is restored on the running server that backed it up', async () => {
@@ -158,32 +158,32 @@ describe('round trips', { concurrency: false }, () => {
     const list = JSON.parse(readFileSync(join(server.dir, 'backups/app/backup.json'), 'utf8')) as Row;
     assert.deepEqual([list.format, list.only, list.holds], [3, 'app', ['app']]);
     assert.equal(statSync(join(server.dir, 'backups/app/backup.json')).mode & 0o077, 0, 'only the owner can read it');
-    await spoil('app', root, users);
+    await modifyHeavily('app', root, users);
     await root.ok('INSERT INTO beside.t VALUES (2)');
     await run(root, "RESTORE DATABASE app FROM 'backups/app'");
-    assert.deepEqual(await picture('app', [root, ...users]), first);
+    assert.deepEqual(await snapshotOf('app', [root, ...users]), first);
     assert.equal(await root.value('SELECT count(*) FROM beside.t'), '2', 'other namespaces are unchanged');
     assert.equal(await root.value("SELECT count(*) FROM system.tables WHERE table_name = 'newer'"), '0');
     await eventually(async () => assert.equal(archived(server), await segments(root), 'replaced files are deleted'));
     await server.restart();
-    assert.deepEqual(await picture('app', [root, ...users]), first);
-    await works('app', users[0]!);
+    assert.deepEqual(await snapshotOf('app', [root, ...users]), first);
+    await assertConstraintsWork('app', users[0]!);
     await flush(root, 'app.notes');
-    await works('app', users[1]!);
+    await assertConstraintsWork('app', users[1]!);
   });
 
   test('a namespace is restored on a new server with a different number of shards', async () => {
-    const fresh = await Server.start({ config: { 'storage.user_shards': 3 } });
+    const newServer = await Server.start({ config: { 'storage.user_shards': 3 } });
     try {
-      const other = fresh.root();
-      const clients = [await fresh.createUser('ann'), await fresh.createUser('bob')];
+      const other = newServer.root();
+      const clients = [await newServer.createUser('ann'), await newServer.createUser('bob')];
       await run(other, `RESTORE DATABASE FROM '${join(server.dir, 'backups/app')}'`);
-      assert.deepEqual(await picture('app', [other, ...clients]), first);
-      await works('app', clients[0]!);
-      await fresh.restart();
-      await works('app', clients[1]!);
+      assert.deepEqual(await snapshotOf('app', [other, ...clients]), first);
+      await assertConstraintsWork('app', clients[0]!);
+      await newServer.restart();
+      await assertConstraintsWork('app', clients[1]!);
     } finally {
-      await close(fresh);
+      await stopAndCheck(newServer);
     }
   });
 
@@ -192,27 +192,27 @@ describe('round trips', { concurrency: false }, () => {
     await server.createUser('eve');
     const dba = await server.createUser('admin', 'dba');
     await run(root, "BACKUP DATABASE TO 'backups/all'");
-    await spoil('app', root, users);
+    await modifyHeavily('app', root, users);
     await root.all("DROP USER 'eve'; ALTER USER 'bob' SET PASSWORD 'Another-One-8!'; CREATE NAMESPACE since; " +
       "CREATE TABLE since.t (id INT) WITH (TYPE = 'SHARED')");
     const late = await server.createUser('late');
     await run(dba, "RESTORE DATABASE FROM 'backups/all'");
     users[1] = await server.login('bob'); // bob's password was changed after the backup
-    assert.deepEqual(await picture('app', [root, ...users]), first);
+    assert.deepEqual(await snapshotOf('app', [root, ...users]), first);
     assert.equal(await (await server.login('eve')).value('SELECT 1'), '1');
     assert.equal(await late.value('SELECT 1'), '1', 'users created after the backup remain');
     assert.equal(await dba.value('SELECT 1'), '1', 'a user with unchanged privileges stays logged in');
     await root.fail('SELECT * FROM since.t', undefined, /not found|does not exist/i);
     await assert.rejects(server.login('bob', 'Another-One-8!'));
 
-    const fresh = await Server.start();
+    const newServer = await Server.start();
     try {
-      await run(fresh.root(), `RESTORE DATABASE FROM '${join(server.dir, 'backups/all')}'`);
-      const clients = [fresh.root(), await fresh.login('ann'), await fresh.login('bob')];
-      assert.deepEqual(await picture('app', clients), first);
-      await works('app', clients[1]!);
+      await run(newServer.root(), `RESTORE DATABASE FROM '${join(server.dir, 'backups/all')}'`);
+      const clients = [newServer.root(), await newServer.login('ann'), await newServer.login('bob')];
+      assert.deepEqual(await snapshotOf('app', clients), first);
+      await assertConstraintsWork('app', clients[1]!);
     } finally {
-      await close(fresh);
+      await stopAndCheck(newServer);
     }
   });
 
@@ -220,42 +220,42 @@ describe('round trips', { concurrency: false }, () => {
     await root.message('DROP NAMESPACE app');
     await root.fail("RESTORE DATABASE nowhere FROM 'backups/all'", undefined, /no namespace "nowhere"/);
     await run(root, "RESTORE DATABASE app FROM 'backups/all'");
-    assert.deepEqual(await picture('app', [root, ...users]), first);
+    assert.deepEqual(await snapshotOf('app', [root, ...users]), first);
     // the backup's snapshot is taken before the DROP
     await root.all("BACKUP DATABASE app TO 'backups/next'; DROP NAMESPACE app");
     await run(root, "RESTORE DATABASE app FROM 'backups/next'"); // the restore waits until the backup has been written
-    assert.deepEqual(await picture('app', [root, ...users]), first);
+    assert.deepEqual(await snapshotOf('app', [root, ...users]), first);
   });
 
   test('a user who was erased after the backup is not restored', async () => {
-    const gone = await server.createUser('gone');
-    await gone.ok("INSERT INTO app.plain (v) VALUES ('forget me')");
+    const erased = await server.createUser('gone');
+    await erased.ok("INSERT INTO app.plain (v) VALUES ('forget me')");
     await run(root, "BACKUP DATABASE TO 'backups/gone'");
     const job = /Job ID: (\S+)$/.exec(await root.message("DROP USER 'gone' IMMEDIATELY"))![1]!;
-    assert.equal((await ended(root, job)).status, 'completed');
+    assert.equal((await awaitJob(root, job)).status, 'completed');
     await run(root, "RESTORE DATABASE FROM 'backups/gone'");
     await assert.rejects(server.login('gone'));
     const again = await server.createUser('gone');
     assert.deepEqual(await again.rows('SELECT v FROM app.plain'), []);
-    assert.deepEqual(await picture('app', [root, ...users]), first);
+    assert.deepEqual(await snapshotOf('app', [root, ...users]), first);
   });
 
   test('a restore recreates the dropped storage of a table', async () => {
-    const folder = makeTempDir();
-    await root.all(`CREATE STORAGE attic TYPE filesystem BASE_DIRECTORY '${folder}'; CREATE NAMESPACE up;
+    const directory = makeTempDir();
+    await root.all(`CREATE STORAGE attic TYPE filesystem BASE_DIRECTORY '${directory}'; CREATE NAMESPACE up;
       CREATE TABLE up.t (id INT PRIMARY KEY) WITH (TYPE = 'SHARED', STORAGE_ID = 'attic');
       INSERT INTO up.t VALUES (1), (2)`);
     await flush(root, 'up.t');
     await run(root, "BACKUP DATABASE up TO 'backups/up'");
     await root.message('DROP NAMESPACE up');
-    const there = () =>
-      (readdirSync(folder, { recursive: true }) as string[]).filter((f) => f.endsWith('.parquet')).length;
-    await eventually(() => assert.equal(there(), 0));
+    const archivedFiles = () =>
+      (readdirSync(directory, { recursive: true }) as string[]).filter((f) => f.endsWith('.parquet')).length;
+    await eventually(() => assert.equal(archivedFiles(), 0));
     await root.message("DROP STORAGE attic");
     await run(root, "RESTORE DATABASE FROM 'backups/up'");
     assert.equal(await root.value('SELECT sum(id) FROM up.t'), '3');
-    assert.equal(there(), 1);
-    assert.deepEqual(await picture('app', [root, ...users]), first, 'a backup of one namespace replaces no other');
+    assert.equal(archivedFiles(), 1);
+    assert.deepEqual(await snapshotOf('app', [root, ...users]), first, 'a backup of one namespace replaces no other');
   });
 
   test('a subscription that resumes after a restore is resynchronized', async () => {
@@ -299,8 +299,8 @@ test('a backup is a consistent snapshot despite concurrent writes', { timeout: 1
       }
     };
     const movers = [mover(), mover(), mover()];
-    const made = scaled(4);
-    for (let i = 0; i < made; i++) {
+    const backupCount = scaled(4);
+    for (let i = 0; i < backupCount; i++) {
       const before = moves;
       await eventually(() => assert.ok(moves > before + 5));
       if (i % 3 === 1) {
@@ -314,14 +314,14 @@ test('a backup is a consistent snapshot despite concurrent writes', { timeout: 1
       Number(await root.value('SELECT (SELECT sum(n) FROM bank.a) + (SELECT sum(n) FROM bank.b)'));
     assert.equal(await sum(), 2000 * accounts);
     const seen = new Set<string>();
-    for (let i = 0; i < made; i++) {
+    for (let i = 0; i < backupCount; i++) {
       await run(root, `RESTORE DATABASE FROM 'm/${i}'`);
       assert.equal(await sum(), 2000 * accounts, `backup ${i}`);
       seen.add(JSON.stringify(await root.rows('SELECT id, n FROM bank.a ORDER BY id')));
     }
     assert.ok(seen.size > 1);
   } finally {
-    await close(server);
+    await stopAndCheck(server);
   }
 });
 
@@ -339,7 +339,7 @@ describe('failures', { concurrency: false }, () => {
     await root.ok("INSERT INTO r.t VALUES (4001, 'after the backup')");
   });
   after(async () => {
-    await close(server);
+    await stopAndCheck(server);
   });
   const unchanged = async () => {
     assert.equal(await root.value('SELECT count(*) FROM r.t'), '3002');
@@ -351,7 +351,7 @@ describe('failures', { concurrency: false }, () => {
     writeFileSync(join(server.dir, 'full/file'), 'x');
     symlinkSync(server.dataDir, join(server.dir, 'link'));
     symlinkSync(makeTempDir(), join(server.dir, 'away'));
-    for (const [path, why] of [['../x', /"\.\."/],
+    for (const [path, pattern] of [['../x', /"\.\."/],
       ['/tmp/../etc/x', /"\.\."/],
       ['', /empty/],
       ['~/x', /because it is not expanded/],
@@ -368,11 +368,11 @@ describe('failures', { concurrency: false }, () => {
       ['good', /not empty/],
       ['full/file', /Not a directory/],
     ] as [string, RegExp][]) {
-      await root.fail(`BACKUP DATABASE TO '${path}'`, undefined, why);
+      await root.fail(`BACKUP DATABASE TO '${path}'`, undefined, pattern);
     }
-    for (const [path, why] of [['none', /directory \S+ does not exist/], ['full', /no backup in/],
+    for (const [path, pattern] of [['none', /directory \S+ does not exist/], ['full', /no backup in/],
       ['../x', /"\.\."/], ['away', /symbolic link/]] as [string, RegExp][]) {
-      await root.fail(`RESTORE DATABASE FROM '${path}'`, undefined, why);
+      await root.fail(`RESTORE DATABASE FROM '${path}'`, undefined, pattern);
     }
     assert.ok(!existsSync('/etc/backup') && !existsSync('/var/log/backup'));
   });
@@ -394,13 +394,13 @@ describe('failures', { concurrency: false }, () => {
       const bytes = readFileSync(flipped);
       bytes[Math.floor(bytes.length / 2)]! ^= 1;
       writeFileSync(flipped, bytes);
-      await failing(root, `RESTORE DATABASE FROM 'flipped${i}'`,
+      await expectJobFailure(root, `RESTORE DATABASE FROM 'flipped${i}'`,
         new RegExp(`corrupt: file data/${file} has (the wrong checksum|changed since it was written)`));
       truncateSync(join(bad(`short${i}`), 'data', file), statSync(flipped).size - 1);
-      await failing(
+      await expectJobFailure(
         root, `RESTORE DATABASE FROM 'short${i}'`, new RegExp(`corrupt: file data/${file} has the wrong size`));
       rmSync(join(bad(`missing${i}`), 'data', file));
-      await failing(
+      await expectJobFailure(
         root, `RESTORE DATABASE FROM 'missing${i}'`, new RegExp(`corrupt: file data/${file} is missing`));
     }
     const list = join(bad('list'), 'backup.json');
@@ -419,7 +419,7 @@ describe('failures', { concurrency: false }, () => {
     const other = Buffer.from(bytes);
     other[other.length >> 1]! ^= 1;
     writeFileSync(path, other);
-    await failing(root, "BACKUP DATABASE TO 'damaged'", /archived file .*\.parquet of table r\.t/);
+    await expectJobFailure(root, "BACKUP DATABASE TO 'damaged'", /archived file .*\.parquet of table r\.t/);
     assert.deepEqual(readdirSync(join(server.dir, 'damaged')), []);
     writeFileSync(path, bytes);
     await run(root, "BACKUP DATABASE TO 'damaged'");
@@ -428,7 +428,7 @@ describe('failures', { concurrency: false }, () => {
   test('a backup to a full disk fails and leaves no files', { skip: withoutSmallDisks() }, async () => {
     const small = new SmallDisk(64 / 1024, join(server.dir, 'small'));
     try {
-      await failing(root, "BACKUP DATABASE TO 'small/b'", /No space left on device/);
+      await expectJobFailure(root, "BACKUP DATABASE TO 'small/b'", /No space left on device/);
       assert.deepEqual(readdirSync(join(small.path, 'b')), []);
       await unchanged();
     } finally {
@@ -441,10 +441,10 @@ describe('failures', { concurrency: false }, () => {
       for (const sql of [`BACKUP DATABASE TO 'cancelled${i}'`, "RESTORE DATABASE r FROM 'good'"]) {
         const id = await start(root, sql);
         await root.sql(`KILL JOB '${id}'`);
-        const job = await ended(root, id);
-        const whole = existsSync(join(server.dir, `cancelled${i}/backup.json`));
+        const job = await awaitJob(root, id);
+        const isComplete = existsSync(join(server.dir, `cancelled${i}/backup.json`));
         if (job.status === 'completed') {
-          assert.ok(whole || id.startsWith('RS'));
+          assert.ok(isComplete || id.startsWith('RS'));
           await root.ok("INSERT INTO r.t VALUES (4001, 'after the backup') ON CONFLICT (id) DO NOTHING");
         } else {
           assert.equal(job.status, 'cancelled');
@@ -468,13 +468,13 @@ test('backups and restores resume after the server is killed', { timeout: 180_00
     await root.ok("INSERT INTO k.t SELECT i, repeat('v', 100), i % 10 FROM generate_series(30001, 60000) AS g(i)");
     const state = async () => JSON.stringify(await root.rows('SELECT count(*), sum(id), count(DISTINCT v) FROM k.t'));
     const old = await state();
-    const takes = async (sql: string) => {
+    const durationOf = async (sql: string) => {
       const from = performance.now();
-      assert.equal((await ended(root, await start(root, sql))).status, 'completed');
+      assert.equal((await awaitJob(root, await start(root, sql))).status, 'completed');
       return Math.ceil(performance.now() - from);
     };
     const [backupMs, restoreMs] =
-      [await takes("BACKUP DATABASE TO 'whole'"), await takes("RESTORE DATABASE FROM 'whole'")];
+      [await durationOf("BACKUP DATABASE TO 'whole'"), await durationOf("RESTORE DATABASE FROM 'whole'")];
     let interrupted = 0;
     for (let i = 0; i < scaled(2) || (interrupted === 0 && i < 10); i++) {
       const id = await start(root, `BACKUP DATABASE TO 'b${i}'`);
@@ -482,26 +482,26 @@ test('backups and restores resume after the server is killed', { timeout: 180_00
       await server.kill();
       interrupted += existsSync(join(server.dir, `b${i}/backup.json`)) ? 0 : 1;
       await server.start();
-      assert.equal((await ended(root, id)).status, 'completed');
+      assert.equal((await awaitJob(root, id)).status, 'completed');
       assert.deepEqual(readdirSync(join(server.dir, `b${i}`)).sort(), ['backup.json', 'data']);
 
       await root.ok('DELETE FROM k.t WHERE id > 45000 OR id < 20');
-      const spoilt = await state();
+      const modified = await state();
       const restore = await start(root, `RESTORE DATABASE FROM 'b${i}'`);
       await sleep(random.int(restoreMs));
       await server.kill();
       await server.start();
       for (let on = true; on; await pace()) {
         const now = await state();
-        assert.ok(now === spoilt || now === old, `${now}: neither ${spoilt} nor ${old}`);
+        assert.ok(now === modified || now === old, `${now}: neither ${modified} nor ${old}`);
         on = now !== old;
       }
-      assert.equal((await ended(root, restore)).status, 'completed');
+      assert.equal((await awaitJob(root, restore)).status, 'completed');
       assert.equal(await root.value('SELECT count(*) FROM k.t WHERE n = 3'), '6000');
       await eventually(async () => assert.equal(archived(server), await segments(root), 'no file is left behind'));
     }
     assert.ok(interrupted > 0, 'no backup was interrupted');
   } finally {
-    await close(server);
+    await stopAndCheck(server);
   }
 });

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { existsSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
-import { ended, jobOf } from './lib/cold.js';
+import { awaitJob, jobOf } from './lib/cold.js';
 import type { Client, Row } from './lib/http.js';
 import { eventually } from './lib/random.js';
 import { makeTempDir, Server } from './lib/server.js';
@@ -22,7 +22,7 @@ describe('backup schedules', { concurrency: false }, () => {
     (await root.objects(`SELECT * FROM system.backup_schedules WHERE name = '${name}'`))[0]!;
   const backups = (path: string) => readdirSync(join(server.dir, path)).sort();
   const restore = async (to: Client, from: string) => {
-    const job = await ended(to, /Job ID: (\S+)$/.exec(await to.message(`RESTORE DATABASE FROM '${from}'`))![1]!);
+    const job = await awaitJob(to, /Job ID: (\S+)$/.exec(await to.message(`RESTORE DATABASE FROM '${from}'`))![1]!);
     assert.equal(job.status, 'completed', JSON.stringify(job));
   };
 
@@ -63,8 +63,8 @@ describe('backup schedules', { concurrency: false }, () => {
     await eventually(async () => assert.ok((await schedule('fails')).last_success_at));
     writeFileSync(join(server.dir, 'file'), 'x');
     await root.fail("CREATE BACKUP SCHEDULE bad TO 'file' EVERY '1 day'", undefined, /Not a directory/);
-    const folder = makeTempDir();
-    await root.message(`CREATE STORAGE away TYPE filesystem BASE_DIRECTORY '${folder}'`);
+    const directory = makeTempDir();
+    await root.message(`CREATE STORAGE away TYPE filesystem BASE_DIRECTORY '${directory}'`);
     await root.message("CREATE BACKUP SCHEDULE far TO STORAGE 'away' 'b' EVERY '1 day'");
     await eventually(async () => assert.ok((await schedule('far')).last_success_at));
     await root.message('DROP STORAGE away');
@@ -77,31 +77,31 @@ describe('backup schedules', { concurrency: false }, () => {
     const headers = { authorization: `Bearer ${root.token}` };
     const metrics = await (await fetch(`${server.url}/metrics`, { headers })).text();
     assert.match(metrics, /^kalamdb_backup_schedules_failing 1$/m);
-    await root.message(`CREATE STORAGE away TYPE filesystem BASE_DIRECTORY '${folder}'`);
+    await root.message(`CREATE STORAGE away TYPE filesystem BASE_DIRECTORY '${directory}'`);
     await eventually(async () => assert.equal((await schedule('far')).failures, 0), 60_000);
     await root.message('DROP BACKUP SCHEDULE far');
-    assert.equal(readdirSync(join(folder, 'b')).length, 2);
+    assert.equal(readdirSync(join(directory, 'b')).length, 2);
   });
 
   test('schedules that are restored on another server are paused', async () => {
     await root.message("CREATE BACKUP SCHEDULE nightly TO 'n' EVERY '1 day' AT '03:00' KEEP 7");
-    assert.equal((await ended(root, jobOf(await root.message("BACKUP DATABASE TO 'whole'"))!)).status, 'completed');
-    const fresh = await Server.start();
+    assert.equal((await awaitJob(root, jobOf(await root.message("BACKUP DATABASE TO 'whole'"))!)).status, 'completed');
+    const newServer = await Server.start();
     try {
-      await restore(fresh.root(), join(server.dir, 'whole'));
-      assert.deepEqual(await fresh.root().rows(
+      await restore(newServer.root(), join(server.dir, 'whole'));
+      assert.deepEqual(await newServer.root().rows(
         'SELECT name, every, at, keep, status, last_success_at FROM system.backup_schedules ORDER BY name'),
         [['fails', '1 day', null, null, 'paused', null], ['nightly', '1 day', '03:00:00', 7, 'paused', null],
           ['often', '00:00:01', null, 2, 'paused', null]]);
     } finally {
-      await fresh.stop();
+      await newServer.stop();
     }
     await restore(root, 'whole');
     assert.equal((await schedule('nightly')).status, 'active', 'it stays active on the original server');
   });
 
   test('invalid schedule statements are rejected', async () => {
-    for (const [rest, why] of [
+    for (const [rest, pattern] of [
       ["TO 'x' EVERY '1 month'", /vary in length/],
       ["TO 'x' EVERY '0 days'", /from '1 second' to '366 days'/],
       ["TO 'x' EVERY '2000000000 days'", /from '1 second' to '366 days'/],
@@ -114,7 +114,7 @@ describe('backup schedules', { concurrency: false }, () => {
       ["TO STORAGE 'none' 'x' EVERY '1 day'", /no storage is registered/],
       ["FOR DATABASE nowhere TO 'x' EVERY '1 day'", /does not exist/],
     ] as [string, RegExp][]) {
-      await root.fail(`CREATE BACKUP SCHEDULE bad ${rest}`, undefined, why);
+      await root.fail(`CREATE BACKUP SCHEDULE bad ${rest}`, undefined, pattern);
     }
     await root.fail('ALTER BACKUP SCHEDULE none PAUSE', undefined, /does not exist/);
     const long = 'l'.repeat(80);

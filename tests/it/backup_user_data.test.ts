@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
-import { check, ended, jobOf } from './lib/cold.js';
+import { checkData, awaitJob, jobOf } from './lib/cold.js';
 import { CLOSE, Streams } from './lib/durable.js';
 import type { Client } from './lib/http.js';
 import { Agent } from './lib/mcp.js';
@@ -19,7 +19,7 @@ const env = { KALAMDB_FAULT: '' };
 let first: Server, second: Server;
 
 async function run(server: Server, sql: string, status = 'completed'): Promise<string> {
-  const job = await ended(server.root(), jobOf(await server.root().message(sql))!);
+  const job = await awaitJob(server.root(), jobOf(await server.root().message(sql))!);
   assert.equal(job.status, status, JSON.stringify(job));
   return JSON.stringify(job);
 }
@@ -38,7 +38,7 @@ async function resumeRestore(server: Server): Promise<void> {
   await server.start();
   const job = await server.root().value(
     "SELECT job_id FROM system.jobs WHERE job_type LIKE 'restore%' ORDER BY created_at DESC LIMIT 1");
-  assert.equal((await ended(server.root(), String(job))).status, 'completed');
+  assert.equal((await awaitJob(server.root(), String(job))).status, 'completed');
 }
 
 const streamsOf = (server: Server, user: Client) => new Streams(server, user.token!);
@@ -87,7 +87,7 @@ before(async () => {
 after(() => Promise.all([first.stop(), second.stop()]));
 
 /** Checks that the agent's token works and that its DELETE can be undone, including the row deleted by cascade. */
-async function undoTidying(server: Server, name: string): Promise<void> {
+async function undoAgentDeletion(server: Server, name: string): Promise<void> {
   const user = await server.login(name);
   assert.deepEqual(await user.rows("UNDO ALL BY TOKEN 'assistant'").then((rows) => rows.map((r) => [r[0], r[2]])),
     [['app.notes', 'returned'], ['app.tags', 'returned']]);
@@ -104,42 +104,42 @@ test("a tenant can be moved to another server without other users' data", async 
   assert.deepEqual(await second.root().rows("SELECT user_id FROM system.users WHERE role = 'user' ORDER BY 1"),
     [['acme-1'], ['acme-2']]);
   assert.deepEqual(await stateOf(second, 'acme-2'), backedUp.get('acme-2'));
-  await undoTidying(second, 'acme-2');
+  await undoAgentDeletion(second, 'acme-2');
 });
 
 test('restoring a tenant fails if the target table lacks one of its columns', async (t) => {
-  const fresh = await Server.start();
-  t.after(() => fresh.stop());
+  const newServer = await Server.start();
+  t.after(() => newServer.stop());
   const restore = `RESTORE USER 'acme-%' FROM '${backups}/acme'`;
-  await fresh.root().all("CREATE NAMESPACE app; CREATE TABLE app.notes (id INT PRIMARY KEY) WITH (TYPE = 'USER')");
-  assert.match(await run(fresh, restore, 'failed'), /body.* does not exist in table app.notes/);
-  await fresh.root().ok('ALTER TABLE app.notes ADD COLUMN body TEXT');
-  await run(fresh, restore);
-  assert.deepEqual(await notesOf(await fresh.login('acme-1')), [[2, 'two']]);
+  await newServer.root().all("CREATE NAMESPACE app; CREATE TABLE app.notes (id INT PRIMARY KEY) WITH (TYPE = 'USER')");
+  assert.match(await run(newServer, restore, 'failed'), /body.* does not exist in table app.notes/);
+  await newServer.root().ok('ALTER TABLE app.notes ADD COLUMN body TEXT');
+  await run(newServer, restore);
+  assert.deepEqual(await notesOf(await newServer.login('acme-1')), [[2, 'two']]);
 });
 
 test('a restore that resumes after a crash does not repeat the users that it has finished', async (t) => {
-  const fresh = await Server.start({ env });
-  t.after(() => fresh.stop());
+  const newServer = await Server.start({ env });
+  t.after(() => newServer.stop());
   for (const restore of [`RESTORE USER 'acme-%' FROM '${backups}/acme'`, `RESTORE DATABASE FROM '${backups}/all'`]) {
-    await crashDuring(fresh, restore, 'restore.activity:2!');
+    await crashDuring(newServer, restore, 'restore.activity:2!');
     // With this fault point, the server crashes again if the resumed job restores more than the remaining users.
     env.KALAMDB_FAULT = `restore.activity:${restore.includes('acme') ? 2 : USERS.length + 1}!`;
-    await resumeRestore(fresh);
-    assert.deepEqual(await stateOf(fresh, 'acme-2'), backedUp.get('acme-2'));
+    await resumeRestore(newServer);
+    assert.deepEqual(await stateOf(newServer, 'acme-2'), backedUp.get('acme-2'));
   }
   env.KALAMDB_FAULT = '';
 });
 
 test('restoring an administrator completes the setup of a new server', async (t) => {
-  const fresh = await Server.start({ config: { 'auth.root_password': '' } });
-  t.after(() => fresh.stop());
+  const newServer = await Server.start({ config: { 'auth.root_password': '' } });
+  t.after(() => newServer.stop());
   const needsSetup = async () =>
-    (await (await fetch(`${fresh.url}/v1/api/auth/status`)).json() as { needs_setup: boolean }).needs_setup;
+    (await (await fetch(`${newServer.url}/v1/api/auth/status`)).json() as { needs_setup: boolean }).needs_setup;
   await first.createUser('admin', 'dba');
   await run(first, `BACKUP USER 'admin' TO '${backups}/admin'`);
   assert.equal(await needsSetup(), true);
-  await run(fresh, `RESTORE USER 'admin' FROM '${backups}/admin'`);
+  await run(newServer, `RESTORE USER 'admin' FROM '${backups}/admin'`);
   assert.equal(await needsSetup(), false);
 });
 
@@ -149,32 +149,32 @@ test("a restore on another server recovers all of a user's data", async () => {
   const other = await second.login('other');
   await other.ok('INSERT INTO app.board VALUES (9)');
   assert.equal(await other.value("SELECT count(*) FROM system.changes WHERE tables = 'app.board'"), '2');
-  await undoTidying(second, 'other');
+  await undoAgentDeletion(second, 'other');
 });
 
 test('a restore on the same server resets history and streams, and keeps later calls', async () => {
-  await undoTidying(first, 'other');
+  await undoAgentDeletion(first, 'other');
   const other = await first.login('other');
   await streamsOf(first, other).append('answer', ' and more');
   await streamsOf(first, other).create('later');
   const calls = await other.rows('SELECT * FROM system.calls ORDER BY call_id');
   await run(first, `RESTORE DATABASE FROM '${backups}/all'`);
   assert.deepEqual(await stateOf(first, 'other'), { ...backedUp.get('other')!, calls });
-  await undoTidying(first, 'other');
+  await undoAgentDeletion(first, 'other');
 });
 
 test('restoring a tenant does not affect other users', async () => {
   const users = await Promise.all(USERS.map((name) => first.login(name)));
-  const ofOthers = async () =>
+  const otherUsersState = async () =>
     [await stateOf(first, 'other'), await first.root().rows('SELECT * FROM app.board ORDER BY id')];
   for (const restore of [`RESTORE DATABASE FROM '${backups}/acme'`, `RESTORE USER 'acme-%' FROM '${backups}/all'`]) {
     for (const user of users) {
       await user.ok("UPDATE app.notes SET body = 'later' WHERE id = 2");
       await streamsOf(first, user).append('answer', '+');
     }
-    const untouched = await ofOthers();
+    const untouched = await otherUsersState();
     await run(first, restore);
-    assert.deepEqual(await ofOthers(), untouched);
+    assert.deepEqual(await otherUsersState(), untouched);
     for (const user of users.slice(0, 2)) {
       assert.deepEqual([await notesOf(user), await streamsOf(first, user).read('answer')], [[[2, 'two']], user.user]);
     }
@@ -217,20 +217,20 @@ test('a restore erases the rows and the history of an erased user in SHARED tabl
   await root.ok('DELETE FROM chat.posts WHERE id = 2');
   await run(first, `BACKUP DATABASE chat TO '${backups}/chat'`);
   await run(first, 'DROP USER gone IMMEDIATELY');
-  const assertErased = async (what: string) => {
+  const assertErased = async (target: string) => {
     for (const rest of ['', `AS OF '${timestamp}'`]) {
-      assert.deepEqual(await root.rows(`SELECT DISTINCT author FROM chat.posts ${rest}`), [['other']], what + rest);
+      assert.deepEqual(await root.rows(`SELECT DISTINCT author FROM chat.posts ${rest}`), [['other']], target + rest);
     }
     assert.deepEqual(await root.rows("SELECT id FROM chat.posts WHERE _deleted = TRUE AND author = 'gone'"), []);
   };
-  for (const what of ['DATABASE chat', 'TABLE chat.posts']) {
-    const restore = `RESTORE ${what} FROM '${backups}/chat'`;
+  for (const target of ['DATABASE chat', 'TABLE chat.posts']) {
+    const restore = `RESTORE ${target} FROM '${backups}/chat'`;
     await run(first, restore);
-    await assertErased(what);
+    await assertErased(target);
 
     await crashDuring(first, restore, 'restore.erase:1!');
     await resumeRestore(first);
-    await assertErased(`${what} after a crash`);
+    await assertErased(`${target} after a crash`);
   }
   await first.stop();
 });
@@ -246,6 +246,6 @@ test('an erased user stays erased, and both data directories are consistent', as
     { notes: [], changes: [], past: [], streams: [], calls: [], tokens: [] });
   await second.stop();
   for (const server of [first, second]) {
-    assert.match(check(server.dataDir), /: all is well$/);
+    assert.match(checkData(server.dataDir), /: all is well$/);
   }
 });

@@ -4,7 +4,7 @@ import { spawnSync } from 'node:child_process';
 import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { ended, flush } from './lib/cold.js';
+import { awaitJob, flush } from './lib/cold.js';
 import { Server, serverBinary } from './lib/server.js';
 
 function verify(path: string, cwd = '/'): { code: number | null; out: string[]; err: string } {
@@ -29,20 +29,20 @@ test('--verify-backup lists the contents of a backup and detects corrupt or miss
   await ann.ok('DELETE FROM v.notes WHERE id <= 10');
   await ann.ok("INSERT INTO v.notes VALUES (1, 'again')");
   const backup = async (sql: string) =>
-    assert.equal((await ended(root, /Job ID: (\S+)$/.exec(await root.message(sql))![1]!)).status, 'completed');
+    assert.equal((await awaitJob(root, /Job ID: (\S+)$/.exec(await root.message(sql))![1]!)).status, 'completed');
   await backup("BACKUP DATABASE TO 'all'");
   await backup("BACKUP DATABASE v TO 'v'");
   await server.stop();
 
-  const whole = verify('all', server.dir);
-  assert.equal(whole.code, 0, whole.err);
-  assert.equal(whole.err, '', 'no progress is printed without a terminal');
-  assert.match(whole.out[0]!, /^Backup of the whole database as of 20\d\d-\S+, made by KalamDB \d/);
-  assert.deepEqual(whole.out.filter((line) => line.startsWith('  v.')), ['  v.empty: 0 row(s)',
+  const full = verify('all', server.dir);
+  assert.equal(full.code, 0, full.err);
+  assert.equal(full.err, '', 'no progress is printed without a terminal');
+  assert.match(full.out[0]!, /^Backup of the whole database as of 20\d\d-\S+, made by KalamDB \d/);
+  assert.deepEqual(full.out.filter((line) => line.startsWith('  v.')), ['  v.empty: 0 row(s)',
     '  v.items: 3000 row(s)',
     '  v.live: a STREAM table, empty', '  v.notes: 2491 row(s) of 1 user(s)', '  v.shown: a view']);
-  assert.match(whole.out.at(-2)!, / 2 user\(s\), 0 backup schedule\(s\)$/);
-  assert.match(whole.out.at(-1)!, /^\d+ file\(s\), \d+ bytes: the backup is complete and can be restored$/);
+  assert.match(full.out.at(-2)!, / 2 user\(s\), 0 backup schedule\(s\)$/);
+  assert.match(full.out.at(-1)!, /^\d+ file\(s\), \d+ bytes: the backup is complete and can be restored$/);
   const one = verify(join(server.dir, 'v'));
   assert.deepEqual([one.code, /namespace v as of/.test(one.out[0]!)], [0, true], one.out.join());
 
@@ -60,9 +60,9 @@ test('--verify-backup lists the contents of a backup and detects corrupt or miss
     rmSync(path);
     assert.match(verify(join(server.dir, 'bad')).err, new RegExp(`corrupt: file data/${file} is missing`));
   }
-  for (const [path, why] of [['/nowhere', /no readable backup in/], [server.dir, /no backup in/]] as const) {
+  for (const [path, pattern] of [['/nowhere', /no readable backup in/], [server.dir, /no backup in/]] as const) {
     const { code, err } = verify(path);
     assert.equal(code, 1);
-    assert.match(err, why);
+    assert.match(err, pattern);
   }
 });

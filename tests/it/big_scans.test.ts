@@ -89,12 +89,12 @@ test('column vectors are cached and counted in the memory of the partition cache
     assert.ok(await bytesInMemory() > ROWS * 100);
   });
   await roots[0]!.ok('SELECT id FROM b.t WHERE n = -1');
-  const without = await bytesInMemory();
+  const withoutColumn = await bytesInMemory();
   await roots[0]!.ok("SELECT id FROM b.t WHERE t = 'none'");
-  const kept = await bytesInMemory();
-  assert.ok(kept >= without + ROWS * 16, `${without} bytes, then ${kept}`);
+  const withColumn = await bytesInMemory();
+  assert.ok(withColumn >= withoutColumn + ROWS * 16, `${withoutColumn} bytes, then ${withColumn}`);
   await roots[0]!.ok("SELECT t FROM b.t GROUP BY ROLLUP (t)");
-  assert.ok(await bytesInMemory() < kept + ROWS * 8, 'DuckDB reuses the vectors');
+  assert.ok(await bytesInMemory() < withColumn + ROWS * 8, 'DuckDB reuses the vectors');
 });
 
 test('scan results are correct while rows are inserted, updated and deleted', async () => {

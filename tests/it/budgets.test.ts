@@ -74,7 +74,7 @@ describe('the expanded size of a query', () => {
     const wire = await connect();
     await assert.rejects(wire.rows(`PREPARE p AS ${stars}`), tooLarge);
     await assert.rejects(wire.rows(`COPY (${stars}) TO STDOUT`), tooLarge);
-    assert.match((await wire.ask(parse(stars), sync)).join(), /54000/);
+    assert.match((await wire.exec(parse(stars), sync)).join(), /54000/);
     wire.close();
   });
 
@@ -127,9 +127,9 @@ describe('binding', () => {
   test('moves to the query pool when it exceeds the budget of the event loop', async () => {
     await assertInPool(() => user.fail(costly(), undefined, /"nothing" does not exist/));
     const wire = await connect();
-    await assertInPool(async () => assert.match((await wire.ask(parse(costly()), sync)).join(), /42703/));
-    assert.deepEqual(await wire.ask(parse(`${slowToBind()} OFFSET $1`), bind(['0']), execute(), sync),
-      await wire.ask(parse('SELECT 1 LIMIT 0'), bind(), execute(), sync));
+    await assertInPool(async () => assert.match((await wire.exec(parse(costly()), sync)).join(), /42703/));
+    assert.deepEqual(await wire.exec(parse(`${slowToBind()} OFFSET $1`), bind(['0']), execute(), sync),
+      await wire.exec(parse('SELECT 1 LIMIT 0'), bind(), execute(), sync));
     wire.close();
   });
 
@@ -259,7 +259,7 @@ describe('the output of a PostgreSQL session', () => {
     };
     assert.deepEqual(await lines(''), [1, 2].map((i) => `${value.replaceAll('\t', '\\t')}\t\\N\t${i}\n`));
     assert.deepEqual(await lines('CSV'), [1, 2].map((i) => `"${value.replaceAll('"', '""')}",,${i}\n`));
-    const letters = (await wire.ask(parse(select), bind(), execute('', 1), execute(), sync)).map((m) => m[0]);
+    const letters = (await wire.exec(parse(select), bind(), execute('', 1), execute(), sync)).map((m) => m[0]);
     assert.equal(letters.join(''), '12DsDCZ');
     wire.close();
   });

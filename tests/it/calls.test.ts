@@ -3,9 +3,9 @@ import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import './lib/assert.js';
-import { movedClock } from './lib/clock.js';
+import { adjustableClock } from './lib/clock.js';
 import { findLeader, makeLeader, startCluster } from './lib/cluster.js';
-import { ended } from './lib/cold.js';
+import { awaitJob } from './lib/cold.js';
 import type { Client, Row } from './lib/http.js';
 import { Agent } from './lib/mcp.js';
 import { SignIn } from './lib/oauth.js';
@@ -27,12 +27,12 @@ const write = (at: Server, token: string, ...sql: string[]) =>
   call(at, token, 'write', { statements: sql.map((s) => ({ sql: s })), reason: 'a test' });
 const insert = (from: number, n: number) =>
   `INSERT INTO notes VALUES ${Array.from({ length: n }, (_, i) => `(${from + i}, 'secret')`).join(', ')}`;
-const tokenOf = async (who: Client, options = "SCOPE = 'read, write'", name = 'bot') =>
-  (await Agent.create(who, name, options)).secret;
-const count = async (who: Client, from: string) => Number(await who.value(`SELECT count(*) FROM ${from}`));
+const tokenOf = async (user: Client, options = "SCOPE = 'read, write'", name = 'bot') =>
+  (await Agent.create(user, name, options)).secret;
+const count = async (user: Client, from: string) => Number(await user.value(`SELECT count(*) FROM ${from}`));
 
 describe('one server', () => {
-  const clock = movedClock();
+  const clock = adjustableClock();
   let server: Server;
   let root: Client;
   before(async () => {
@@ -61,7 +61,7 @@ describe('one server', () => {
     assert.deepEqual([await count(bob, 'system.calls'), await count(root, 'system.calls')], [0, 0]);
     assert.equal(await root.value("EXECUTE AS USER 'ann' (SELECT count(*) FROM system.calls)"), '4');
 
-    await ended(root, /UE-\w+/.exec(await ann.message('EXPORT USER DATA'))![0]);
+    await awaitJob(root, /UE-\w+/.exec(await ann.message('EXPORT USER DATA'))![0]);
     const [{ download_url }] = await ann.objects('SHOW EXPORT') as [{ download_url: string }];
     const zip = await fetch(new URL(download_url, server.url), { headers: { authorization: `Bearer ${ann.token}` } });
     const lines = unzip(Buffer.from(await zip.arrayBuffer())).get('system.calls.jsonl')!.toString().trim().split('\n');
@@ -91,10 +91,10 @@ describe('one server', () => {
     await server.restart();
     assert.match((await write(server, token, 'INSERT INTO notes SELECT id + 200, body FROM notes'))!, /4 are left/);
     assert.ok(await write(server, token, `${insert(10, 3)}; ${insert(20, 2)}`), 'two statements in one string');
-    const refusal = (await write(server, token, insert(10, 3), insert(20, 2)))!;
-    assert.match(refusal, /may write 10 rows per hour, and 4 are left.*Nothing was written.*resets in (59|60) min/);
+    const rejection = (await write(server, token, insert(10, 3), insert(20, 2)))!;
+    assert.match(rejection, /may write 10 rows per hour, and 4 are left.*Nothing was written.*resets in (59|60) min/);
     assert.deepEqual([await count(dan, 'notes'), await count(dan, 'tags')], [7, 10]);
-    await dan.ok(/ALTER TOKEN .*\)/.exec(refusal)![0]);
+    await dan.ok(/ALTER TOKEN .*\)/.exec(rejection)![0]);
     assert.equal(await write(server, token, insert(10, 3), insert(20, 2)), undefined);
     const change_id = await dan.value('SELECT max(change_id) FROM system.calls');
     assert.equal(await call(server, token, 'undo', { change_id }), undefined);
@@ -137,12 +137,12 @@ describe('one server', () => {
     const flood = () => query(server, token, `SELECT 1 -- ${'x'.repeat(8000)}`);
     const asFay = async (sql: string) => await root.rows(`EXECUTE AS USER 'fay' (${sql})`);
     await query(server, token, "SELECT 'the evidence'");
-    const refusals = await Promise.all(Array.from({ length: 32 }, async () => {
-      let refusal;
-      while (!(refusal = await flood()));
-      return refusal;
+    const rejections = await Promise.all(Array.from({ length: 32 }, async () => {
+      let rejection;
+      while (!(rejection = await flood()));
+      return rejection;
     }));
-    assert.match(refusals[0]!, /filled the call log \(16 MiB\).*try again in 14\d\d min/);
+    assert.match(rejections[0]!, /filled the call log \(16 MiB\).*try again in 14\d\d min/);
     const logged = await count(fay, 'system.calls');
     assert.equal(await count(fay, "system.calls WHERE arguments LIKE '%the evidence%'"), 1);
     clock.set(26);

@@ -46,18 +46,18 @@ after(async () => {
   await server.stop();
 });
 
-async function isCalm(what: string): Promise<void> {
+async function waitUntilIdle(label: string): Promise<void> {
   await eventually(async () => {
     const begin = server.cpuMs();
     await sleep(200); // the measurement interval
-    assert.ok(server.cpuMs() - begin < 80, `${what}: still ${server.cpuMs() - begin} ms of CPU time in 200 ms`);
+    assert.ok(server.cpuMs() - begin < 80, `${label}: still ${server.cpuMs() - begin} ms of CPU time in 200 ms`);
   }, 6000);
 }
 
 const endless = "FROM c.t a, c.t b, c.t d WHERE (a.id + b.id + d.id)::TEXT = 'x'";
 // A native scan with this condition must take many seconds, or it could commit while this process is paused.
 const slowly = `v ~ '${'(b|ab)*(a|ba)*(ab|b)*'.repeat(3)}x$'`;
-const works: [name: string, sql: string][] = [
+const workloads: [name: string, sql: string][] = [
   ['cross join', `SELECT COUNT(*) ${endless}`],
   ['cross join that delivers rows', "SELECT a.id FROM c.t a, c.t b WHERE a.v || b.v = 'x'"],
   [
@@ -119,16 +119,16 @@ const works: [name: string, sql: string][] = [
 ];
 
 // Checks that the data is unchanged, no transaction is open, and other statements run without delay.
-async function nothingIsLeft(what: string): Promise<void> {
+async function assertNoEffect(label: string): Promise<void> {
   const begin = Date.now();
   // runs in DuckDB
-  assert.equal(await root.value('SELECT COUNT(*) FROM c.t a JOIN c.into_me b ON a.id = b.id'), '0', what);
-  assert.deepEqual(await root.rows('SELECT COUNT(*), SUM(n) FROM c.t'), [[String(rows), '0']], what);
-  assert.deepEqual(await root.rows('SELECT id FROM c.into_me'), [['0']], what);
-  assert.equal(await root.value('SELECT COUNT(*) FROM c.big WHERE n <> 0'), '0', what);
-  assert.equal(await root.message('UPDATE c.into_me SET n = n + 1 WHERE id = 0'), 'Updated 1 row(s)', what);
-  assert.deepEqual(await root.rows('SELECT transaction_id FROM system.transactions'), [], what);
-  assert.ok(Date.now() - begin < 5000, `${what}: others waited ${Date.now() - begin} ms`);
+  assert.equal(await root.value('SELECT COUNT(*) FROM c.t a JOIN c.into_me b ON a.id = b.id'), '0', label);
+  assert.deepEqual(await root.rows('SELECT COUNT(*), SUM(n) FROM c.t'), [[String(rows), '0']], label);
+  assert.deepEqual(await root.rows('SELECT id FROM c.into_me'), [['0']], label);
+  assert.equal(await root.value('SELECT COUNT(*) FROM c.big WHERE n <> 0'), '0', label);
+  assert.equal(await root.message('UPDATE c.into_me SET n = n + 1 WHERE id = 0'), 'Updated 1 row(s)', label);
+  assert.deepEqual(await root.rows('SELECT transaction_id FROM system.transactions'), [], label);
+  assert.ok(Date.now() - begin < 5000, `${label}: others waited ${Date.now() - begin} ms`);
   await root.fail('SELECT * FROM c.copy', ['TABLE_NOT_FOUND', 'SQL_EXECUTION_ERROR']);
 }
 
@@ -138,7 +138,7 @@ function request(sql: string): string {
     `${root.token}\r\nContent-Length: ${Buffer.byteLength(body)}\r\n\r\n${body}`;
 }
 // Sends a statement and disconnects after `ms` milliseconds. Returns the number of response bytes received by then.
-async function leave(sql: string, ms: number, how: 'end' | 'reset' = 'end'): Promise<number> {
+async function abandon(sql: string, ms: number, closeWith: 'end' | 'reset' = 'end'): Promise<number> {
   return await new Promise((done, fail) => {
     let bytes = 0;
     const socket = connect(server.port, '127.0.0.1', () => socket.write(request(sql)));
@@ -146,7 +146,7 @@ async function leave(sql: string, ms: number, how: 'end' | 'reset' = 'end'): Pro
     socket.on('error', fail);
     setTimeout(() => {
       socket.off('error', fail).on('error', () => undefined);
-      how === 'end' ? socket.destroy() : socket.resetAndDestroy();
+      closeWith === 'end' ? socket.destroy() : socket.resetAndDestroy();
       done(bytes);
     }, ms);
   });
@@ -185,13 +185,13 @@ describe('KILL QUERY', { concurrency: false }, () => {
 
 describe('cancellation', { concurrency: false }, () => {
   // Both causes cancel a statement through the same checks, so `make test` tries only one of them for each workload.
-  for (const [i, [name, sql]] of works.entries()) {
-    const [testLeaving, testTimeout] = i % 2 === 0 ? [test, longTest] : [longTest, test];
-    testLeaving(`client disconnect: ${name}`, { timeout: 60_000 }, async () => {
-      const bytes = await leave(sql, 350, name.length % 2 === 0 ? 'end' : 'reset');
+  for (const [i, [name, sql]] of workloads.entries()) {
+    const [testDisconnect, testTimeout] = i % 2 === 0 ? [test, longTest] : [longTest, test];
+    testDisconnect(`client disconnect: ${name}`, { timeout: 60_000 }, async () => {
+      const bytes = await abandon(sql, 350, name.length % 2 === 0 ? 'end' : 'reset');
       assert.equal(bytes, 0, 'the statement finished, so the workload is too small for this test');
-      await isCalm(name);
-      await nothingIsLeft(name);
+      await waitUntilIdle(name);
+      await assertNoEffect(name);
     });
     testTimeout(`statement timeout: ${name}`, { timeout: 60_000 }, async () => {
       const begin = Date.now();
@@ -202,8 +202,8 @@ describe('cancellation', { concurrency: false }, () => {
       assert.equal(reply.error!.code, 'SQL_EXECUTION_ERROR');
       assert.match(reply.error!.message, /canceling statement due to statement timeout$/);
       assertTiming(took < 3000, `${took} ms`);
-      await isCalm(name);
-      await nothingIsLeft(name);
+      await waitUntilIdle(name);
+      await assertNoEffect(name);
     });
   }
 
@@ -230,8 +230,8 @@ describe('cancellation', { concurrency: false }, () => {
 
   longTest('CREATE INDEX is canceled by a disconnect or a timeout', { timeout: 120_000 }, async () => {
     for (const unique of ['', 'UNIQUE ']) {
-      const bytes = await leave(`CREATE ${unique}INDEX of_big ON c.big (v, id, n)`, 300);
-      await isCalm('CREATE INDEX');
+      const bytes = await abandon(`CREATE ${unique}INDEX of_big ON c.big (v, id, n)`, 300);
+      await waitUntilIdle('CREATE INDEX');
       if (bytes === 0) { // the canceled index is dropped
         await eventually(async () => assert.deepEqual(
           await root.rows("SELECT state FROM system.indexes WHERE index_name = 'of_big'"), []));
@@ -253,14 +253,14 @@ describe('cancellation', { concurrency: false }, () => {
   });
 
   test('queued requests do not run after their clients disconnect', { timeout: 60_000 }, async () => {
-    const holder = leave(`SELECT COUNT(*) ${endless}`, 1200);
+    const holder = abandon(`SELECT COUNT(*) ${endless}`, 1200);
     await sleep(100); // by then the first request has the query thread, or is queued like the others
     const waiting = Array.from({ length: 30 },
       (_, i) =>
-        leave(`SELECT COUNT(*) ${endless} OR a.id = -${i + 1}; INSERT INTO c.into_me VALUES (${100 + i}, 1)`, 500));
+        abandon(`SELECT COUNT(*) ${endless} OR a.id = -${i + 1}; INSERT INTO c.into_me VALUES (${100 + i}, 1)`, 500));
     await Promise.all([holder, ...waiting]);
-    await isCalm('30 queued requests');
-    await nothingIsLeft('30 queued requests');
+    await waitUntilIdle('30 queued requests');
+    await assertNoEffect('30 queued requests');
   });
 
   test('other clients are served while many clients disconnect at once', { timeout: 120_000 }, async () => {
@@ -276,13 +276,13 @@ describe('cancellation', { concurrency: false }, () => {
       }
     });
     for (let round = 0; round < scaled(2) || (answered <= 50 && round < 20); round++) {
-      await Promise.all(works.map(([, sql], i) =>
-        leave(sql, 20 + ((i * 37 + round * 101) % 400), i % 2 === 0 ? 'end' : 'reset')));
+      await Promise.all(workloads.map(([, sql], i) =>
+        abandon(sql, 20 + ((i * 37 + round * 101) % 400), i % 2 === 0 ? 'end' : 'reset')));
     }
     stop = true;
     await Promise.all(others);
     assert.ok(answered > 50, `${answered} responses in the meantime`);
-    await isCalm('many disconnects');
-    await eventually(async () => await nothingIsLeft('many disconnects'), 8000);
+    await waitUntilIdle('many disconnects');
+    await eventually(async () => await assertNoEffect('many disconnects'), 8000);
   });
 });

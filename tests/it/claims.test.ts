@@ -2,11 +2,11 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { findLeader, startCluster } from './lib/cluster.js';
-import { uploaded } from './lib/files.js';
+import { uploadOk } from './lib/files.js';
 import type { Client } from './lib/http.js';
 import { eventually } from './lib/random.js';
 import type { Server } from './lib/server.js';
-import { bearer, clientOf, granted } from './lib/signup.js';
+import { bearer, clientOf, authOk } from './lib/signup.js';
 import { Socket, type Ack, type Batch } from './lib/ws.js';
 
 const password = 'Long-Enough-7!';
@@ -33,14 +33,14 @@ before(async () => {
 });
 after(() => Promise.all(nodes.map((node) => node.stop())));
 
-const claimsOf = async (who: Client, sql = 'SELECT auth.jwt()::TEXT') => JSON.parse(String(await who.value(sql)));
-const ofAnn = { sub: 'ann', role: 'authenticated', email, is_anonymous: false };
+const claimsOf = async (client: Client, sql = 'SELECT auth.jwt()::TEXT') => JSON.parse(String(await client.value(sql)));
+const annClaims = { sub: 'ann', role: 'authenticated', email, is_anonymous: false };
 
 test('a token, a password and EXECUTE AS USER have the same claims', async () => {
-  assert.deepEqual([await claimsOf(ann), await claimsOf(ann)], [ofAnn, ofAnn]); // the second call is cached
+  assert.deepEqual([await claimsOf(ann), await claimsOf(ann)], [annClaims, annClaims]); // the second call is cached
   assert.equal((await claimsOf(bot)).role, 'service_role');
   assert.deepEqual(await claimsOf(server.root()), { sub: 'root', role: 'service_role', is_anonymous: false });
-  assert.deepEqual(await claimsOf(bot, 'EXECUTE AS USER ann (SELECT auth.jwt()::TEXT)'), ofAnn);
+  assert.deepEqual(await claimsOf(bot, 'EXECUTE AS USER ann (SELECT auth.jwt()::TEXT)'), annClaims);
   const leader = await findLeader(nodes);
   for (const node of [server, leader, leader]) {
     const reply = await node.root().post('/v1/api/sql', { sql: `SELECT ${EMAIL}` },
@@ -57,7 +57,7 @@ test('policies see the claims in writes, open transactions, COPY and uploads', a
   assert.equal((await ann.post('/v1/api/sql', { sql: `${insert(2)}; COMMIT`, transaction_id })).status, 200);
   const copy = encodeURIComponent('COPY c.signed (id, email) FROM STDIN WITH (FORMAT csv)');
   assert.equal((await ann.post(`/v1/api/copy?sql=${copy}`, `3,${email}\n`)).status, 200);
-  await uploaded(ann, `INSERT INTO c.signed VALUES (4, '${email}', FILE('scan'))`, { scan: Buffer.from('a scan') });
+  await uploadOk(ann, `INSERT INTO c.signed VALUES (4, '${email}', FILE('scan'))`, { scan: Buffer.from('a scan') });
   assert.deepEqual(await ann.rows('SELECT id FROM c.signed ORDER BY id'), [[1], [2], [3], [4]]);
 });
 
@@ -68,7 +68,7 @@ test('live queries see the claims, and are resynchronized when the account chang
     const [ack, batch] = await socket.take(2, id, from) as [Ack, Batch];
     return [ack.resync ?? false, batch.rows.map((row) => row.anonymous)];
   };
-  const guest = await granted(server, 'anonymous');
+  const guest = await authOk(server, 'anonymous');
   const [own, idle] = [await Socket.open(clientOf(server, guest)), await Socket.open(clientOf(server, guest))];
   idle.subscribe('matched', queries.matched, {});
   await rowsOf(idle, 'matched');
@@ -76,19 +76,19 @@ test('live queries see the claims, and are resynchronized when the account chang
     own.subscribe(id, sql, {});
     assert.deepEqual(await rowsOf(own, id), [false, ['true']]);
   }
-  const ofLeader = await Socket.open(await (await findLeader(nodes)).login('bot'));
-  ofLeader.subscribe('as', `EXECUTE AS USER '${guest.user.id}' (${queries.matched})`, {});
-  assert.deepEqual(await rowsOf(ofLeader, 'as'), [false, ['true']]);
+  const leaderSocket = await Socket.open(await (await findLeader(nodes)).login('bot'));
+  leaderSocket.subscribe('as', `EXECUTE AS USER '${guest.user.id}' (${queries.matched})`, {});
+  assert.deepEqual(await rowsOf(leaderSocket, 'as'), [false, ['true']]);
   assert.equal((await claimsOf(clientOf(server, guest))).is_anonymous, true);
 
   const [from, idleFrom] = [own.messages.length, idle.messages.length];
   const account = { email: 'ben@example.org', password };
-  const { session } = await granted(server, 'signup', account, bearer(guest.access_token));
+  const { session } = await authOk(server, 'signup', account, bearer(guest.access_token));
   assert.equal((await claimsOf(clientOf(server, guest))).is_anonymous, false);
   own.send({ type: 'authenticate', token: session!.access_token });
   for (const id of Object.keys(queries)) {
     assert.deepEqual(await rowsOf(own, id, from), [true, ['false']]);
   }
   assert.deepEqual(await rowsOf(idle, 'matched', idleFrom), [true, ['false']]); // this socket has not sent a new token
-  [own, idle, ofLeader].forEach((socket) => socket.drop());
+  [own, idle, leaderSocket].forEach((socket) => socket.drop());
 });

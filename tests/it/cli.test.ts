@@ -293,11 +293,11 @@ describe('interactive use and live queries', () => {
     const script = kalam(['-c', 'BEGIN; DELETE FROM c.t WHERE id = 90;', '-c', '\\dn', '-c', 'COMMIT']);
     assert.equal(script.status, 0, script.err);
     assert.deepEqual(await root.rows('SELECT id FROM c.t WHERE id = 90'), []);
-    const looks = kalam(
+    const shown = kalam(
       ['BEGIN; CREATE TABLE c.made (id BIGINT PRIMARY KEY, made_here TEXT)', 'DESCRIBE TABLE c.made', '\\d c.made',
         'SHOW TABLES IN c', 'ROLLBACK'].flatMap((line) => ['-c', line]));
-    assert.equal(looks.status, 0, looks.err);
-    assert.deepEqual([looks.out.match(/made_here/g)?.length, /│ c +│ made /.test(looks.out)], [2, true], looks.out);
+    assert.equal(shown.status, 0, shown.err);
+    assert.deepEqual([shown.out.match(/made_here/g)?.length, /│ c +│ made /.test(shown.out)], [2, true], shown.out);
     const failing = ['BEGIN', 'CREATE TABLE c.kept (id INT PRIMARY KEY)', 'INSERT INTO c.kept\nVALUES (NULL)',
       'COMMIT;'];
     const file = join(server.dir, 'failing.sql');
@@ -398,7 +398,7 @@ describe('interactive use and live queries', () => {
 
 describe('jobs', { concurrency: false }, () => {
   let next = 1;
-  const fill = async (table: string, rows: number) => {
+  const insertRows = async (table: string, rows: number) => {
     await server.root().ok(
       `INSERT INTO ${table} SELECT i, md5(i::TEXT) FROM generate_series(${next}, ${next + rows - 1}) g(i)`);
     next += rows;
@@ -416,8 +416,8 @@ describe('jobs', { concurrency: false }, () => {
   });
 
   test('\\flush prints one line per table', async () => {
-    await fill('jobs.a', 3);
-    await fill('jobs.b', 2);
+    await insertRows('jobs.a', 3);
+    await insertRows('jobs.b', 2);
     const r = kalam(['-c', '\\use jobs', '-c', '\\flush']);
     assert.equal(r.status, 0, r.err);
     assert.deepEqual(lines(r.out).slice(1).sort().map((l) => l.replace(/, [\d.]+ s$/, '')), [
@@ -427,50 +427,50 @@ describe('jobs', { concurrency: false }, () => {
     assert.match(kalam(['-c', '\\use jobs', '-c', '\\flush']).out, /Storage flush skipped: no pending writes/);
   });
   test('\\flush with --json prints the jobs as rows', async () => {
-    await fill('jobs.a', 3);
+    await insertRows('jobs.a', 3);
     const [, started, ended] =
       lines(kalam(['--json', '-c', '\\use jobs', '-c', '\\flush']).out).map((l) => JSON.parse(l));
     assert.match(started[0].message, /^Storage flush started for 1 table/);
     assert.deepEqual(ended.map((job: any) => [job.job_type, job.status]), [['flush', 'completed']]);
   });
   test('\\flush on a terminal shows a progress bar and then the result', async () => {
-    await fill('jobs.a', 300_000);
-    await fill('jobs.a', 300_000);
+    await insertRows('jobs.a', 300_000);
+    await insertRows('jobs.a', 300_000);
     const r = onTerminal('\\flush');
     assert.equal(r.status, 0, r.stdout);
     assert.match(r.stdout, /[█░]{20} +\d+ %  Moving rows of jobs\.a/);
     assert.match(r.stdout, /\x1b\[\d+F\x1b\[JFlushed jobs:a successfully \(600000 rows, 1 files\), [\d.]+ s\r\n$/);
   });
   test('kalam waits for BACKUP and RESTORE, and fails if the job fails', () => {
-    const folder = join(server.dir, 'backup');
-    const made = kalam(['-c', `BACKUP DATABASE jobs TO '${folder}'`]);
-    assert.equal(made.status, 0, made.err);
-    assert.match(made.out,
+    const directory = join(server.dir, 'backup');
+    const backup = kalam(['-c', `BACKUP DATABASE jobs TO '${directory}'`]);
+    assert.equal(backup.status, 0, backup.err);
+    assert.match(backup.out,
       /^Backed up 2 table\(s\) and view\(s\): \d+ files, \d+ bytes in \/\S+\/backup, [\d.]+ s$/m);
-    truncateSync(join(folder, 'data', '000001'), 10);
-    const failed = kalam(['-c', `RESTORE DATABASE jobs FROM '${folder}'`, '-c', 'SELECT 1']);
+    truncateSync(join(directory, 'data', '000001'), 10);
+    const failed = kalam(['-c', `RESTORE DATABASE jobs FROM '${directory}'`, '-c', 'SELECT 1']);
     assert.equal(failed.status, 1);
     assert.match(failed.out + failed.err, /RS-\w+: failed, the backup in .* is corrupt: file data\/000001/);
-    const nobody = kalam(['-c', `RESTORE USER 'missing' FROM '${folder}'`]);
-    assert.equal(nobody.status, 1);
-    assert.match(nobody.out + nobody.err, /failed, .*(corrupt|has no rows of user "missing")/);
+    const unknownUser = kalam(['-c', `RESTORE USER 'missing' FROM '${directory}'`]);
+    assert.equal(unknownUser.status, 1);
+    assert.match(unknownUser.out + unknownUser.err, /failed, .*(corrupt|has no rows of user "missing")/);
   });
   test("a user who cannot read system.jobs gets only the statement's result", async () => {
     await server.createUser('robot', 'service');
-    await fill('jobs.a', 1);
+    await insertRows('jobs.a', 1);
     const r = kalam(['--user', 'robot', '--password', 'Long-Enough-7!', '-c', '\\use jobs', '-c', '\\flush']);
     assert.equal(r.status, 0, r.err);
     assert.match(r.out, /Storage flush started for 1 table\(s\) in namespace 'jobs'\. Job IDs: \[FL-/);
   });
   test('Ctrl+C leaves the jobs running, and \\jobs lists them', async () => {
     const root = server.root();
-    const folder = join(server.dir, 'away');
-    mkdirSync(folder);
-    await root.all(`CREATE STORAGE away TYPE filesystem NAME 'away' PATH '${folder}'; CREATE NAMESPACE stuck;
+    const directory = join(server.dir, 'away');
+    mkdirSync(directory);
+    await root.all(`CREATE STORAGE away TYPE filesystem NAME 'away' PATH '${directory}'; CREATE NAMESPACE stuck;
       CREATE TABLE stuck.t (id INT PRIMARY KEY, body TEXT) WITH (TYPE='SHARED', STORAGE_ID='away')`);
-    await fill('stuck.t', 1);
-    renameSync(folder, `${folder}-moved`);
-    writeFileSync(folder, 'a file in place of the directory makes the flush retry indefinitely');
+    await insertRows('stuck.t', 1);
+    renameSync(directory, `${directory}-moved`);
+    writeFileSync(directory, 'a file in place of the directory makes the flush retry indefinitely');
     const child = spawn(cliBinary, ['-p', String(server.port), '-c', '\\use stuck', '-c', '\\flush'],
       { env: cleanEnv(server.dir), stdio: ['ignore', 'pipe', 'pipe'] });
     let out = '';
@@ -486,15 +486,15 @@ describe('jobs', { concurrency: false }, () => {
     // Two flushes of one table would archive its rows twice.
     await root.all('ALTER TABLE stuck.t RENAME TO u');
     assert.match(await root.message('STORAGE FLUSH TABLE stuck.u'), /skipped: .* is already queued or running/);
-    rmSync(folder);
-    renameSync(`${folder}-moved`, folder);
+    rmSync(directory);
+    renameSync(`${directory}-moved`, directory);
     await eventually(async () => assert.equal(await state(), 'completed'), 20_000);
   });
   longTest('\\jobs shows running jobs with a progress bar above finished jobs', async () => {
     const bar = /running[^\n]*[█░]{20} +\d+ %[^]*completed/;
     let shown = '';
     for (let i = 0; i < 10 && !bar.test(shown); i++) { // the flush can finish before the jobs are listed
-      await fill('jobs.a', 300_000);
+      await insertRows('jobs.a', 300_000);
       await server.root().message('STORAGE FLUSH TABLE jobs.a');
       await eventually(async () => assert.equal(
         await server.root().value("SELECT count(*) FROM system.jobs WHERE status = 'queued'"), '0'));

@@ -23,10 +23,10 @@ const kalam = (args: string[], input = '', env: Record<string, string> = {}) => 
   ['-p', String(server.port), ...args], { env: cleanEnv(server.dir, env), input, encoding: 'utf8', timeout: 15_000 });
 
 test('kalam token creates, lists and drops tokens', async () => {
-  const made = kalam(['token', 'create', "it's", '--for', 'alice', '--scope', 'read', '--expires', '2d',
+  const created = kalam(['token', 'create', "it's", '--for', 'alice', '--scope', 'read', '--expires', '2d',
     '--namespace', 'app', '--max-reads', '7']);
-  assert.match(made.stdout, /^kalam_\w+\n$/, made.stderr);
-  const agent = new Agent(() => server.url, made.stdout.trim());
+  assert.match(created.stdout, /^kalam_\w+\n$/, created.stderr);
+  const agent = new Agent(() => server.url, created.stdout.trim());
   assert.deepEqual(await agent.rows('SELECT * FROM notes'), []);
   const [listed] = JSON.parse(kalam(['token', 'list', '--for', 'alice', '--json']).stdout) as Row[];
   assert.deepEqual([listed!.name, listed!.scope, Number(listed!.max_reads)], ["it's", 'read', 7]);
@@ -61,59 +61,59 @@ interface Message {
 function startBridge(secret: string) {
   const child = spawn(cliBinary, ['mcp', '-p', String(server.port)],
     { env: cleanEnv(server.dir, { KALAMDB_TOKEN: secret }), stdio: ['pipe', 'pipe', 'inherit'] });
-  const heard: Message[] = [];
-  createInterface(child.stdout).on('line', (line) => heard.push(JSON.parse(line)));
+  const received: Message[] = [];
+  createInterface(child.stdout).on('line', (line) => received.push(JSON.parse(line)));
   const send = (message: Row) => child.stdin.write(`${JSON.stringify({ jsonrpc: '2.0', ...message })}\n`);
-  const hear = (is: (m: Message) => boolean) =>
-    eventually(() => heard.find(is) ?? assert.fail(JSON.stringify(heard.at(-1))));
-  const ask = (id: unknown, method: string, params: Row) =>
-    (send({ id, method, params }), hear((m) => m.id === id));
-  return { child, heard, send, hear, ask };
+  const waitFor = (is: (m: Message) => boolean) =>
+    eventually(() => received.find(is) ?? assert.fail(JSON.stringify(received.at(-1))));
+  const request = (id: unknown, method: string, params: Row) =>
+    (send({ id, method, params }), waitFor((m) => m.id === id));
+  return { child, received, send, waitFor, request };
 }
 const _meta = { 'io.modelcontextprotocol/protocolVersion': REVISION, 'io.modelcontextprotocol/clientCapabilities': {} };
 
 test('mcp: both protocol revisions, concurrent calls, cancellation and a server restart work', async (t) => {
   const agent = await Agent.create(alice, 'pipe', "NAMESPACE = 'app'");
-  const { child, heard, send, ask } = startBridge(agent.secret);
+  const { child, received, send, request } = startBridge(agent.secret);
   t.after(() => child.kill());
   const hello = { protocolVersion: '2025-06-18', capabilities: {}, clientInfo: { name: 'test', version: '1' } };
-  assert.equal((await ask(1, 'initialize', hello)).result!.protocolVersion, '2025-06-18');
+  assert.equal((await request(1, 'initialize', hello)).result!.protocolVersion, '2025-06-18');
   send({ method: 'notifications/initialized' });
   const sql = 'SELECT * FROM notes';
-  const first = await ask(2, 'tools/call', { name: 'watch', arguments: { sql, seconds: 0 } });
+  const first = await request(2, 'tools/call', { name: 'watch', arguments: { sql, seconds: 0 } });
   const { cursor } = first.result!.structuredContent;
   const watch = { name: 'watch', arguments: { sql, since: cursor, seconds: 50 } };
   const waiting = (n: number) => eventually(async () =>
     assert.equal(await alice.value("SELECT count(*) FROM system.calls WHERE error = 'Not finished'"), String(n)));
   send({ id: 'gone', method: 'tools/call', params: watch });
-  const stays = ask('stays', 'tools/call', watch);
+  const stays = request('stays', 'tools/call', watch);
   await waiting(2);
   send({ method: 'notifications/cancelled', params: { requestId: 'gone' } });
   await waiting(1);
   const write = { name: 'write', arguments: { statements: [{ sql: 'INSERT INTO notes VALUES (41)' }], reason: 'why' } };
-  assert.equal((await ask(3, 'tools/call', { ...write, _meta })).result!.resultType, 'complete');
+  assert.equal((await request(3, 'tools/call', { ...write, _meta })).result!.resultType, 'complete');
   assert.match(JSON.stringify((await stays).result!.structuredContent), /41/);
-  assert.ok((await ask(4, 'tools/call', { name: 'ü\r\nx: y', _meta })).error);
+  assert.ok((await request(4, 'tools/call', { name: 'ü\r\nx: y', _meta })).error);
   await server.stop();
-  assert.match((await ask(5, 'tools/list', {})).error!.message, /cannot connect/);
+  assert.match((await request(5, 'tools/list', {})).error!.message, /cannot connect/);
   await server.start();
-  assert.ok((await ask(6, 'tools/list', {})).result);
+  assert.ok((await request(6, 'tools/list', {})).result);
   await alice.ok("DROP TOKEN 'pipe'");
-  assert.match((await ask(7, 'tools/list', {})).error!.message, /status 401: \w/);
+  assert.match((await request(7, 'tools/list', {})).error!.message, /status 401: \w/);
   child.stdin.end();
   assert.deepEqual(await once(child, 'close'), [0, null]);
-  assert.deepEqual(heard.map((m) => m.id).sort(), [1, 2, 3, 4, 5, 6, 7, 'stays']);
+  assert.deepEqual(received.map((m) => m.id).sort(), [1, 2, 3, 4, 5, 6, 7, 'stays']);
 });
 
 test('mcp: subscription events are forwarded as they occur', async (t) => {
   const agent = await Agent.create(alice, 'listens', "NAMESPACE = 'app'");
-  const { child, send, hear } = startBridge(agent.secret);
+  const { child, send, waitFor } = startBridge(agent.secret);
   t.after(() => child.kill());
   const notifications = { resourceSubscriptions: ['kalam://live/app.notes'] };
   send({ id: 1, method: 'subscriptions/listen', params: { notifications, _meta } });
-  await hear((m) => m.method === 'notifications/subscriptions/acknowledged');
+  await waitFor((m) => m.method === 'notifications/subscriptions/acknowledged');
   await alice.ok('INSERT INTO app.notes VALUES (42)');
-  await hear((m) => m.method === 'notifications/resources/updated');
+  await waitFor((m) => m.method === 'notifications/resources/updated');
 });
 
 test('mcp: an agent token is required, and invalid input lines get JSON-RPC errors', async () => {
@@ -122,7 +122,7 @@ test('mcp: an agent token is required, and invalid input lines get JSON-RPC erro
   assert.match(without.stderr, /requires an agent token in KALAMDB_TOKEN/);
   const { secret } = await Agent.create(alice, 'lines');
   const input = `nonsense\n\n[]\n${'x'.repeat(17 << 20)}\n{"jsonrpc":"2.0","id":9,"method":"tools/list"}`;
-  const answers = kalam(['mcp'], input, { KALAMDB_TOKEN: secret }).stdout.trim().split('\n');
-  assert.deepEqual(answers.map((line) => JSON.parse(line) as Message).map((m) => m.error?.code ?? m.id),
+  const responses = kalam(['mcp'], input, { KALAMDB_TOKEN: secret }).stdout.trim().split('\n');
+  assert.deepEqual(responses.map((line) => JSON.parse(line) as Message).map((m) => m.error?.code ?? m.id),
     [-32700, -32600, -32600, 9]);
 });

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import { after, before, describe, test } from 'node:test';
 import { assertSameData, findLeader, startCluster } from './lib/cluster.js';
-import { check } from './lib/cold.js';
+import { checkData } from './lib/cold.js';
 import { Client } from './lib/http.js';
 import { eventually, pace } from './lib/random.js';
 import type { Server } from './lib/server.js';
@@ -14,12 +14,12 @@ let nodes: Server[];
 const leader = () => findLeader(nodes);
 
 /** Runs a query on every node, checks that the results are equal, and returns the rows. */
-async function agree(sql: string): Promise<unknown[][]> {
-  const answers = await Promise.all(nodes.map((n) => eventually(() => n.root().rows(sql), 30_000)));
-  for (const answer of answers) {
-    assert.deepEqual(answer, answers[0]);
+async function queryAllNodes(sql: string): Promise<unknown[][]> {
+  const results = await Promise.all(nodes.map((n) => eventually(() => n.root().rows(sql), 30_000)));
+  for (const result of results) {
+    assert.deepEqual(result, results[0]);
   }
-  return answers[0];
+  return results[0];
 }
 
 describe('a three-node cluster', { concurrency: false }, () => {
@@ -36,28 +36,28 @@ describe('a three-node cluster', { concurrency: false }, () => {
       "CREATE TABLE c.t (id BIGINT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED'); INSERT INTO c.t VALUES (0, 'first')");
     for (let i = 1; i <= 20; i++) { // each write must be visible immediately, not just eventually
       await root.ok(`INSERT INTO c.t VALUES (${i}, 'v${i}')`);
-      assert.deepEqual(await agree('SELECT COUNT(*), MAX(id) FROM c.t'), [[String(i + 1), String(i)]]);
+      assert.deepEqual(await queryAllNodes('SELECT COUNT(*), MAX(id) FROM c.t'), [[String(i + 1), String(i)]]);
     }
-    await agree('SELECT namespace_id, table_name, version, options FROM system.tables ORDER BY 1, 2');
+    await queryAllNodes('SELECT namespace_id, table_name, version, options FROM system.tables ORDER BY 1, 2');
   });
 
   test('accepts writes on every node', async () => {
     for (const [i, node] of nodes.entries()) {
       await node.root().ok(`INSERT INTO c.t VALUES (${-10 - i}, 'elsewhere')`);
     }
-    assert.deepEqual(await agree("SELECT COUNT(*) FROM c.t WHERE v = 'elsewhere'"), [['3']]);
+    assert.deepEqual(await queryAllNodes("SELECT COUNT(*) FROM c.t WHERE v = 'elsewhere'"), [['3']]);
   });
 
   test('delivers every change exactly once to live queries on every node', async () => {
     const root = (await leader()).root();
-    const told = nodes.map(() => [] as string[]);
+    const received = nodes.map(() => [] as string[]);
     const sockets = await Promise.all(nodes.map((n) => Socket.open(n.root())));
     for (const [i, socket] of sockets.entries()) {
       socket.subscribe('s', 'SELECT id, v FROM c.t WHERE id >= 100 AND id < 200');
       await socket.find((m) => m.type === 'subscription_ack');
       socket.handlers.set('s', (m) => {
         const { change_type: type, rows, old_values: old } = m as Change;
-        told[i].push(...(rows ?? old ?? []).map((row) => `${type} ${String(row.id)}`));
+        received[i].push(...(rows ?? old ?? []).map((row) => `${type} ${String(row.id)}`));
       });
     }
     const expected: string[] = [];
@@ -67,7 +67,7 @@ describe('a three-node cluster', { concurrency: false }, () => {
     }
     await root.ok('DELETE FROM c.t WHERE id = 100');
     expected.push('delete 100');
-    for (const list of told) {
+    for (const list of received) {
       await eventually(() => assert.deepEqual(list, expected));
     }
     await Promise.all(sockets.map((s) => s.close()));
@@ -77,9 +77,9 @@ describe('a three-node cluster', { concurrency: false }, () => {
     const first = await leader();
     await first.root().ok("CREATE TABLE c.own (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'USER')");
     const at = async (user: Client) => await Promise.all(nodes.map(async (n) => {
-      const there = new Client(() => n.url, () => user.token, 'dora'); // a token is valid on every node
-      return [...(await there.rows('SELECT v FROM c.own WHERE id = 1')),
-        ...(await there.rows('SELECT id FROM c.own'))];
+      const client = new Client(() => n.url, () => user.token, 'dora'); // a token is valid on every node
+      return [...(await client.rows('SELECT v FROM c.own WHERE id = 1')),
+        ...(await client.rows('SELECT id FROM c.own'))];
     }));
     const dora = await first.createUser('dora');
     await dora.ok("INSERT INTO c.own VALUES (1, 'mine')");
@@ -90,8 +90,8 @@ describe('a three-node cluster', { concurrency: false }, () => {
     await eventually(async () =>
       assert.deepEqual(await first.root().rows('SELECT done_at IS NOT NULL FROM system.erasures'), [[true]]), 30_000);
     for (const node of nodes) {
-      const there = new Client(() => node.url, () => dora.token, 'dora');
-      await eventually(async () => assert.equal((await there.sql('SELECT 1')).http, 401));
+      const client = new Client(() => node.url, () => dora.token, 'dora');
+      await eventually(async () => assert.equal((await client.sql('SELECT 1')).http, 401));
     }
     assert.deepEqual(await at(await first.createUser('dora')), nodes.map(() => [])); // a new user with the same name
   });
@@ -115,14 +115,14 @@ describe('a three-node cluster', { concurrency: false }, () => {
     const written = (n: number) => eventually(() => assert.ok(acknowledged.length >= n), 60_000);
     for (let round = 1; round <= 2; round++) {
       await written(acknowledged.length + 200);
-      const gone = await leader();
-      await gone.kill();
+      const killed = await leader();
+      await killed.kill();
       await written(acknowledged.length + 200);
-      await gone.start();
+      await killed.start();
     }
     done = true;
     await Promise.all(writers);
-    const ids = new Set((await agree('SELECT id FROM c.t ORDER BY id')).map(([id]) => Number(id)));
+    const ids = new Set((await queryAllNodes('SELECT id FROM c.t ORDER BY id')).map(([id]) => Number(id)));
     assert.deepEqual(acknowledged.filter((id) => !ids.has(id)), []);
   });
 
@@ -131,25 +131,25 @@ describe('a three-node cluster', { concurrency: false }, () => {
     await first.root().ok(`BACKUP DATABASE TO 'backups/all'`);
     const [[self]] = await first.root().rows('SELECT node_id FROM system.cluster WHERE is_self');
     const jobs = "SELECT node_id FROM system.jobs WHERE job_type = 'backup' AND status = 'completed'";
-    await eventually(async () => assert.deepEqual(await agree(jobs), [[self]]), 30_000);
+    await eventually(async () => assert.deepEqual(await queryAllNodes(jobs), [[self]]), 30_000);
   });
 
   test('recovers after all nodes have stopped', async () => {
-    const before = await agree('SELECT COUNT(*) FROM c.t');
+    const before = await queryAllNodes('SELECT COUNT(*) FROM c.t');
     await Promise.all(nodes.map((n) => n.stop()));
     await Promise.all(nodes.map((n) => n.start()));
-    assert.deepEqual(await agree('SELECT COUNT(*) FROM c.t'), before);
+    assert.deepEqual(await queryAllNodes('SELECT COUNT(*) FROM c.t'), before);
     await (await leader()).root().ok("INSERT INTO c.t VALUES (-2, 'last')");
   });
 
   test('sends all data to a node that lost its disk', { timeout: 60_000 }, async () => {
     const rows = 'SELECT id, v FROM c.t ORDER BY id';
-    const before = await agree(rows);
+    const before = await queryAllNodes(rows);
     const lost = await leader();
     await lost.kill();
     rmSync(lost.dataDir, { recursive: true });
     await lost.start();
-    assert.deepEqual(await agree(rows), before);
+    assert.deepEqual(await queryAllNodes(rows), before);
     await eventually(async () => { // the node also becomes a voter again
       const members = await (await leader()).root().rows('SELECT role, status FROM system.cluster ORDER BY 1');
       assert.deepEqual(members, [['follower', 'active'], ['follower', 'active'], ['leader', 'active']]);
@@ -164,7 +164,7 @@ describe('a three-node cluster', { concurrency: false }, () => {
     assert.notEqual(after, before);
     const first = await leader(), [stopped, other] = nodes.filter((n) => n !== first);
     await stopped.stop();
-    assert.match(check(stopped.dataDir), new RegExp(`^digest ${after} at log index \\d+$`, 'm'));
+    assert.match(checkData(stopped.dataDir), new RegExp(`^digest ${after} at log index \\d+$`, 'm'));
     const digests = 'SELECT digest, error IS NULL FROM system.digests ORDER BY 1';
     const rows = await eventually(() => other.root().rows(digests));
     assert.deepEqual(rows, [[after, true], [after, true], [null, false]]);

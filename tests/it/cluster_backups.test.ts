@@ -5,8 +5,8 @@ import { cpSync, existsSync, readdirSync, readFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { assertSameData, makeLeader, startCluster } from './lib/cluster.js';
-import { ended, flush, jobOf } from './lib/cold.js';
-import { download, filesBelow, storedName, uploaded, type Reference } from './lib/files.js';
+import { awaitJob, flush, jobOf } from './lib/cold.js';
+import { download, filesBelow, storedName, uploadOk, type Reference } from './lib/files.js';
 import type { Client } from './lib/http.js';
 import { longTest } from './lib/long.js';
 import { eventually } from './lib/random.js';
@@ -18,9 +18,9 @@ describe('cluster backups', { concurrency: false }, () => {
   // Node 1 always stays up. The election timeout is long because an unplanned leader change would put backups on a
   // different node than the tests expect.
   const root = () => nodes[0].root();
-  const lead = (id: number) => makeLeader(nodes[id - 1], nodes[0]);
+  const transferLeadership = (id: number) => makeLeader(nodes[id - 1], nodes[0]);
   async function run(sql: string, at = root()): Promise<string> {
-    const job = await ended(at, jobOf(await at.message(sql))!);
+    const job = await awaitJob(at, jobOf(await at.message(sql))!);
     assert.equal(job.status, 'completed', JSON.stringify(job));
     return String(job.message);
   }
@@ -35,14 +35,14 @@ describe('cluster backups', { concurrency: false }, () => {
       DELETE FROM b.s WHERE id = ${id - 3}`);
     await ann.ok(`INSERT INTO b.u VALUES (${id}, 'hers')`);
   }
-  async function bringBack(node: Server): Promise<void> {
+  async function rejoin(node: Server): Promise<void> {
     await node.start();
     await assertSameData(nodes);
   }
 
   before(async () => {
     nodes = await startCluster({ config: { 'cluster.election_timeout_ms': 1000 } });
-    await lead(2);
+    await transferLeadership(2);
     await root().all(`CREATE NAMESPACE b; CREATE SHARED TABLE b.s (id INT PRIMARY KEY, v TEXT);
       CREATE INDEX ON b.s (v); CREATE TABLE b.u (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'USER')`);
     ann = await nodes[0].createUser('ann');
@@ -53,22 +53,22 @@ describe('cluster backups', { concurrency: false }, () => {
   });
 
   test('are stored on the leader, and a later leader restores them from there', async () => {
-    const was = await state();
+    const expected = await state();
     assert.match(await run("BACKUP DATABASE TO 'first'"), /in first at node 2$/);
     assert.deepEqual(holders('first'), [2]);
-    await lead(3);
+    await transferLeadership(3);
     await root().fail("BACKUP DATABASE TO 'first'", undefined, /not empty: node 2 has a backup there/);
     await root().fail("RESTORE DATABASE FROM 'none'", undefined, /no other node of the cluster has a backup there/);
     await change();
     await run("RESTORE TABLE b.s FROM 'first'");
     await run("RESTORE USER 'ann' FROM 'first'");
-    assert.equal(await state(), was);
+    assert.equal(await state(), expected);
     await change();
     await run("RESTORE DATABASE FROM 'first'");
     for (const node of nodes) {
       assert.deepEqual(await node.root().rows("SELECT id FROM b.s WHERE v = 'new'"), [[1]]);
     }
-    assert.equal(await state(), was);
+    assert.equal(await state(), expected);
     await assertSameData(nodes);
     assert.deepEqual(filesBelow(join(nodes[2].dataDir, 'tmp')), []);
   });
@@ -77,15 +77,15 @@ describe('cluster backups', { concurrency: false }, () => {
     await nodes[1].stop();
     await eventually(() =>
       root().fail("RESTORE DATABASE FROM 'first'", undefined, /node 2 is not responding, and may have the backup/));
-    await bringBack(nodes[1]);
+    await rejoin(nodes[1]);
   });
 
   test('contain no cluster secrets, and can move to a standalone server and back', async () => {
     const member = readFileSync(join(nodes[1].dataDir, 'raft/member'));
     const secrets = [member.subarray(5, 13), member.subarray(17, 25), Buffer.from('0123456789abcdef'.repeat(4))];
-    const folder = join(nodes[1].dir, 'first');
-    for (const file of filesBelow(folder)) {
-      assert.deepEqual(secrets.filter((bytes) => readFileSync(join(folder, file)).includes(bytes)), [], file);
+    const directory = join(nodes[1].dir, 'first');
+    for (const file of filesBelow(directory)) {
+      assert.deepEqual(secrets.filter((bytes) => readFileSync(join(directory, file)).includes(bytes)), [], file);
     }
     const single = await Server.start();
     await run(`RESTORE DATABASE FROM '${join(nodes[1].dir, 'first')}'`, single.root());
@@ -104,66 +104,66 @@ describe('cluster backups', { concurrency: false }, () => {
     assert.ok(row.last_backup && row.last_backup !== other && row.status === 'active', JSON.stringify(row));
     return String(row.last_backup);
   }, ms);
-  async function another(name: string, last = ''): Promise<string> {
+  async function runNextBackup(name: string, last = ''): Promise<string> {
     await root().ok(`ALTER BACKUP SCHEDULE ${name} RUN`);
     return await newest(name, last);
   }
 
   test('that a schedule no longer retains are deleted on every node', async () => {
-    const kept = () => nodes.map((n) => existsSync(join(n.dir, 'kept')) ? readdirSync(join(n.dir, 'kept')) : []);
+    const retained = () => nodes.map((n) => existsSync(join(n.dir, 'kept')) ? readdirSync(join(n.dir, 'kept')) : []);
     await root().ok("CREATE BACKUP SCHEDULE kept TO 'kept' EVERY '30 days' AT '03:00' KEEP 1");
-    const first = await another('kept');
-    await lead(1);
+    const first = await runNextBackup('kept');
+    await transferLeadership(1);
     await nodes[2].stop();
-    const second = await another('kept', first);
-    await bringBack(nodes[2]);
-    assert.deepEqual(kept(), [[basename(second)], [], [basename(first)]]); // node 3 was down, so its backup remains
-    await lead(2);
-    const third = await another('kept', second);
-    await eventually(() => assert.deepEqual(kept(), [[], [basename(third)], []]), 30_000);
+    const second = await runNextBackup('kept', first);
+    await rejoin(nodes[2]);
+    assert.deepEqual(retained(), [[basename(second)], [], [basename(first)]]); // node 3 was down, so its backup remains
+    await transferLeadership(2);
+    const third = await runNextBackup('kept', second);
+    await eventually(() => assert.deepEqual(retained(), [[], [basename(third)], []]), 30_000);
   });
 
   test('WITH LOG can restore any timestamp, regardless of the leader at that time', async () => {
-    const moments: [string, string][] = [];
+    const snapshots: [string, string][] = [];
     const docsAt = async (node: Server) => await Promise.all((await ann.rows('SELECT doc FROM b.f ORDER BY id')).map(
       async ([doc]) => {
         const ref = JSON.parse(String(doc)) as Reference;
         return await (await download(ann, node.url, 'b.f', { ...ref, at: storedName(ref) })).text();
       }));
-    async function note(): Promise<void> {
+    async function recordSnapshot(): Promise<void> {
       await change();
-      await uploaded(ann, `INSERT INTO b.f VALUES (${moments.length}, FILE("doc"))`, { doc: `${moments.length}` });
-      moments.push([String(await root().value('SELECT CAST(NOW() AS TEXT)')), await state()]);
+      await uploadOk(ann, `INSERT INTO b.f VALUES (${snapshots.length}, FILE("doc"))`, { doc: `${snapshots.length}` });
+      snapshots.push([String(await root().value('SELECT CAST(NOW() AS TEXT)')), await state()]);
     }
     await root().ok("CREATE BACKUP SCHEDULE logged TO 'logged' EVERY '30 days' WITH LOG");
     const from = await newest('logged');
     await root().ok("CREATE TABLE b.f (id INT PRIMARY KEY, doc FILE) WITH (TYPE = 'USER')");
-    await note();
+    await recordSnapshot();
     await flush(root(), 'b.s');
-    await lead(3);
-    await note();
+    await transferLeadership(3);
+    await recordSnapshot();
     // this restore closes the current log file
-    await run(`RESTORE TABLE b.s FROM '${from}' TO TIMESTAMP '${moments[1][0]}' INTO b.restored`);
-    await note();
+    await run(`RESTORE TABLE b.s FROM '${from}' TO TIMESTAMP '${snapshots[1][0]}' INTO b.restored`);
+    await recordSnapshot();
     await nodes[2].kill(); // some of its commits are not in a log file yet
-    await lead(1);
-    await note();
-    const later = await another('logged', from);
-    await bringBack(nodes[2]);
-    await lead(3);
+    await transferLeadership(1);
+    await recordSnapshot();
+    const later = await runNextBackup('logged', from);
+    await rejoin(nodes[2]);
+    await transferLeadership(3);
     await change();
     assert.deepEqual([holders(from), holders(later)], [[2], [1]]);
-    for (const [moment, was] of moments) {
-      await run(`RESTORE DATABASE FROM '${from}' TO TIMESTAMP '${moment}'`);
-      assert.equal(await state(), was, `the state of ${moment}`);
+    for (const [timestamp, expected] of snapshots) {
+      await run(`RESTORE DATABASE FROM '${from}' TO TIMESTAMP '${timestamp}'`);
+      assert.equal(await state(), expected, `the state of ${timestamp}`);
     }
     await nodes[2].kill(); // the other nodes must have copies of the files that it restored
-    await lead(1);
+    await transferLeadership(1);
     assert.deepEqual(await docsAt(nodes[1]), ['0', '1', '2', '3']);
-    await bringBack(nodes[2]);
+    await rejoin(nodes[2]);
     await change();
-    await run(`RESTORE USER 'ann' FROM '${from}' TO TIMESTAMP '${moments[0][0]}'`);
-    assert.deepEqual(JSON.parse(await state())[1], JSON.parse(moments[0][1])[1]);
+    await run(`RESTORE USER 'ann' FROM '${from}' TO TIMESTAMP '${snapshots[0][0]}'`);
+    assert.deepEqual(JSON.parse(await state())[1], JSON.parse(snapshots[0][1])[1]);
     await assertSameData(nodes);
   });
 
@@ -171,24 +171,24 @@ describe('cluster backups', { concurrency: false }, () => {
     const from = await newest('logged'), bob = await nodes[0].createUser('bob');
     await bob.ok("INSERT INTO b.u VALUES (1, 'his')");
     await change();
-    const [moment, was] = [String(await root().value('SELECT CAST(NOW() AS TEXT)')), await state()];
+    const [timestamp, expected] = [String(await root().value('SELECT CAST(NOW() AS TEXT)')), await state()];
     await root().ok("DROP USER 'bob' IMMEDIATELY"); // erasure must purge the Raft log
     await eventually(async () =>
       assert.equal(await root().value('SELECT done_at IS NOT NULL FROM system.erasures'), true), 120_000);
-    await lead(2);
+    await transferLeadership(2);
     await change();
-    await run(`RESTORE DATABASE FROM '${from}' TO TIMESTAMP '${moment}'`);
-    assert.equal(await state(), was);
+    await run(`RESTORE DATABASE FROM '${from}' TO TIMESTAMP '${timestamp}'`);
+    assert.equal(await state(), expected);
     assert.deepEqual(await root().rows("SELECT user_id FROM system.users WHERE user_id = 'bob'"), []);
   });
 
   longTest('WITH LOG start a new backup if the server with the newest one stays down', async () => {
-    await lead(3);
-    const last = await another('logged', await newest('logged')), holder = nodes[2];
+    await transferLeadership(3);
+    const last = await runNextBackup('logged', await newest('logged')), holder = nodes[2];
     assert.deepEqual(holders(last), [3]);
     await holder.kill();
     assert.notDeepEqual(holders(await newest('logged', last, 120_000)), [3]); // this takes one minute
-    await bringBack(holder);
+    await rejoin(holder);
   });
 });
 

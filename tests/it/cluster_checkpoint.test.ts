@@ -16,8 +16,8 @@ import { eventually, full, long } from './lib/random.js';
 import { Server, type Config } from './lib/server.js';
 
 const MB = 1 << 20;
-const awayBytes = (full ? 10_240 : 128) * MB;
-const patience = 60_000 + (awayBytes / MB) * 1000;
+const missedBytes = (full ? 10_240 : 128) * MB;
+const timeoutMs = 60_000 + (missedBytes / MB) * 1000;
 const small: Config = {
   'cluster.log_keep_bytes': MB / 4,
   'cluster.replace_after_ms': 1500,
@@ -26,9 +26,9 @@ const small: Config = {
 };
 
 const logOf = (node: Server) => readFileSync(node.logFile, 'utf8');
-const timesFilled = (node: Server) => logOf(node).split('installed the snapshot').length - 1;
-const until = (what: () => unknown, ms = patience) =>
-  eventually(async () => assert.ok(await what(), String(what)), ms);
+const installCount = (node: Server) => logOf(node).split('installed the snapshot').length - 1;
+const until = (condition: () => unknown, ms = timeoutMs) =>
+  eventually(async () => assert.ok(await condition(), String(condition)), ms);
 
 /** Requests a health endpoint over a new connection, as a supervisor would. */
 function probe(node: Server, path: string): Promise<{ http?: number; status?: string; percent?: number }> {
@@ -43,7 +43,7 @@ function probe(node: Server, path: string): Promise<{ http?: number; status?: st
 class Load {
   private static next = 0;
   private readonly acknowledged: number[] = [];
-  private readonly wrong: string[] = [];
+  private readonly failures: string[] = [];
   private readonly down = new Set<Server>();
   private readonly loops: Promise<void>[];
   private done = false;
@@ -59,7 +59,7 @@ class Load {
         this.acknowledged.push(id);
         const read = await reader.root().sql(`SELECT id FROM c.small WHERE id = ${id}`).catch(() => null);
         if (read && (read.http === 200 ? read.results[0].row_count !== 1 : read.http < 500 && read.http !== 401)) {
-          this.wrong.push(`${reader.url} does not have row ${id}: ${JSON.stringify(read)}`);
+          this.failures.push(`${reader.url} does not have row ${id}: ${JSON.stringify(read)}`);
         }
       }
     }
@@ -69,9 +69,9 @@ class Load {
   private async supervise(node: Server): Promise<void> {
     for (; !this.done; await sleep(long ? 10 : 50)) { // short enough to hit the restart
       const wasUp = !this.down.has(node);
-      const answer = await probe(node, '/health/live').then(({ http }) => http, (e) => e.code);
-      if (answer !== 200 && answer !== 'ECONNRESET' && wasUp && !this.down.has(node)) {
-        this.wrong.push(`${node.url}/health/live: ${answer}`);
+      const result = await probe(node, '/health/live').then(({ http }) => http, (e) => e.code);
+      if (result !== 200 && result !== 'ECONNRESET' && wasUp && !this.down.has(node)) {
+        this.failures.push(`${node.url}/health/live: ${result}`);
       }
     }
   }
@@ -89,19 +89,19 @@ class Load {
    * Checks that all nodes are active and have the same data under load, that no acknowledged write was lost, and that
    * no temporary snapshot files remain.
    */
-  async assertWhole(): Promise<void> {
+  async assertConsistent(): Promise<void> {
     await eventually(async () => {
       const members = await (await findLeader(this.nodes)).root().rows('SELECT status FROM system.cluster');
       assert.deepEqual(members.flat(), ['active', 'active', 'active']);
-    }, patience);
+    }, timeoutMs);
     const count = this.acknowledged.length;
     await until(() => this.acknowledged.length > count);
-    await assertSameData(this.nodes, patience);
+    await assertSameData(this.nodes, timeoutMs);
     const wanted = [...this.acknowledged];
-    const ids = await eventually(() => this.nodes[0].root().rows('SELECT id FROM c.small LIMIT 1000000'), patience);
+    const ids = await eventually(() => this.nodes[0].root().rows('SELECT id FROM c.small LIMIT 1000000'), timeoutMs);
     const found = new Set(ids.map(([id]) => Number(id)));
     assert.deepEqual(wanted.filter((id) => !found.has(id)), []);
-    assert.deepEqual(this.wrong, []);
+    assert.deepEqual(this.failures, []);
     for (const node of this.nodes) {
       await until(() => !['in', 'old', 'filled'].some((name) => existsSync(join(node.dataDir, 'raft', name))));
     }
@@ -114,10 +114,10 @@ class Load {
   }
 }
 
-async function makeTables(node: Server): Promise<void> {
+async function createTables(node: Server): Promise<void> {
   await eventually(() => node.root().all(`CREATE NAMESPACE IF NOT EXISTS c;
     CREATE TABLE IF NOT EXISTS c.small (id BIGINT PRIMARY KEY) WITH (TYPE = 'SHARED');
-    CREATE TABLE IF NOT EXISTS c.large (id TEXT PRIMARY KEY, v TEXT) WITH (TYPE = 'USER')`), patience);
+    CREATE TABLE IF NOT EXISTS c.large (id TEXT PRIMARY KEY, v TEXT) WITH (TYPE = 'USER')`), timeoutMs);
 }
 
 /** Writes 16 KB rows that compress poorly. Their keys ascend, so that RocksDB does not need to merge files. */
@@ -134,12 +134,12 @@ async function writeLarge(node: Server, bytes: number): Promise<void> {
 /** Writes until every running node has purged the entries that are in the log now. */
 async function outrunLog(nodes: Server[], bytes = 0): Promise<void> {
   const leader = await findLeader(nodes);
-  const figure = async (node: Server, column: string) =>
+  const logIndex = async (node: Server, column: string) =>
     Number(await node.root().value(`SELECT ${column} FROM system.cluster_groups LIMIT 1`));
-  const last = await figure(leader, 'last_log_index') + 10; // the reported index can be slightly stale
+  const last = await logIndex(leader, 'last_log_index') + 10; // the reported index can be slightly stale
   await writeLarge(leader, bytes);
   for (const node of nodes.filter((n) => n.alive())) {
-    while (await figure(node, 'purged') <= last) {
+    while (await logIndex(node, 'purged') <= last) {
       await writeLarge(leader, MB / 2);
       await sleep(100); // nodes check their log size only once per second
     }
@@ -151,7 +151,7 @@ describe('a node receives a snapshot', { timeout: 600_000 }, () => {
   let nodes: Server[], load: Load;
   before(async () => {
     nodes = await startCluster({ config: small, env }, undefined, gate);
-    await makeTables(nodes[0]);
+    await createTables(nodes[0]);
     await writeLarge(nodes[0], 4 * MB);
     load = new Load(nodes);
   });
@@ -161,53 +161,53 @@ describe('a node receives a snapshot', { timeout: 600_000 }, () => {
   /**
    * Restarts a follower after the log has been purged, and pauses its snapshot transfer midway. Returns the follower.
    */
-  async function fillHalf(): Promise<Server> {
-    const leader = await findLeader(nodes), late = nodes.find((n) => n !== leader)!;
-    await load.kill(late);
+  async function startPartialTransfer(): Promise<Server> {
+    const leader = await findLeader(nodes), lagging = nodes.find((n) => n !== leader)!;
+    await load.kill(lagging);
     await outrunLog(nodes);
-    gate.hold(nodes.indexOf(late) + 1, join(late.dataDir, 'raft', 'in'), 1.5 * MB); // more than one chunk
-    await load.start(late);
+    gate.hold(nodes.indexOf(lagging) + 1, join(lagging.dataDir, 'raft', 'in'), 1.5 * MB); // more than one chunk
+    await load.start(lagging);
     await until(() => gate.holds);
-    return late;
+    return lagging;
   }
 
   test('after missing more than the log retains, and forwards requests meanwhile', async () => {
-    const late = await fillHalf(), { pid } = late, id = nodes.indexOf(late) + 1;
+    const lagging = await startPartialTransfer(), { pid } = lagging, id = nodes.indexOf(lagging) + 1;
     await eventually(async () => {
-      const { http, status, percent } = await probe(late, '/health/ready');
+      const { http, status, percent } = await probe(lagging, '/health/ready');
       assert.deepEqual([http, status, percent! > 0 && percent! < 100], [503, 'filling', true]);
       assert.deepEqual(await (await findLeader(nodes)).root().rows(
         `SELECT status, catchup_progress_pct FROM system.cluster WHERE node_id = ${id}`), [['catching_up', percent]]);
-    }, patience);
-    await eventually(() => late.root().ok('CREATE TABLE IF NOT EXISTS c.meanwhile (id INT PRIMARY KEY)'), patience);
-    assert.equal(await eventually(() => late.root().value('SELECT COUNT(*) FROM c.meanwhile'), patience), '0');
-    assert.equal((await probe(late, '/v1/files/c/large/f/1')).http, 503);
-    assert.equal((await probe(late, '/v1/api/auth/status')).http, 200);
-    const graph = join(late.dataDir, 'vectors', 'of-the-old-store');
+    }, timeoutMs);
+    await eventually(() => lagging.root().ok('CREATE TABLE IF NOT EXISTS c.meanwhile (id INT PRIMARY KEY)'), timeoutMs);
+    assert.equal(await eventually(() => lagging.root().value('SELECT COUNT(*) FROM c.meanwhile'), timeoutMs), '0');
+    assert.equal((await probe(lagging, '/v1/files/c/large/f/1')).http, 503);
+    assert.equal((await probe(lagging, '/v1/api/auth/status')).http, 200);
+    const graph = join(lagging.dataDir, 'vectors', 'of-the-old-store');
     mkdirSync(join(graph, '..'), { recursive: true });
     writeFileSync(graph, '');
     gate.release();
-    await load.assertWhole();
-    assert.deepEqual([timesFilled(late), late.pid, late.alive(), existsSync(graph)], [1, pid, true, false]);
+    await load.assertConsistent();
+    assert.deepEqual([installCount(lagging), lagging.pid, lagging.alive(), existsSync(graph)], [1, pid, true, false]);
     assert.equal(readFileSync(`/proc/${pid}/comm`, 'utf8'), 'kalamdb-server\n');
-    await until(async () => (await probe(late, '/health/ready')).http === 200);
+    await until(async () => (await probe(lagging, '/health/ready')).http === 200);
     await until(() => nodes.every((n) => !existsSync(join(n.dataDir, 'raft', 'out', String(id)))));
   });
 
   longTest('after being killed during the transfer, and reuses the downloaded files', async () => {
     for (let round = 1; ; round++) { // retry if the leader has compacted those files in the meantime
-      const late = await fillHalf(), folder = join(late.dataDir, 'raft', 'in');
-      while (existsSync(folder) && !readdirSync(folder).some((name) => name.endsWith('.sst'))) {
+      const lagging = await startPartialTransfer(), dir = join(lagging.dataDir, 'raft', 'in');
+      while (existsSync(dir) && !readdirSync(dir).some((name) => name.endsWith('.sst'))) {
         gate.release();
-        gate.hold(nodes.indexOf(late) + 1, folder, MB / 2);
-        await until(() => gate.holds || !existsSync(folder));
+        gate.hold(nodes.indexOf(lagging) + 1, dir, MB / 2);
+        await until(() => gate.holds || !existsSync(dir));
       }
-      await load.kill(late);
-      const seen = logOf(late).length;
+      await load.kill(lagging);
+      const seen = logOf(lagging).length;
       gate.release();
-      await load.start(late);
-      await load.assertWhole();
-      if (/KB, of which [1-9]\d* KB are already downloaded/.test(logOf(late).slice(seen))) {
+      await load.start(lagging);
+      await load.assertConsistent();
+      if (/KB, of which [1-9]\d* KB are already downloaded/.test(logOf(lagging).slice(seen))) {
         break;
       }
       assert.ok(round < 5, 'the node downloads all files again in every round');
@@ -215,34 +215,34 @@ describe('a node receives a snapshot', { timeout: 600_000 }, () => {
   });
 
   longTest('when the leader fails during the transfer', async () => {
-    const late = await fillHalf(), leader = await findLeader(nodes);
-    const filled = timesFilled(late);
+    const lagging = await startPartialTransfer(), leader = await findLeader(nodes);
+    const installedBefore = installCount(lagging);
     await load.kill(leader);
     gate.release();
-    await until(() => timesFilled(late) > filled); // from the third node, which it has helped to elect
-    await eventually(() => late.root().ok('DELETE FROM c.meanwhile WHERE id = 1'), patience);
+    await until(() => installCount(lagging) > installedBefore); // from the third node, which it has helped to elect
+    await eventually(() => lagging.root().ok('DELETE FROM c.meanwhile WHERE id = 1'), timeoutMs);
     await load.start(leader);
-    await load.assertWhole();
+    await load.assertConsistent();
   });
 
   test('despite a crash at every step of the installation', async () => {
-    const leader = await findLeader(nodes), late = nodes.find((n) => n !== leader)!;
-    await load.kill(late);
+    const leader = await findLeader(nodes), lagging = nodes.find((n) => n !== leader)!;
+    await load.kill(lagging);
     await outrunLog(nodes);
     for (const step of ['file:3', 'mark:1', 'move:1', 'move:2', 'log:1', 'unmark:1']) {
       env.KALAMDB_FAULT = `fill.${step}!`;
-      await late.start().catch(() => undefined);
-      assert.equal((await late.wait()).signal, 'SIGKILL', step);
+      await lagging.start().catch(() => undefined);
+      assert.equal((await lagging.wait()).signal, 'SIGKILL', step);
     }
     delete env.KALAMDB_FAULT;
-    await load.start(late);
-    await load.assertWhole();
+    await load.start(lagging);
+    await load.assertConsistent();
   });
 
   const losses = ['node 1 has an empty disk, and does not create a second cluster', 'it replaces a dead leader'];
   for (const [index, scenario] of losses.slice(0, long ? 2 : 1).entries()) {
     test(`when ${scenario}`, async () => {
-      const lost = nodes[index], filled = timesFilled(lost);
+      const lost = nodes[index], installedBefore = installCount(lost);
       await outrunLog(nodes); // after a restart, a node can serve all entries that its log files still contain
       await makeLeader(nodes[1]);
       const { token } = await nodes[1].createUser(`user${index}`);
@@ -252,44 +252,44 @@ describe('a node receives a snapshot', { timeout: 600_000 }, () => {
       rmSync(lost.dataDir, { recursive: true });
       await load.start(lost);
       await until(async () => (await probe(lost, '/health/ready')).status === 'filling');
-      assert.notEqual(await eventually(() => lost.root().value('SELECT COUNT(*) FROM c.large'), patience), '0');
+      assert.notEqual(await eventually(() => lost.root().value('SELECT COUNT(*) FROM c.large'), timeoutMs), '0');
       assert.match(String((await eventually(() => user.sql('SELECT COUNT(*) FROM c.large'))).http), /^(200|50[23])$/);
-      await until(() => timesFilled(lost) > filled);
-      await load.assertWhole();
+      await until(() => installCount(lost) > installedBefore);
+      await load.assertConsistent();
       // There must never be four voters, so the old member is removed before the new one is added. A step can be
       // repeated after a leader change.
-      const said = new RegExp(`node ${index + 1} (is now a non-voter|is no longer a member|is now a voter)`);
+      const changePattern = new RegExp(`node ${index + 1} (is now a non-voter|is no longer a member|is now a voter)`);
       const steps = others.flatMap(({ node, seen }) => logOf(node).slice(seen).split('\n')).sort()
-        .flatMap((line) => said.exec(line)?.[1] ?? []);
+        .flatMap((line) => changePattern.exec(line)?.[1] ?? []);
       assert.deepEqual(steps.filter((step, i) => step !== steps[i - 1]),
         ['is now a non-voter', 'is no longer a member', 'is now a non-voter', 'is now a voter']);
     });
   }
 });
 
-longTest('a node catches up after missing a large volume of writes', { timeout: 4 * patience }, async (t) => {
-  const keep = Math.min(awayBytes / 8, 1024 * MB);
+longTest('a node catches up after missing a large volume of writes', { timeout: 4 * timeoutMs }, async (t) => {
+  const keep = Math.min(missedBytes / 8, 1024 * MB);
   const nodes = await startCluster(
     { config: { 'cluster.log_keep_bytes': keep, 'execution.statement_timeout_ms': 0, 'logging.level': 'info' } });
-  await makeTables(nodes[0]);
-  const load = new Load(nodes), leader = await findLeader(nodes), late = nodes.find((n) => n !== leader)!;
+  await createTables(nodes[0]);
+  const load = new Load(nodes), leader = await findLeader(nodes), lagging = nodes.find((n) => n !== leader)!;
   t.after(() => load.stop());
-  await load.kill(late);
-  await outrunLog(nodes, awayBytes);
-  const folder = join(leader.dataDir, 'raft');
-  await until(() => readdirSync(folder).reduce((n, f) => n + statSync(join(folder, f)).size, 0) < keep + 320 * MB);
+  await load.kill(lagging);
+  await outrunLog(nodes, missedBytes);
+  const dir = join(leader.dataDir, 'raft');
+  await until(() => readdirSync(dir).reduce((n, f) => n + statSync(join(dir, f)).size, 0) < keep + 320 * MB);
   const since = Date.now();
-  await load.start(late);
-  await until(async () => timesFilled(late) > 0 && (await probe(late, '/health/ready')).http === 200);
-  t.diagnostic(`${awayBytes / MB} MB: ready after ${Date.now() - since} ms`);
-  await load.assertWhole();
-  assert.equal(timesFilled(late), 1);
+  await load.start(lagging);
+  await until(async () => installCount(lagging) > 0 && (await probe(lagging, '/health/ready')).http === 200);
+  t.diagnostic(`${missedBytes / MB} MB: ready after ${Date.now() - since} ms`);
+  await load.assertConsistent();
+  assert.equal(installCount(lagging), 1);
 });
 
 describe('a standalone server', { timeout: 300_000 }, () => {
   async function startSingle(): Promise<Server> {
     const single = await Server.start({ config: { 'execution.writers': 3 } });
-    await makeTables(single);
+    await createTables(single);
     return single;
   }
 
@@ -304,8 +304,8 @@ describe('a standalone server', { timeout: 300_000 }, () => {
     const nodes = await startCluster({ config: small, each: (id) => ({ dir: id === 2 ? single.dir : undefined }) });
     const load = new Load(nodes);
     t.after(() => load.stop());
-    await load.assertWhole();
-    assert.deepEqual(nodes.map(timesFilled), [1, 0, 1]);
+    await load.assertConsistent();
+    assert.deepEqual(nodes.map(installCount), [1, 0, 1]);
     const haveFiles = 'SELECT COUNT(*) FROM system.cluster WHERE files_missing = 0';
     await until(async () => await nodes[1].root().value(haveFiles) === '3');
     await load.kill(nodes[1]);
@@ -314,10 +314,10 @@ describe('a standalone server', { timeout: 300_000 }, () => {
       const ann = await nodes[0].login('ann');
       await ann.ok("UPDATE c.large SET v = 'Ann' WHERE id = 'own' AND v = 'ann'");
       assert.deepEqual(await ann.rows('SELECT id, v FROM c.large'), [['own', 'Ann']]);
-    }, patience);
+    }, timeoutMs);
     await assert.rejects(Server.start({ dir: single.dir }), /belongs to a cluster node/);
     await load.start(nodes[1]);
-    await load.assertWhole();
+    await load.assertConsistent();
   });
 
   test('cannot be merged with the data of another standalone server', async (t) => {

@@ -2,7 +2,7 @@
 // own time to clients.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { movedClock } from './lib/clock.js';
+import { adjustableClock } from './lib/clock.js';
 import { findLeader, makeLeader, startCluster } from './lib/cluster.js';
 import { Client } from './lib/http.js';
 import { Inserts } from './lib/inserts.js';
@@ -13,7 +13,7 @@ import { Socket, type Ack, type Batch, type Change, type Message } from './lib/w
 
 const [second, day] = [1 / 3600, 24]; // in hours
 const kills = full ? 50 : 2;
-const clock = movedClock(); // the clock of node 1, which creates the cluster
+const clock = adjustableClock(); // the clock of node 1, which creates the cluster
 let nodes: Server[];
 let ann: Client;
 let inserts: Inserts | undefined;
@@ -23,7 +23,7 @@ const msOf = (id: unknown) => Number(BigInt(id as string) >> 22n) + Date.UTC(202
 const nodeOf = (id: unknown) => Number(BigInt(id as string) >> 12n & 1023n);
 const problems = (node: Server) =>
   node.root().rows("SELECT subject, message FROM system.problems WHERE problem = 'clock_wrong'");
-const says = (message: RegExp) => soon(async () => {
+const expectClockProblem = (message: RegExp) => soon(async () => {
   for (const node of nodes) {
     assert.match((await problems(node)).map((row) => row.join(': ')).join(), message);
   }
@@ -48,7 +48,7 @@ after(async () => {
 });
 
 test('a founding node whose clock is a day ahead reports it and uses the cluster time', async () => {
-  await says(
+  await expectClockProblem(
     /^1: The clock of server 1 differs from the majority by 86400\.\d s, so it uses the majority's time/);
   assert.match(nodes[0].log(), /the system clock is 86\d{3}\.\d s ahead of the quorum's time/);
   await soon(() => annAt(nodes[0]).ok("INSERT INTO default.t VALUES (0, 'passed on') ON CONFLICT DO NOTHING"));
@@ -77,18 +77,18 @@ for (const [name, hours, declare] of [['ten seconds', 10 * second, test], ['a da
   declare(`a node that is ${name} ahead never leads, and no cursor skips a row across failovers`, async () => {
     const seen = new Set<number>();
     clock.set(hours);
-    await says(
+    await expectClockProblem(
       new RegExp(`^1: The clock of server 1 differs from the majority by ${Math.round(hours * 3600)}\\.`));
     inserts = new Inserts(nodes, 'default.t');
     let cursor = await soon(() => follow(nodes[0], undefined, seen));
     for (let i = 0; i < kills; i++) {
       const leader = await soon(() => findLeader(nodes.slice(1)));
       await leader.kill();
-      await inserts.goOn(3);
+      await inserts.awaitMore(3);
       cursor = await soon(() => follow(nodes[0], cursor, seen));
       await leader.start();
       await (i % 2 === 1 ? nodes[0].restart() : undefined);
-      await inserts.goOn(3);
+      await inserts.awaitMore(3);
       cursor = await soon(() => follow(nodes[i % 3], cursor, seen));
     }
     await inserts.check();
@@ -104,16 +104,16 @@ for (const [name, hours, declare] of [['ten seconds', 10 * second, test], ['a da
 
 test('a node can lead once its clock is corrected, and steps down if its clock jumps', async () => {
   clock.set(0);
-  await says(/^$/);
+  await expectClockProblem(/^$/);
   await makeLeader(nodes[0]);
   inserts = new Inserts(nodes, 'default.t');
   for (const hours of [day, -day]) {
-    await inserts.goOn();
+    await inserts.awaitMore();
     clock.set(hours);
     await soon(async () => assert.notEqual(await findLeader(nodes), nodes[0]));
-    await inserts.goOn();
+    await inserts.awaitMore();
     clock.set(0);
-    await says(/^$/);
+    await expectClockProblem(/^$/);
     await makeLeader(nodes[0]);
   }
   await inserts.check();
@@ -122,7 +122,7 @@ test('a node can lead once its clock is corrected, and steps down if its clock j
 
 test('a clock offset of one second causes only a warning', async () => {
   clock.set(-second);
-  await says(/^1: The clock of server 1 differs from the majority by [01]\.\d s$/);
+  await expectClockProblem(/^1: The clock of server 1 differs from the majority by [01]\.\d s$/);
   await soon(() => assert.match(nodes[0].log(), /is [01]\.\d s behind the quorum's time: synchronize it with NTP/));
   await makeLeader(nodes[0]);
 });

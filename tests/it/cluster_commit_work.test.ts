@@ -37,8 +37,8 @@ test('a new leader publishes the standing query changes that its predecessor lef
   const root = (await findLeader(nodes.filter((node) => node !== leader))).root();
   const topic = new Listener(root, 'public.q');
   await eventually(async () => {
-    await topic.news();
-    assert.equal(topic.answer('q', 'root').size, 2000);
+    await topic.poll();
+    assert.equal(topic.resultOf('q', 'root').size, 2000);
   }, 60_000);
   await untilCurrent(root);
 });

@@ -5,7 +5,7 @@ import { statSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { after, afterEach, before, describe, test } from 'node:test';
 import { findLeader } from './lib/cluster.js';
-import { low, mib, startOnSmallDisks, withoutSmallDisks, type SmallDisk } from './lib/disks.js';
+import { lowFreeBytes, mib, startOnSmallDisks, withoutSmallDisks, type SmallDisk } from './lib/disks.js';
 import { filesBelow } from './lib/files.js';
 import { Inserts } from './lib/inserts.js';
 import { eventually, full, seeded } from './lib/random.js';
@@ -19,7 +19,7 @@ const diskOf = (node: Server) => disks[nodes.indexOf(node)];
 const idOf = (node: Server) => String(nodes.indexOf(node) + 1);
 const ready = async (node: Server) => await (await fetch(`${node.url}/health/ready`)).json() as { status: string };
 const count = (node: Server) => node.root().value('SELECT count(*) FROM default.t');
-const fullOnes = async (node: Server) =>
+const fullNodeIds = async (node: Server) =>
   (await node.root().rows("SELECT subject FROM system.problems WHERE problem = 'server_full' ORDER BY 1")).flat();
 
 let spare = 0; // ID of the last spare row that was deleted; spare rows have the IDs -1, -2, ...
@@ -41,7 +41,7 @@ async function fillWhilePaused(): Promise<void> {
   }
 }
 
-async function isRefused(node: Server, sql = "UPDATE default.t SET v = 'no' WHERE id = 0"): Promise<string> {
+async function assertDiskFull(node: Server, sql = "UPDATE default.t SET v = 'no' WHERE id = 0"): Promise<string> {
   const { http, error } = await node.root().sql(sql);
   assert.deepEqual([http, error?.code, error?.retryable], [507, 'DISK_FULL', true], JSON.stringify(error));
   return error!.message;
@@ -57,9 +57,9 @@ describe('a cluster on small disks', { skip: withoutSmallDisks() }, () => {
   afterEach(async () => {
     await inserts?.stop();
     assert.deepEqual(nodes.filter((n) => !n.alive()).map((n) => n.log()), []);
-    disks.forEach((disk) => disk.makeRoom());
+    disks.forEach((disk) => disk.removeFiller());
     for (const node of nodes) {
-      await soon(async () => assert.deepEqual(await fullOnes(node), []));
+      await soon(async () => assert.deepEqual(await fullNodeIds(node), []));
       await soon(() => node.root().ok("UPDATE default.t SET v = 'again' WHERE id = 0"));
     }
   });
@@ -70,12 +70,12 @@ describe('a cluster on small disks', { skip: withoutSmallDisks() }, () => {
   test('a leader that is low on space transfers leadership, and no write is rejected', async () => {
     const leader = await findLeader(nodes);
     inserts = new Inserts(nodes, 'default.t');
-    await diskOf(leader).fill(low);
+    await diskOf(leader).fill(lowFreeBytes);
     await soon(async () => assert.notEqual(await findLeader(nodes), leader));
-    await inserts.goOn();
+    await inserts.awaitMore();
     await inserts.check();
-    assert.equal(inserts.refused.size, 0);
-    assert.deepEqual(await fullOnes(await findLeader(nodes)), [idOf(leader)]);
+    assert.equal(inserts.rejected.size, 0);
+    assert.deepEqual(await fullNodeIds(await findLeader(nodes)), [idOf(leader)]);
   });
 
   test('a node with a full disk forwards reads, restarts, votes, and later catches up', async () => {
@@ -85,9 +85,9 @@ describe('a cluster on small disks', { skip: withoutSmallDisks() }, () => {
     inserts = new Inserts(nodes, 'default.t');
     await diskOf(full).fill();
     await soon(async () => assert.deepEqual(await ready(full), { status: 'disk_full' }));
-    await inserts.goOn(20);
+    await inserts.awaitMore(20);
     await inserts.check();
-    assert.equal(inserts.refused.size, 0);
+    assert.equal(inserts.rejected.size, 0);
     const leader = await findLeader(nodes);
     assert.ok(await applied(full) < await applied(leader));
     assert.match(String(await leader.root().value('SELECT keep_running FROM system.cluster WHERE is_self')),
@@ -105,20 +105,20 @@ describe('a cluster on small disks', { skip: withoutSmallDisks() }, () => {
     await leader.kill();
     const third = nodes.find((n) => n.alive() && n !== full)!;
     assert.equal(await soon(() => count(third)), rows);
-    await soon(() => isRefused(third));
+    await soon(() => assertDiskFull(third));
     await leader.start();
 
-    diskOf(full).makeRoom();
+    diskOf(full).removeFiller();
     const last = await applied(third);
     await soon(async () => assert.ok(await applied(full) >= last));
     await soon(async () => assert.deepEqual(await ready(full), { status: 'ready' }));
   });
 
   test('if two nodes are low on space, writes fail but reads and deletes succeed', async () => {
-    await Promise.all([disks[0].fill(low), disks[1].fill(low)]);
+    await Promise.all([disks[0].fill(lowFreeBytes), disks[1].fill(lowFreeBytes)]);
     await soon(async () => assert.equal(await findLeader(nodes), nodes[2]));
     for (const node of nodes) {
-      await soon(async () => assert.match(await isRefused(node), /the disk is full on these nodes: 1, 2$/));
+      await soon(async () => assert.match(await assertDiskFull(node), /the disk is full on these nodes: 1, 2$/));
       await deleteOne(node);
     }
   });
@@ -127,9 +127,9 @@ describe('a cluster on small disks', { skip: withoutSmallDisks() }, () => {
     const reserve = (node: Server) => statSync(join(node.dataDir, 'rocksdb.reserve')).size;
     await soon(() => assert.ok(nodes.every((n) => reserve(n) > 16 * mib)));
     inserts = new Inserts(nodes, 'default.t', 2000);
-    await inserts.goOn();
+    await inserts.awaitMore();
     await fillWhilePaused();
-    await soon(() => assert.ok(inserts!.refused.size > 0));
+    await soon(() => assert.ok(inserts!.rejected.size > 0));
     await inserts.check();
     for (const node of nodes) {
       await deleteOne(node);
@@ -140,7 +140,7 @@ describe('a cluster on small disks', { skip: withoutSmallDisks() }, () => {
       await soon(async () => {
         await Promise.all(disks.map((disk) => disk.fill()));
         assert.ok(nodes.every((n) => reserve(n) < 16 * mib));
-        await isRefused(node, `DELETE FROM default.t WHERE id = ${--spare}`);
+        await assertDiskFull(node, `DELETE FROM default.t WHERE id = ${--spare}`);
       });
     }
     const rows = await soon(() => count(nodes[0]));
@@ -158,13 +158,13 @@ describe('a cluster on small disks', { skip: withoutSmallDisks() }, () => {
       "CREATE TABLE IF NOT EXISTS default.big (id BIGINT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED')"));
     inserts = new Inserts(nodes, 'default.big', full ? 20_000 : 100_000);
     for (let round = 0; round < (full ? 20 : 3); round++) {
-      await inserts.goOn(random.range(1, 20));
+      await inserts.awaitMore(random.range(1, 20));
       const some = disks.filter((_, i) => i === round % 3 || random.range(0, 2) > 0);
       await Promise.all(some.map((disk) => disk.fill()));
-      await soon(async () => assert.notDeepEqual(await fullOnes(nodes[round % 3]), []));
-      some.forEach((disk) => disk.makeRoom());
+      await soon(async () => assert.notDeepEqual(await fullNodeIds(nodes[round % 3]), []));
+      some.forEach((disk) => disk.removeFiller());
     }
-    await inserts.goOn(1);
+    await inserts.awaitMore(1);
     await inserts.check();
   });
 
@@ -173,10 +173,10 @@ describe('a cluster on small disks', { skip: withoutSmallDisks() }, () => {
       .reduce((sum, file) => sum + statSync(resolve(node.dataDir, 'rocksdb', file)).size, 0);
     await Promise.all(disks.map((disk) => disk.fill(80 * mib)));
     inserts = new Inserts(nodes, 'default.big', 500_000);
-    await eventually(() => assert.ok(inserts!.refused.size > 10 && nodes.every((n) => stored(n) > 16 * mib)), 60_000);
+    await eventually(() => assert.ok(inserts!.rejected.size > 10 && nodes.every((n) => stored(n) > 16 * mib)), 60_000);
     await inserts.check();
     // fill the space that log truncation has freed in the meantime
-    await Promise.all(disks.map((disk) => disk.fill(low)));
+    await Promise.all(disks.map((disk) => disk.fill(lowFreeBytes)));
     await soon(() => nodes[0].root().ok('DROP TABLE IF EXISTS default.big'));
     await eventually(() => assert.deepEqual(nodes.map(stored).filter((bytes) => bytes > 8 * mib), []), 120_000);
   });

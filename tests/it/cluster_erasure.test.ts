@@ -6,14 +6,14 @@ import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { findLeader, startCluster } from './lib/cluster.js';
-import { ended, flush } from './lib/cold.js';
+import { awaitJob, flush } from './lib/cold.js';
 import { Copy } from './lib/copy.js';
-import { filesBelow, filesWith, uploaded } from './lib/files.js';
+import { filesBelow, filesWith, uploadOk } from './lib/files.js';
 import { Client } from './lib/http.js';
 import { eventually, pace } from './lib/random.js';
 import { makeTempDir, type Server } from './lib/server.js';
 
-const patience = 60_000;
+const timeoutMs = 60_000;
 let nodes: Server[];
 
 const at = (node: Server, user: Client) => new Client(() => node.url, () => user.token, 'user');
@@ -36,7 +36,7 @@ class Canary {
  * Creates a user and stores the marker in hot, archived and replaced rows, keys, topic messages, an upload, an export,
  * and every node's cache.
  */
-async function plant(id: string): Promise<Canary> {
+async function plantCanary(id: string): Promise<Canary> {
   const leader = await findLeader(nodes);
   const c = new Canary(id, await leader.createUser(id));
   const user = at(leader, c.user), values = `'${c.word}', X'${c.bytes.toString('hex')}'`;
@@ -46,8 +46,8 @@ async function plant(id: string): Promise<Canary> {
   await flush(leader.root(), 'e.far');
   await user.all(`UPDATE e.notes SET word = 'x', raw = X'00' WHERE id = 'changed';
     INSERT INTO e.notes VALUES ('${c.word}', ${values})`);
-  await uploaded(user, 'INSERT INTO e.docs VALUES (1, FILE("doc"))', { doc: new File([c.bytes], `${c.word}.bin`) });
-  await ended(leader.root(), /UE-\w+/.exec(await user.message('EXPORT USER DATA'))![0]);
+  await uploadOk(user, 'INSERT INTO e.docs VALUES (1, FILE("doc"))', { doc: new File([c.bytes], `${c.word}.bin`) });
+  await awaitJob(leader.root(), /UE-\w+/.exec(await user.message('EXPORT USER DATA'))![0]);
   for (const node of nodes) {
     assert.deepEqual(await at(node, c.user).rows('SELECT word FROM e.far'), [[c.word]]);
     await eventually(() => assert.deepEqual(
@@ -63,13 +63,13 @@ async function assertErased(c: Canary): Promise<void> {
   for (const node of nodes) {
     await eventually(async () => assert.deepEqual(await receipt(node, c), [true, null], JSON.stringify(
       await node.root().rows("SELECT status, exception_trace FROM system.jobs WHERE job_type = 'user_cleanup'"))),
-    patience);
+    timeoutMs);
   }
   assert.deepEqual(nodes.map((n) => c.foundAt(n)), [[], [], []]);
 }
 
 describe('an erasure in a cluster', { concurrency: false }, () => {
-  let stays: Canary;
+  let control: Canary;
   before(async () => {
     nodes = await startCluster({ config: { 'jobs.retry_backoff_ms': 100, 'cluster.replace_after_ms': 1000 } });
     await (await findLeader(nodes)).root().all(`CREATE NAMESPACE e;
@@ -82,26 +82,26 @@ describe('an erasure in a cluster', { concurrency: false }, () => {
       CREATE INDEX near ON e.points USING hnsw (e vector_l2_ops) WITH (m = 4, ef_construction = 16);
       CREATE TOPIC e.log; ALTER TOPIC e.log ADD SOURCE e.notes ON INSERT WITH (payload = 'full')`);
     await nodes[0].root().ok(`CREATE BACKUP SCHEDULE s TO '${makeTempDir()}' EVERY '30 days' WITH LOG`);
-    stays = await plant('stays');
+    control = await plantCanary('stays');
   });
   after(async () => {
     await Promise.all(nodes.map((n) => n.stop()));
   });
 
   test("removes all of the user's data from every node during concurrent writes", async () => {
-    const ann = await plant('ann');
+    const ann = await plantCanary('ann');
     const graphs = (node: Server) => filesBelow(join(node.dataDir, 'vectors'));
     await at(nodes[0], ann.user).ok(
       `INSERT INTO e.points VALUES ${Array.from({ length: 4100 }, (_, i) => `(${i}, '[${i},${i % 7}]')`).join()}`);
     await Promise.all(nodes.map((node) => eventually(async () => {
       await at(node, ann.user).ok("SELECT id FROM e.points ORDER BY e <-> '[1,1]' LIMIT 1");
       assert.equal(graphs(node).length, 1);
-    }, patience)));
+    }, timeoutMs)));
     let done = false;
     const writes = (async () => {
       for (let i = 0; !done; i++) {
         await pace();
-        await at(nodes[1], stays.user).sql(`INSERT INTO e.notes VALUES ('${i}', 'other', NULL)`);
+        await at(nodes[1], control.user).sql(`INSERT INTO e.notes VALUES ('${i}', 'other', NULL)`);
       }
     })();
     await nodes[2].root().ok("DROP USER 'ann' IMMEDIATELY");
@@ -115,13 +115,13 @@ describe('an erasure in a cluster', { concurrency: false }, () => {
     await root.all(`CREATE TABLE e.posts (id INT PRIMARY KEY, sender TEXT DEFAULT CURRENT_USER(), doc FILE)
         WITH (OWNER_COLUMN = 'sender');
       CREATE POLICY open ON e.posts USING (TRUE)`);
-    await stays.user.ok('INSERT INTO e.posts (id) VALUES (1)');
-    await uploaded(dan.user, 'INSERT INTO e.posts (id, doc) VALUES (2, FILE("doc"))',
+    await control.user.ok('INSERT INTO e.posts (id) VALUES (1)');
+    await uploadOk(dan.user, 'INSERT INTO e.posts (id, doc) VALUES (2, FILE("doc"))',
       { doc: new File([dan.bytes], 'dans.bin') });
     await flush(root, 'e.posts');
     await dan.user.ok('INSERT INTO e.posts (id) VALUES (3)');
     await Promise.all(nodes.map((n) => n.root().ok('SELECT 1 FROM e.posts'))); // waits until every node knows the table
-    const copies = nodes.map((n) => new Copy(at(n, stays.user), 'c', 'SELECT * FROM e.posts'));
+    const copies = nodes.map((n) => new Copy(at(n, control.user), 'c', 'SELECT * FROM e.posts'));
     await Promise.all(copies.map((c) => c.connect()));
     await root.ok("DROP USER 'dan' IMMEDIATELY");
     await assertErased(dan);
@@ -134,18 +134,18 @@ describe('an erasure in a cluster', { concurrency: false }, () => {
   });
 
   test('reports a node that is down, and completes under a new leader when it returns', async () => {
-    const bob = await plant('bob');
+    const bob = await plantCanary('bob');
     const leader = await findLeader(nodes);
-    const [other, away] = nodes.filter((n) => n !== leader);
-    await away.kill();
+    const [other, offline] = nodes.filter((n) => n !== leader);
+    await offline.kill();
     await leader.root().ok("DROP USER 'bob' IMMEDIATELY");
-    await eventually(async () => assert.deepEqual(await receipt(other, bob), [false, nameOf(away)]), patience);
+    await eventually(async () => assert.deepEqual(await receipt(other, bob), [false, nameOf(offline)]), timeoutMs);
     for (const node of [leader, other]) {
       // The Raft logs are retained for the third node, and RocksDB keeps file names for it.
       assert.deepEqual(bob.foundAt(node).filter((path) => !/^(raft|rocksdb)\//.test(path)), []);
     }
     await leader.restart();
-    await away.start();
+    await offline.start();
     await assertErased(bob);
   });
 
@@ -157,15 +157,15 @@ describe('an erasure in a cluster', { concurrency: false }, () => {
     mkdirSync(left, { recursive: true });
     writeFileSync(join(left, 'old.zip'), '');
     await lost.start();
-    for (const folder of ['storage', 'exports']) {
-      const files = (node: Server) => filesBelow(join(node.dataDir, folder));
-      await eventually(() => assert.deepEqual(files(lost), files(nodes[1])), patience);
+    for (const directory of ['storage', 'exports']) {
+      const files = (node: Server) => filesBelow(join(node.dataDir, directory));
+      await eventually(() => assert.deepEqual(files(lost), files(nodes[1])), timeoutMs);
     }
     for (const node of nodes) {
       await eventually(async () => assert.deepEqual(
-        await at(node, stays.user).rows("SELECT word FROM e.notes WHERE id = 'cold'"), [[stays.word]]), patience);
+        await at(node, control.user).rows("SELECT word FROM e.notes WHERE id = 'cold'"), [[control.word]]), timeoutMs);
     }
     await nodes[1].root().ok("DROP USER 'stays' IMMEDIATELY");
-    await assertErased(stays);
+    await assertErased(control);
   });
 });

@@ -6,23 +6,23 @@ import { existsSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync 
 import { dirname, join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { findLeader, startCluster } from './lib/cluster.js';
-import { compact, ended, flush, jobOf, objectsIn } from './lib/cold.js';
-import { download, filesBelow, reference, storedName, upload, uploaded } from './lib/files.js';
+import { compact, awaitJob, flush, jobOf, objectsIn } from './lib/cold.js';
+import { download, filesBelow, reference, storedName, upload, uploadOk } from './lib/files.js';
 import { Client } from './lib/http.js';
 import { startGcs } from './lib/objectstores.js';
 import { eventually, full, pace, sleep } from './lib/random.js';
 import { makeTempDir, type Server } from './lib/server.js';
-import { TroubledStore } from './lib/trouble.js';
+import { FaultyStore } from './lib/faultystore.js';
 import { unzip } from './lib/zip.js';
 
-const patience = 30_000;
+const timeoutMs = 30_000;
 const [uploadBytes, users, rounds] = full ? [20 << 20, 300, 6] : [1_500_000, 8, 1];
 let nodes: Server[];
 let ann: Client;
 
 const as = (node: Server) => new Client(() => node.url, () => ann.token, 'ann');
-const folderOf = (node: Server) => join(node.dataDir, 'storage');
-const stored = (node: Server) => filesBelow(folderOf(node)).filter((path) => !path.startsWith('.'));
+const storageDirOf = (node: Server) => join(node.dataDir, 'storage');
+const stored = (node: Server) => filesBelow(storageDirOf(node)).filter((path) => !path.startsWith('.'));
 const parquetOf = (node: Server) => stored(node).filter((path) => path.endsWith('.parquet'));
 const idOf = (node: Server) => String(nodes.indexOf(node) + 1);
 
@@ -38,15 +38,15 @@ async function settled(): Promise<string[]> {
     const [files, ...others] = nodes.map(stored);
     assert.deepEqual(others, [files, files]);
     return files;
-  }, patience);
+  }, timeoutMs);
 }
 
 async function attach(node: Server, id: number, content: Buffer): Promise<void> {
-  await uploaded(as(node), `INSERT INTO f.docs VALUES (${id}, FILE("doc"))`, { doc: content });
+  await uploadOk(as(node), `INSERT INTO f.docs VALUES (${id}, FILE("doc"))`, { doc: content });
 }
 
 async function fetchDoc(node: Server, id: number): Promise<Response> {
-  const ref = await eventually(() => reference(as(node), `SELECT doc FROM f.docs WHERE id = ${id}`), patience);
+  const ref = await eventually(() => reference(as(node), `SELECT doc FROM f.docs WHERE id = ${id}`), timeoutMs);
   return await download(ann, node.url, 'f.docs', { sub: ref.sub, at: storedName(ref) });
 }
 
@@ -64,7 +64,7 @@ async function archive(node: Server, table: string, from: number): Promise<void>
 const total = (node: Server, table: string) => as(node).value(`SELECT COUNT(DISTINCT v) FROM ${table}`);
 
 async function runJob(node: Server, client: Client, sql: string): Promise<void> {
-  const job = await ended(node.root(), /Job ID: ([\w-]+)/.exec(await client.message(sql))![1]);
+  const job = await awaitJob(node.root(), /Job ID: ([\w-]+)/.exec(await client.message(sql))![1]);
   assert.equal(job.status, 'completed', JSON.stringify(job));
 }
 
@@ -103,7 +103,7 @@ describe('files in a cluster', { concurrency: false }, () => {
     for (const node of nodes) {
       assert.equal(await total(node, 'f.notes'), '200');
       await eventually(() => {
-        const manifest = readFileSync(join(folderOf(node), dirname(parquetOf(node)[0]), 'manifest.json'), 'utf8');
+        const manifest = readFileSync(join(storageDirOf(node), dirname(parquetOf(node)[0]), 'manifest.json'), 'utf8');
         assert.equal(JSON.parse(manifest).segments.length, 2);
       });
     }
@@ -115,9 +115,9 @@ describe('files in a cluster', { concurrency: false }, () => {
   test('a lost file is fetched on demand, and never from a corrupt replica', async () => {
     const [leader, a, b] = await roles();
     const lose = (node: Server) => stored(node).filter((path) => !path.endsWith('.json'))
-      .forEach((path) => rmSync(join(folderOf(node), path)));
-    const damaged = join(folderOf(leader), parquetOf(leader)[0]);
-    writeFileSync(damaged, Buffer.alloc(readFileSync(damaged).length));
+      .forEach((path) => rmSync(join(storageDirOf(node), path)));
+    const corruptFile = join(storageDirOf(leader), parquetOf(leader)[0]);
+    writeFileSync(corruptFile, Buffer.alloc(readFileSync(corruptFile).length));
     lose(a);
     assert.equal(await total(a, 'f.notes'), '200');
     await assertDoc(a, 1, first);
@@ -128,61 +128,61 @@ describe('files in a cluster', { concurrency: false }, () => {
     lose(leader);
     await compact(leader.root(), 'f.notes');
     await assertDoc(leader, 1, first);
-    await eventually(() => assert.deepEqual(nodes.map((n) => parquetOf(n).length), [1, 1, 1]), patience);
+    await eventually(() => assert.deepEqual(nodes.map((n) => parquetOf(n).length), [1, 1, 1]), timeoutMs);
     await settled();
   });
 
   test('a returning node fetches new files and deletes obsolete and orphaned ones', async () => {
-    const [leader, , away] = await roles();
-    const stray = join(dirname(parquetOf(away)[0]), 'batch-7.parquet'), foreign = 'reports/2026.parquet';
-    await away.stop();
+    const [leader, , offline] = await roles();
+    const stray = join(dirname(parquetOf(offline)[0]), 'batch-7.parquet'), foreign = 'reports/2026.parquet';
+    await offline.stop();
     for (const path of [stray, foreign]) {
-      mkdirSync(dirname(join(folderOf(away), path)), { recursive: true });
-      writeFileSync(join(folderOf(away), path), 'x');
+      mkdirSync(dirname(join(storageDirOf(offline), path)), { recursive: true });
+      writeFileSync(join(storageDirOf(offline), path), 'x');
     }
-    rmSync(join(away.dataDir, 'exports'), { recursive: true });
+    rmSync(join(offline.dataDir, 'exports'), { recursive: true });
     await attach(leader, 2, second);
     await as(leader).ok("INSERT INTO f.notes VALUES (-1, 'last')");
     const job = jobOf(await leader.root().message('STORAGE FLUSH TABLE f.notes'))!;
     const states = `SELECT node_id, status FROM system.job_nodes WHERE job_id = '${job}' ORDER BY 1`;
     await eventually(async () => assert.deepEqual(await leader.root().rows(states),
-      nodes.map((n) => [idOf(n), n === away ? 'queued' : 'completed'])), patience);
+      nodes.map((n) => [idOf(n), n === offline ? 'queued' : 'completed'])), timeoutMs);
     await compact(leader.root(), 'f.notes');
 
-    await away.start();
-    await eventually(() => assert.ok(!stored(away).includes(stray)), patience);
-    rmSync(join(folderOf(away), foreign));
-    await eventually(() => assert.deepEqual(nodes.map((n) => parquetOf(n).length), [1, 1, 1]), patience);
+    await offline.start();
+    await eventually(() => assert.ok(!stored(offline).includes(stray)), timeoutMs);
+    rmSync(join(storageDirOf(offline), foreign));
+    await eventually(() => assert.deepEqual(nodes.map((n) => parquetOf(n).length), [1, 1, 1]), timeoutMs);
     assert.equal((await settled()).length, 4);
-    await eventually(() => assert.equal(filesBelow(join(away.dataDir, 'exports')).length, 1), patience);
+    await eventually(() => assert.equal(filesBelow(join(offline.dataDir, 'exports')).length, 1), timeoutMs);
     for (const node of nodes) {
       await eventually(async () =>
-        assert.deepEqual(await node.root().rows(states), nodes.map((n) => [idOf(n), 'completed'])), patience);
+        assert.deepEqual(await node.root().rows(states), nodes.map((n) => [idOf(n), 'completed'])), timeoutMs);
     }
   });
 
   test('nothing is written to an unmounted disk, and an upload fails without a quorum', async () => {
     const [leader, ...followers] = await roles();
     for (const node of followers) {
-      renameSync(folderOf(node), `${folderOf(node)}-away`);
-      mkdirSync(folderOf(node));
+      renameSync(storageDirOf(node), `${storageDirOf(node)}-away`);
+      mkdirSync(storageDirOf(node));
     }
     const reply = await upload(as(leader), 'INSERT INTO f.docs VALUES (9, FILE("doc"))', { doc: 'alone' });
     assert.equal(reply.http, 503);
     assert.match(reply.error!.message, /could not replicate .* to a majority.*not mounted/);
     for (const node of followers) {
-      assert.deepEqual(filesBelow(folderOf(node)), []);
-      rmSync(folderOf(node), { recursive: true });
-      renameSync(`${folderOf(node)}-away`, folderOf(node));
+      assert.deepEqual(filesBelow(storageDirOf(node)), []);
+      rmSync(storageDirOf(node), { recursive: true });
+      renameSync(`${storageDirOf(node)}-away`, storageDirOf(node));
     }
     assert.equal((await settled()).length, 4);
   });
 
   test('files and exports survive a leader failure', async () => {
-    const [gone, ...left] = await roles();
+    const [oldLeader, ...left] = await roles();
     const last = randomBytes(100_000);
-    await attach(gone, 3, last);
-    await gone.kill();
+    await attach(oldLeader, 3, last);
+    await oldLeader.kill();
     for (const node of left) {
       await assertDoc(node, 3, last);
       assert.equal(await total(node, 'f.notes'), '201');
@@ -193,7 +193,7 @@ describe('files in a cluster', { concurrency: false }, () => {
       assert.equal(reply.status, 200);
       assert.ok(unzip(Buffer.from(await reply.arrayBuffer())).has('f.notes.jsonl'));
     }
-    await gone.start();
+    await oldLeader.start();
     await settled();
   });
 
@@ -201,16 +201,16 @@ describe('files in a cluster', { concurrency: false }, () => {
     const [leader] = await roles();
     const backup = join(makeTempDir(), 'b');
     await runJob(leader, leader.root(), `BACKUP DATABASE TO '${backup}'`);
-    const had = (await settled()).length;
+    const old = (await settled()).length;
     await runJob(leader, leader.root(), `RESTORE TABLE f.docs FROM '${backup}' INTO f.docs_again`);
-    await eventually(() => assert.deepEqual(nodes.map((n) => stored(n).length), nodes.map(() => had + 3)), patience);
+    await eventually(() => assert.deepEqual(nodes.map((n) => stored(n).length), nodes.map(() => old + 3)), timeoutMs);
     await leader.root().ok('DROP TABLE f.docs_again');
-    await eventually(() => assert.deepEqual(nodes.map((n) => stored(n).length), nodes.map(() => had)), patience);
+    await eventually(() => assert.deepEqual(nodes.map((n) => stored(n).length), nodes.map(() => old)), timeoutMs);
   });
 
   test('no query fails and no file leaks while files are replaced and leaders are killed', async () => {
     const [leader] = await roles();
-    const had = await settled();
+    const old = await settled();
     await leader.root().ok("CREATE TABLE f.many (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'USER')");
     const owners = ['ann', ...Array.from({ length: users }, (_, i) => `u${i}`)];
     for (const id of owners.slice(1)) {
@@ -227,22 +227,22 @@ describe('files in a cluster', { concurrency: false }, () => {
         }
       }
     });
-    const patiently = (work: (root: Client) => Promise<unknown>) =>
-      eventually(async () => await work((await findLeader(nodes)).root()), 10 * patience);
+    const retryOnLeader = (work: (root: Client) => Promise<unknown>) =>
+      eventually(async () => await work((await findLeader(nodes)).root()), 10 * timeoutMs);
     try {
       for (let round = 0; round < rounds; round++) {
         for (const id of owners) {
-          await patiently((root) =>
+          await retryOnLeader((root) =>
             root.ok(`EXECUTE AS USER '${id}' (INSERT INTO f.many VALUES (${round}, 'v') ON CONFLICT DO NOTHING)`));
         }
         least++;
-        const gone = await findLeader(nodes);
-        await gone.root().sql('STORAGE FLUSH TABLE f.many');
-        await eventually(() => assert.ok(stored(gone).some((path) => path.includes('/many/'))), patience);
-        await gone.kill();
-        await gone.start();
-        await patiently((root) => flush(root, 'f.many'));
-        await patiently((root) => compact(root, 'f.many'));
+        const oldLeader = await findLeader(nodes);
+        await oldLeader.root().sql('STORAGE FLUSH TABLE f.many');
+        await eventually(() => assert.ok(stored(oldLeader).some((path) => path.includes('/many/'))), timeoutMs);
+        await oldLeader.kill();
+        await oldLeader.start();
+        await retryOnLeader((root) => flush(root, 'f.many'));
+        await retryOnLeader((root) => compact(root, 'f.many'));
       }
     } finally {
       done = true;
@@ -250,9 +250,9 @@ describe('files in a cluster', { concurrency: false }, () => {
     }
     assert.deepEqual(failures, []);
     const count = (node: Server) => parquetOf(node).filter((path) => path.includes('/many/')).length;
-    await eventually(() => assert.deepEqual(nodes.map(count), nodes.map(() => owners.length)), 4 * patience);
-    await patiently((root) => root.ok('DROP TABLE IF EXISTS f.many'));
-    await eventually(() => assert.deepEqual(nodes.map(stored), [had, had, had]), 4 * patience);
+    await eventually(() => assert.deepEqual(nodes.map(count), nodes.map(() => owners.length)), 4 * timeoutMs);
+    await retryOnLeader((root) => root.ok('DROP TABLE IF EXISTS f.many'));
+    await eventually(() => assert.deepEqual(nodes.map(stored), [old, old, old]), 4 * timeoutMs);
   });
 
   test('a directory that all nodes share contains each file only once', async () => {
@@ -263,7 +263,7 @@ describe('files in a cluster', { concurrency: false }, () => {
     await archive(follower, 'f.wide', 0);
     await archive(follower, 'f.wide', 100);
     await compact(leader.root(), 'f.wide');
-    await eventually(() => assert.equal(objectsIn(shared).length, 2), patience);
+    await eventually(() => assert.equal(objectsIn(shared).length, 2), timeoutMs);
     assert.deepEqual(await Promise.all(nodes.map((n) => total(n, 'f.wide'))), ['200', '200', '200']);
     await leader.root().all('DROP TABLE f.wide; DROP STORAGE nfs');
     assert.deepEqual(objectsIn(shared), []);
@@ -273,7 +273,7 @@ describe('files in a cluster', { concurrency: false }, () => {
   test('a file is retained while a query on a follower can still read it', async () => {
     const [leader, follower] = await roles();
     const store = await startGcs();
-    const proxy = await TroubledStore.start(String(store.config.endpoint));
+    const proxy = await FaultyStore.start(String(store.config.endpoint));
     try {
       await leader.root().all(`CREATE STORAGE far TYPE gcs BUCKET '${store.bucket}'
         CREDENTIALS '${JSON.stringify(store.credentials)}' CONFIG '${JSON.stringify({ endpoint: proxy.endpoint })}';
@@ -281,14 +281,14 @@ describe('files in a cluster', { concurrency: false }, () => {
       await archive(leader, 'f.far', 0);
       await archive(leader, 'f.far', 100);
       const reads = proxy.reads;
-      await proxy.make({ kind: 'stall' }, 1);
+      await proxy.inject({ kind: 'stall' }, 1);
       const slow = as(follower).rows('SELECT v FROM f.far'); // stalls while downloading the first of two files
       await eventually(() => assert.ok(proxy.reads > reads));
       await compact(leader.root(), 'f.far');
       assert.equal(store.gcs.objects.size, 4);
-      await proxy.calm();
+      await proxy.heal();
       assert.equal((await slow).length, 200);
-      await eventually(() => assert.equal(store.gcs.objects.size, 2), patience);
+      await eventually(() => assert.equal(store.gcs.objects.size, 2), timeoutMs);
       await eventually(() => assert.deepEqual(filesBelow(join(follower.dataDir, 'cache')), []));
     } finally {
       await proxy.stop();

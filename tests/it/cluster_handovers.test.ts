@@ -1,17 +1,17 @@
 // Tests repeated leadership changes during operations that span several commits.
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
-import { findLeader, startCluster, untilWhole } from './lib/cluster.js';
-import { ended, jobOf } from './lib/cold.js';
+import { findLeader, startCluster, untilHealthy } from './lib/cluster.js';
+import { awaitJob, jobOf } from './lib/cold.js';
 import type { Reply } from './lib/http.js';
 import { eventually } from './lib/random.js';
 import type { Server } from './lib/server.js';
 
 const ROWS = 20_000;
-const patience = 60_000;
+const timeoutMs = 60_000;
 let nodes: Server[];
 
-const stepDown = () => eventually(() => nodes[0].root().ok('CLUSTER STEPDOWN'), patience);
+const stepDown = () => eventually(() => nodes[0].root().ok('CLUSTER STEPDOWN'), timeoutMs);
 
 /**
  * Sends `sql` through a follower, which retries a request only if it has had no effect. Makes the leader step down as
@@ -31,7 +31,7 @@ async function interrupted(sql: string, begun: string): Promise<Reply> {
 describe('leadership changes during an operation', { concurrency: false }, () => {
   before(async () => {
     nodes = await startCluster();
-    await untilWhole(nodes);
+    await untilHealthy(nodes);
     await (await findLeader(nodes)).root().all(`CREATE NAMESPACE h;
       CREATE TABLE h.t (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED');
       INSERT INTO h.t SELECT i, 'row ' || i FROM generate_series(1, ${ROWS}) s(i)`);
@@ -47,7 +47,7 @@ describe('leadership changes during an operation', { concurrency: false }, () =>
         const { error } = await node.root().sql(`INSERT INTO h.t VALUES (${++id}, 'short')`);
         assert.notEqual(error?.code, 'NOT_LEADER');
       }
-    }).concat(eventually(async () => assert.ok(await stepDown() && ++moves === 6), patience)));
+    }).concat(eventually(async () => assert.ok(await stepDown() && ++moves === 6), timeoutMs)));
     await nodes[0].root().ok(`DELETE FROM h.t WHERE id > ${ROWS}`);
   });
 
@@ -61,7 +61,7 @@ describe('leadership changes during an operation', { concurrency: false }, () =>
     const reply = await interrupted("CREATE TABLE IF NOT EXISTS h.copy WITH (TYPE = 'SHARED') AS SELECT * FROM h.t",
       "SELECT 1 FROM system.tables WHERE table_name = 'copy'");
     if (reply.http === 200) {
-      assert.equal(await eventually(() => nodes[0].root().value('SELECT COUNT(*) FROM h.copy'), patience), `${ROWS}`);
+      assert.equal(await eventually(() => nodes[0].root().value('SELECT COUNT(*) FROM h.copy'), timeoutMs), `${ROWS}`);
     } else {
       assert.equal(reply.http, 503, JSON.stringify(reply.error));
     }
@@ -69,18 +69,18 @@ describe('leadership changes during an operation', { concurrency: false }, () =>
 
   test('a job that is interrupted by leadership changes is not treated as causing crashes', async () => {
     await eventually(async () => // a process as young as the job could be mistaken for a restarted one
-      assert.ok(Number(await nodes[0].root().value('SELECT MIN(uptime_seconds) FROM system.cluster')) >= 2), patience);
-    const id = jobOf(await eventually(() => nodes[0].root().message('STORAGE FLUSH TABLE h.t'), patience))!;
+      assert.ok(Number(await nodes[0].root().value('SELECT MIN(uptime_seconds) FROM system.cluster')) >= 2), timeoutMs);
+    const id = jobOf(await eventually(() => nodes[0].root().message('STORAGE FLUSH TABLE h.t'), timeoutMs))!;
     for (let i = 0; i < 8; i++) {
       await stepDown();
     }
-    const job = await eventually(() => ended(nodes[0].root(), id), patience);
+    const job = await eventually(() => awaitJob(nodes[0].root(), id), timeoutMs);
     assert.ok(['completed', 'skipped'].includes(String(job.status)), JSON.stringify(job));
   });
 
   test('CLUSTER JOIN rejects the address of an existing member', async () => {
     const rpc = await nodes[1].root().value('SELECT rpc_addr FROM system.cluster WHERE is_self') as string;
     await eventually(() =>
-      nodes[0].root().fail(`CLUSTER JOIN 4 ${rpc} http://nowhere`, undefined, /is already used by node 2/), patience);
+      nodes[0].root().fail(`CLUSTER JOIN 4 ${rpc} http://nowhere`, undefined, /is already used by node 2/), timeoutMs);
   });
 });

@@ -5,7 +5,7 @@ import { spawnSync } from 'node:child_process';
 import { cpSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
-import { findLeader, makeLeader, startAnother, startCluster } from './lib/cluster.js';
+import { findLeader, makeLeader, startExtraNode, startCluster } from './lib/cluster.js';
 import { longTest } from './lib/long.js';
 import { eventually } from './lib/random.js';
 import { cleanEnv, cliBinary, makeTempDir, type Server } from './lib/server.js';
@@ -45,8 +45,8 @@ describe('cluster membership', { concurrency: false }, () => {
   });
 
   test('TRANSFER LEADER moves leadership to the named node, through any node', async () => {
-    for (const [asked, id] of [[0, 2], [0, 3], [2, 1], [0, 1]]) {
-      assert.deepEqual(await eventually(() => nodes[asked].root().objects(`CLUSTER TRANSFER LEADER ${id}`)), [{
+    for (const [target, id] of [[0, 2], [0, 3], [2, 1], [0, 1]]) {
+      assert.deepEqual(await eventually(() => nodes[target].root().objects(`CLUSTER TRANSFER LEADER ${id}`)), [{
         action: 'transfer-leader', group_id: 'meta', success: true, error: null, snapshot_index: null,
         target_node_id: String(id), upto: null, snapshots_dir: null,
       }]);
@@ -95,11 +95,11 @@ describe('cluster membership', { concurrency: false }, () => {
     await nodes[2].start();
     await allActive([1, 2, 3]);
     for (const dir of [undefined, copy]) {
-      const { node, rpc } = await startAnother(3, nodes[0], { config, dir });
-      const said =
+      const { node, rpc } = await startExtraNode(3, nodes[0], { config, dir });
+      const duplicateError =
         new RegExp(`duplicate node id 3: used by the servers at ${await rpcOf(nodes[2])} and ${rpc}`);
       for (const each of [node, nodes[2], nodes[0]]) {
-        await eventually(() => assert.match(each.log(), said), 30_000);
+        await eventually(() => assert.match(each.log(), duplicateError), 30_000);
       }
       await node.kill();
     }
@@ -111,15 +111,15 @@ describe('cluster membership', { concurrency: false }, () => {
       'INSERT INTO m.t VALUES (1)');
     await nodes[1].kill();
     await eventually(async () => assert.deepEqual(await statuses(nodes[0]), ['1 active', '2 offline', '3 active']));
-    const { node, rpc } = await startAnother(4, nodes[0], { config });
+    const { node, rpc } = await startExtraNode(4, nodes[0], { config });
     nodes.push(node);
     const { hint } = await eventually(() => nodes[0].root().fail(`CLUSTER JOIN 4 ${rpc} ${node.url}`, undefined,
       /node 2 has not responded for \d+s/));
     assert.match(hint!, /Start that node, or run CLUSTER REMOVE 2 first/);
     await eventually(() => nodes[0].root().fail('CLUSTER REMOVE 3', undefined, /node 3 would leave no quorum/));
-    const refused = kalam(nodes[0], 'cluster', 'can-stop', '3');
-    assert.equal(refused.status, 1);
-    assert.match(refused.text, /node 3 cannot be stopped safely: node 2 is not responding/);
+    const rejected = kalam(nodes[0], 'cluster', 'can-stop', '3');
+    assert.equal(rejected.status, 1);
+    assert.match(rejected.text, /node 3 cannot be stopped safely: node 2 is not responding/);
     await eventually(() =>
       assert.match(node.log(), /is not in cluster.peers of node 1: to add it, run CLUSTER JOIN 4 /));
   });

@@ -4,7 +4,7 @@ import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:f
 import { createServer, request } from 'node:http';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
-import { findLeader, recover, startCluster, untilWhole } from './lib/cluster.js';
+import { findLeader, recover, startCluster, untilHealthy } from './lib/cluster.js';
 import { listen } from './lib/ports.js';
 import { eventually } from './lib/random.js';
 import { makeTempDir, type Server } from './lib/server.js';
@@ -57,7 +57,7 @@ before(async () => {
   const config = { 'cluster.replace_after_ms': 1000, 'cluster.election_timeout_ms': 1500 };
   nodes = await startCluster({ config, env: { KALAMDB_FAULT: 'net.lookup:1' } }, startProxy);
   await (await findLeader(nodes)).root().ok("CREATE TABLE t (id INT PRIMARY KEY) WITH (TYPE = 'SHARED')");
-  await untilWhole(nodes);
+  await untilHealthy(nodes);
 });
 after(() => Promise.all(nodes.map((node) => node.alive() && node.kill())));
 
@@ -87,13 +87,14 @@ test('a follower decides whether to retry by the error code, not by data in the 
 test('a corrupt Raft log stops the node with instructions', async () => {
   const [, follower] = await roles();
   await follower.stop();
-  const folder = join(follower.dataDir, 'raft');
-  const file = join(folder, readdirSync(folder).filter((name) => /^log-[0-9a-f]+$/.test(name)).sort()[0]);
+  const directory = join(follower.dataDir, 'raft');
+  const file = join(directory, readdirSync(directory).filter((name) => /^log-[0-9a-f]+$/.test(name)).sort()[0]);
   writeFileSync(file, 'garbage', { flag: 'r+' });
-  await assert.rejects(follower.start(), /log-\w+ is corrupt[^]*HINT: .*start the node with an empty one.*repair\.md/);
+  await assert.rejects(follower.start(),
+    /log-\w+ is corrupt[^]*HINT: .*start the node with an empty one.*recovery\.md/);
   rmSync(follower.dataDir, { recursive: true });
   await follower.start();
-  await untilWhole(nodes);
+  await untilHealthy(nodes);
   assert.deepEqual(await ids(follower), [1]);
 });
 
@@ -102,19 +103,19 @@ test('a follower that has lost acknowledged entries stops, and rejoins when it i
   await follower.kill();
   const restore = snapshot(follower);
   await follower.start();
-  await untilWhole(nodes);
+  await untilHealthy(nodes);
   // Once the third node is down, a commit proves that the leader has the follower's acknowledgment.
   await other.kill();
   await insert(leader, 2);
   await other.start();
-  await untilWhole(nodes);
+  await untilHealthy(nodes);
   await follower.kill();
   restore();
   await assertRetires(follower, /has lost log entries that it acknowledged.*old copy.*start it with an empty one/);
   assert.match(leader.log(), /node \d has lost log entries that it acknowledged/);
   rmSync(follower.dataDir, { recursive: true });
   await follower.start();
-  await untilWhole(nodes);
+  await untilHealthy(nodes);
   assert.deepEqual([await ids(follower), await ids(other)], [[1, 2], [1, 2]]);
 });
 
@@ -123,7 +124,7 @@ test('a crashed node with rows that the new leader lacks stops and preserves tho
   await restored.kill();
   const restore = snapshot(restored);
   await restored.start();
-  await untilWhole(nodes);
+  await untilHealthy(nodes);
   await behind.kill();
   // The log records the commit of an entry only together with a later entry.
   for (const id of [3, 4, 5]) {

@@ -1,7 +1,7 @@
 // Tests PostgreSQL clients in a cluster. Every node accepts connections and keeps them open across leader changes.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { findLeader, makeLeader, startCluster, untilWhole } from './lib/cluster.js';
+import { findLeader, makeLeader, startCluster, untilHealthy } from './lib/cluster.js';
 import { scrape } from './lib/metrics.js';
 import { eventually } from './lib/random.js';
 import type { Server } from './lib/server.js';
@@ -20,7 +20,7 @@ async function findRoles(): Promise<void> {
 
 before(async () => {
   nodes = await startCluster();
-  await untilWhole(nodes);
+  await untilHealthy(nodes);
   await findRoles();
   await leader.createUser('admin', 'dba');
   await leader.createUser('alice');
@@ -30,14 +30,14 @@ after(() => Promise.all(nodes.map((n) => n.stop())));
 test('a follower forwards writes and write transactions, and serves reads locally', async () => {
   const [wire, other] = await Promise.all(followers.map(connect));
   await wire.rows('BEGIN; CREATE TABLE t (id INT PRIMARY KEY, n INT)');
-  assert.deepEqual(await wire.ask(parse('INSERT INTO t VALUES ($1, $2) RETURNING id, n'), describe('S'),
+  assert.deepEqual(await wire.exec(parse('INSERT INTO t VALUES ($1, $2) RETURNING id, n'), describe('S'),
     bind([int32(1), '0'], '', '', [1, 0]), execute(), sync),
   ['1', 't 23,23', 'T id:23,n:23', '2', 'D x00000001,0', 'C INSERT 0 1', 'Z T']);
-  assert.deepEqual(await wire.ask(`SAVEPOINT s; ${insert(1)}`), ['C SAVEPOINT', 'E 23505', 'Z E']);
+  assert.deepEqual(await wire.exec(`SAVEPOINT s; ${insert(1)}`), ['C SAVEPOINT', 'E 23505', 'Z E']);
   await wire.rows("ROLLBACK TO s; SET app.a = 'here'");
   await wire.rows("SELECT set_config('app.b', current_setting('app.a') || ' and there', false); COMMIT");
   assert.equal(await wire.value('SHOW app.b'), 'here and there');
-  assert.deepEqual((await wire.ask(run(insert(2)), run(insert(1)), sync)).slice(-2), ['E 23505', 'Z I']);
+  assert.deepEqual((await wire.exec(run(insert(2)), run(insert(1)), sync)).slice(-2), ['E 23505', 'Z I']);
   await wire.rows(insert(3));
   const forwarded = async () => (await scrape(followers[1].url)).get('cluster_forwarded_total{result="answered"}');
   const before = await forwarded();
@@ -59,8 +59,8 @@ test('on a follower, now() is the same before and after the transaction moves to
 
 test('a connection to a follower keeps lastval() and its temporary tables until it closes', async () => {
   const [stays, leaves] = await Promise.all(followers.map(connect));
-  const make = 'CREATE TEMPORARY TABLE own (id SERIAL PRIMARY KEY, v INT); INSERT INTO own (v) VALUES (7), (8)';
-  await Promise.all([stays.rows(make), leaves.rows(make)]);
+  const createTemp = 'CREATE TEMPORARY TABLE own (id SERIAL PRIMARY KEY, v INT); INSERT INTO own (v) VALUES (7), (8)';
+  await Promise.all([stays.rows(createTemp), leaves.rows(createTemp)]);
   leaves.close();
   const drops = "SELECT 1 FROM system.jobs WHERE parameters LIKE '%pg_temp%' OR message LIKE '%pg_temp%'";
   await eventually(async () => assert.equal((await leader.root().rows(drops)).length, 1));
@@ -80,11 +80,11 @@ test('transactions on all nodes that update the same row are serialized', async 
 test('a cancel request sent to a third node cancels a statement that runs on the leader', async () => {
   const wire = await connect(followers[0]);
   await wire.rows(`BEGIN; ${insert(4)}`);
-  const answer = wire.ask(ENDLESS);
+  const response = wire.exec(ENDLESS);
   const running = async () => (await leader.root().rows("SELECT 1 FROM system.queries WHERE user_id = 'admin'")).length;
   await eventually(async () => assert.equal(await running(), 1));
   await wire.cancel(followers[1]);
-  assert.deepEqual(await answer, ['E 57014', 'Z E']);
+  assert.deepEqual(await response, ['E 57014', 'Z E']);
   wire.close();
   await eventually(async () => assert.deepEqual(await leader.root().rows('SELECT 1 FROM system.transactions'), []));
 });
@@ -95,24 +95,24 @@ test('COPY, cursors and LISTEN work on a follower', async () => {
   await wire.rows('CREATE TABLE copied (id INT PRIMARY KEY); CREATE TOPIC default.news');
   await other.rows('LISTEN "default.news"; LISTEN "copied WHERE id = 4999"');
   const lines = copyData(Array.from({ length: 5000 }, (_, i) => `${i}\n`).join(''));
-  assert.equal((await wire.ask('COPY copied FROM STDIN', lines, copyData('1\n'), copyDone))[1], 'E 23505');
-  assert.equal((await wire.ask('COPY copied FROM STDIN', lines, copyDone))[1], 'C COPY 5000');
+  assert.equal((await wire.exec('COPY copied FROM STDIN', lines, copyData('1\n'), copyDone))[1], 'E 23505');
+  assert.equal((await wire.exec('COPY copied FROM STDIN', lines, copyDone))[1], 'C COPY 5000');
   assert.match(brief((await other.until('A'))[0]), /^A copied WHERE id = 4999 {"change":"insert"/);
   await wire.rows("NOTIFY \"default.news\", 'hello'");
   assert.equal(brief((await other.until('A'))[0]), 'A default.news hello');
   await wire.rows('BEGIN; DELETE FROM copied WHERE id > 1; DECLARE c CURSOR FOR SELECT id FROM copied ORDER BY id');
   assert.deepEqual(await wire.rows('FETCH ALL c'), [['0'], ['1']]);
-  assert.deepEqual((await wire.ask('COPY copied TO STDOUT; ROLLBACK')).slice(-3), ['C COPY 2', 'C ROLLBACK', 'Z I']);
+  assert.deepEqual((await wire.exec('COPY copied TO STDOUT; ROLLBACK')).slice(-3), ['C COPY 2', 'C ROLLBACK', 'Z I']);
   [wire, other].forEach((w) => w.close());
 });
 
 test('an advisory lock has at most one holder in the cluster, even if the leader fails', async () => {
   const [atLeader, holder, other] = await Promise.all([leader, ...followers].map(connect));
-  const tries = (wire: Wire, key: number) => wire.value(`SELECT pg_try_advisory_xact_lock(${key})`);
+  const tryLock = (wire: Wire, key: number) => wire.value(`SELECT pg_try_advisory_xact_lock(${key})`);
   await holder.rows('SELECT pg_advisory_lock(1)');
   await atLeader.rows('SELECT pg_advisory_lock(2)');
-  assert.deepEqual([await tries(atLeader, 1), await tries(other, 1), await tries(other, 2),
-    await tries(other, 3), await tries(holder, 3)],
+  assert.deepEqual([await tryLock(atLeader, 1), await tryLock(other, 1), await tryLock(other, 2),
+    await tryLock(other, 3), await tryLock(holder, 3)],
     ['f', 'f', 'f', 't', 't']);
   process.kill(leader.pid, 'SIGSTOP');
   try {
@@ -121,29 +121,29 @@ test('an advisory lock has at most one holder in the cluster, even if the leader
     process.kill(leader.pid, 'SIGCONT');
   }
   await assert.rejects(atLeader.rows('SELECT 1'), /57P01|08006/);
-  const isFree = (await tries(other, 1)) === 't'; // only if the election took longer than the lock's lease
+  const isFree = (await tryLock(other, 1)) === 't'; // only if the election took longer than the lock's lease
   assert.equal(await holder.rows('SELECT 1').then(() => 'holds', () => 'ended'), isFree ? 'ended' : 'holds');
   [holder, other].forEach((w) => w.close());
-  await untilWhole(nodes);
+  await untilHealthy(nodes);
   await findRoles();
 });
 
 test('a leader change aborts open transactions completely but keeps the connections', async () => {
-  const [there, goesOn, commits] = await Promise.all([leader, followers[0], followers[1]].map(connect));
-  await Promise.all([there, goesOn, commits].map((wire, i) => wire.rows(`BEGIN; ${insert(10 + i)}`)));
+  const [onOldLeader, continues, commits] = await Promise.all([leader, followers[0], followers[1]].map(connect));
+  await Promise.all([onOldLeader, continues, commits].map((wire, i) => wire.rows(`BEGIN; ${insert(10 + i)}`)));
   await makeLeader(followers[0]);
   await findRoles();
-  assert.deepEqual(await there.ask(insert(13)), ['E 40001', 'Z E']);
-  assert.deepEqual(await goesOn.ask(insert(14)), ['E 40001', 'Z E']);
-  assert.deepEqual(await commits.ask('COMMIT'), ['E 40001', 'Z I']);
-  assert.deepEqual(await there.ask('COMMIT'), ['C ROLLBACK', 'Z I']);
-  await there.rows(`BEGIN; ${insert(15)}; COMMIT`);
+  assert.deepEqual(await onOldLeader.exec(insert(13)), ['E 40001', 'Z E']);
+  assert.deepEqual(await continues.exec(insert(14)), ['E 40001', 'Z E']);
+  assert.deepEqual(await commits.exec('COMMIT'), ['E 40001', 'Z I']);
+  assert.deepEqual(await onOldLeader.exec('COMMIT'), ['C ROLLBACK', 'Z I']);
+  await onOldLeader.rows(`BEGIN; ${insert(15)}; COMMIT`);
   assert.equal(await ids(commits), '1,3,15');
 
-  await there.rows(`BEGIN; ${insert(16)}`);
+  await onOldLeader.rows(`BEGIN; ${insert(16)}`);
   await leader.kill();
-  assert.deepEqual(await there.ask(insert(17)), ['E 40001', 'Z E']);
+  assert.deepEqual(await onOldLeader.exec(insert(17)), ['E 40001', 'Z E']);
   await findRoles();
-  await there.rows(`ROLLBACK; ${insert(18)}`);
+  await onOldLeader.rows(`ROLLBACK; ${insert(18)}`);
   assert.equal(await ids(commits), '1,3,15,18');
 });

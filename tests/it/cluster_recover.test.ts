@@ -39,14 +39,14 @@ describe('a cluster that has lost its quorum', { concurrency: false }, () => {
 
   test('reports which nodes are down, its own log position, and what to do', async () => {
     await survivor.start();
-    const said = new RegExp('the cluster has no quorum: node 1 has not responded for at least \\d+s, node 2 has ' +
+    const noQuorum = new RegExp('the cluster has no quorum: node 1 has not responded for at least \\d+s, node 2 has ' +
       'not responded for at least \\d+s\\. Restart these nodes\\. .* --cluster-recover .*: ' +
       'node 3 has term \\d+, index \\d+');
-    await eventually(() => assert.match(survivor.log(), said), 30_000);
+    await eventually(() => assert.match(survivor.log(), noQuorum), 30_000);
     const root = survivor.root();
     assert.match(await root.value("SELECT message FROM system.problems WHERE problem = 'no_majority'") as string,
-      said);
-    await Promise.all(['SELECT * FROM r.t', 'INSERT INTO r.t VALUES (9)'].map((sql) => root.fail5xx(sql, said)));
+      noQuorum);
+    await Promise.all(['SELECT * FROM r.t', 'INSERT INTO r.t VALUES (9)'].map((sql) => root.fail5xx(sql, noQuorum)));
   });
 
   test('continues with one node after a recovery, which reports what may be lost', async () => {
@@ -67,12 +67,12 @@ describe('a cluster that has lost its quorum', { concurrency: false }, () => {
     // the nodes may exit before they start listening
     await Promise.all(lost.map((n) => n.start().catch(() => undefined)));
     for (const [i, old] of lost.entries()) {
-      const why =
+      const staleDataError =
         new RegExp(`node ${i + 1} has data from before the recovery of its cluster \\(incarnation 1; node 3 has 2`);
       await eventually(() => assert.ok(!old.alive()), 30_000);
       assert.equal((await old.wait()).code, 1);
-      assert.match(old.log(), why);
-      await eventually(() => assert.match(survivor.log(), why));
+      assert.match(old.log(), staleDataError);
+      await eventually(() => assert.match(survivor.log(), staleDataError));
     }
     await survivor.kill(); // so that the old nodes cannot learn about the recovery again
     for (const old of lost) {

@@ -51,7 +51,7 @@ test('the secret can be rotated one node at a time without client errors', async
   const serving = new Set(nodes);
   let rows = 0;
   let turn = Promise.resolve();
-  let over = false;
+  let stopped = false;
   const useAll = async () => {
     for (const node of [...serving]) {
       for (const token of [tokens[0], tokens.at(-1)!]) {
@@ -61,7 +61,7 @@ test('the secret can be rotated one node at a time without client errors', async
     }
   };
   const load = (async () => {
-    while (!over) {
+    while (!stopped) {
       await pace();
       await (turn = useAll());
     }
@@ -87,7 +87,7 @@ test('the secret can be rotated one node at a time without client errors', async
     await roll(secrets(newSecret));
     assert.equal((await at(nodes[0], oldToken).sql('SELECT 1')).http, 401);
   } finally {
-    over = true;
+    stopped = true;
   }
   await load;
   assert.equal(await count(nodes[0]), String(rows));
@@ -123,11 +123,11 @@ test('settings that differ between nodes are reported', async () => {
 test('all nodes can change their addresses at once', async () => {
   const rows = Number(await count(nodes[0]));
   await Promise.all(nodes.map((n) => n.stop()));
-  const places = await Promise.all(nodes.map(async (_, i) =>
+  const addresses = await Promise.all(nodes.map(async (_, i) =>
     ({ rpc: `127.0.0.${i + 2}:${await freePort()}`, port: await freePort() })));
-  const peers = places.map(({ rpc, port }, i) => `${i + 1}@${rpc}@http://127.0.0.1:${port}`);
+  const peers = addresses.map(({ rpc, port }, i) => `${i + 1}@${rpc}@http://127.0.0.1:${port}`);
   await Promise.all(nodes.map((node, i) => {
-    const { rpc, port } = places[i];
+    const { rpc, port } = addresses[i];
     node.configure(
       { 'cluster.peers': peers, 'cluster.rpc_addr': rpc, 'cluster.api_addr': `http://127.0.0.1:${port}` }, port);
     return node.start();
@@ -136,7 +136,7 @@ test('all nodes can change their addresses at once', async () => {
     await succeed(node.root(), `INSERT INTO default.t VALUES ('moved ${i}')`);
     assert.equal(await count(node), String(rows + i + 1));
     assert.deepEqual(await node.root().rows('SELECT rpc_addr, api_addr FROM system.cluster ORDER BY node_id'),
-      places.map(({ rpc }, k) => [rpc, nodes[k].url]));
+      addresses.map(({ rpc }, k) => [rpc, nodes[k].url]));
   }
 });
 

@@ -111,12 +111,12 @@ describe('three nodes', { concurrency: false }, () => {
   });
 
   test('delete leftover checkpoints on CLUSTER CLEAR', async () => {
-    const folder = join(nodes[2].dataDir, 'raft', 'out');
-    mkdirSync(join(folder, '1', '7'), { recursive: true });
-    writeFileSync(join(folder, '1', '7', '000001.sst'), 'twelve bytes');
+    const directory = join(nodes[2].dataDir, 'raft', 'out');
+    mkdirSync(join(directory, '1', '7'), { recursive: true });
+    writeFileSync(join(directory, '1', '7', '000001.sst'), 'twelve bytes');
     const rows = byNode(await eventually(() => nodes[0].root().objects('CLUSTER CLEAR')), 'node_id');
-    assert.deepEqual(Object.values(rows[2]), ['clear', folder, true, '1', '12', '1', '12', '0', null, '3']);
-    assert.deepEqual([rows[0].snapshots_cleared, existsSync(folder)], ['0', false]);
+    assert.deepEqual(Object.values(rows[2]), ['clear', directory, true, '1', '12', '1', '12', '0', null, '3']);
+    assert.deepEqual([rows[0].snapshots_cleared, existsSync(directory)], ['0', false]);
   });
 
   test('export the cluster metrics', async () => {
@@ -134,15 +134,15 @@ describe('three nodes', { concurrency: false }, () => {
   });
 
   test('send the cluster ID and node list to a client that authenticates', async () => {
-    const said = await Promise.all(nodes.map(async (node) => {
+    const infos = await Promise.all(nodes.map(async (node) => {
       const socket = await Socket.open(node.root());
       const { cluster } = await socket.find((m) => m.type === 'auth_success') as unknown as
         { cluster: { id: string; incarnation: number; nodes: { node_id: number; url: string }[] } };
       await socket.close();
       return { ...cluster, nodes: byNode(cluster.nodes, 'node_id') };
     }));
-    const expected = { id: said[0].id, incarnation: 1, nodes: nodes.map(({ url }, i) => ({ node_id: i + 1, url })) };
-    assert.deepEqual(said, [expected, expected, expected]);
+    const expected = { id: infos[0].id, incarnation: 1, nodes: nodes.map(({ url }, i) => ({ node_id: i + 1, url })) };
+    assert.deepEqual(infos, [expected, expected, expected]);
   });
 
   test('purge the log while a node is down, then send it a snapshot and move clients to it', async () => {
@@ -153,13 +153,13 @@ describe('three nodes', { concurrency: false }, () => {
     try {
       await Promise.all(clients.map((client) => client.connect()));
       const root = nodes[0].root();
-      const has = Number(await root.value('SELECT committed FROM system.cluster_groups LIMIT 1'));
+      const committed = Number(await root.value('SELECT committed FROM system.cluster_groups LIMIT 1'));
       await eventually(() => root.all([10, 11, 12].map((id) => `INSERT INTO s.t VALUES (${id}) ON CONFLICT DO NOTHING`)
         .join(';')));
       await eventually(async () =>
-        assert.equal((await root.objects(`CLUSTER PURGE ${has + 2}`))[0].upto, String(has + 2)));
-      const away = byNode(await root.objects('CLUSTER REBALANCE'), 'target_node_id');
-      assert.deepEqual(away.map((r) => r.error), [null, null, 'node 3 is not responding']);
+        assert.equal((await root.objects(`CLUSTER PURGE ${committed + 2}`))[0].upto, String(committed + 2)));
+      const outcomes = byNode(await root.objects('CLUSTER REBALANCE'), 'target_node_id');
+      assert.deepEqual(outcomes.map((r) => r.error), [null, null, 'node 3 is not responding']);
       await nodes[2].start();
       await eventually(() => assert.match(nodes[2].log(), /starting a snapshot transfer/), 30_000);
       const websockets = async () => Number(await nodes[2].root().value(

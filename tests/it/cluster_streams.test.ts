@@ -49,7 +49,7 @@ class Copy {
       m.change_type === 'delete' ? this.rows.delete(row.id) : this.rows.set(row.id, row.v);
     }
   }
-  async becomes(rows: unknown[][]): Promise<void> {
+  async waitForRows(rows: unknown[][]): Promise<void> {
     await eventually(() => assert.deepEqual(this.rows, new Map(rows as [unknown, unknown][])), 20_000);
     assert.deepEqual(this.faults, []);
   }
@@ -98,12 +98,12 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
       await at(nodes[1]).ok(sql);
       for (const [i, node] of nodes.entries()) {
         assert.deepEqual(await at(node).rows('SELECT id, v FROM s.told ORDER BY _seq'), rows);
-        await copies[i].becomes(rows);
+        await copies[i].waitForRows(rows);
       }
     }
     for (const [i, copy] of brief.entries()) {
       await copy.socket.find((m) => m.change_type === 'delete');
-      await copy.becomes([]);
+      await copy.waitForRows([]);
       assert.deepEqual(await ids(at(nodes[i]), 'brief'), []);
     }
     await Promise.all([...copies, ...brief].map((c) => c.socket.close()));
@@ -136,16 +136,16 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
     copies.forEach((c) => (c.inOrder = false));
     await at(nodes[2], cy).ok("INSERT INTO s.ours VALUES (2, 'cy'), (3, 'cy')");
     await at(nodes[1]).ok("INSERT INTO s.ours VALUES (1, 'ann')");
-    await Promise.all(copies.map((c) => c.becomes([[1, 'ann']])));
+    await Promise.all(copies.map((c) => c.waitForRows([[1, 'ann']])));
     await nodes[0].root().ok("INSERT INTO s.shown VALUES ('cy')");
-    await Promise.all(copies.map((c) => c.becomes([[1, 'ann'], [2, 'cy'], [3, 'cy']])));
+    await Promise.all(copies.map((c) => c.waitForRows([[1, 'ann'], [2, 'cy'], [3, 'cy']])));
     await makeLeader(nodes.find((n) => n !== leader)!);
     await eventually(() => at(nodes[0], cy).ok("INSERT INTO s.ours VALUES (4, 'cy')"));
     for (const node of nodes) {
       assert.deepEqual(await ids(at(node), 'ours'), [1, 3, 4]);
     }
     await nodes[0].root().ok("DROP USER 'cy' IMMEDIATELY");
-    await Promise.all(copies.map((c) => c.becomes([[1, 'ann']])));
+    await Promise.all(copies.map((c) => c.waitForRows([[1, 'ann']])));
     await Promise.all(copies.map((c) => c.socket.close()));
   });
 
@@ -153,12 +153,12 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
     await create('kept');
     // several transfer chunks, but less than a query's read limit
     const text = 'x'.repeat(full ? 300_000 : 20_000), n = 150;
-    const away = nodes[(nodes.indexOf(await findLeader(nodes)) + 1) % 3];
-    await away.kill();
+    const offline = nodes[(nodes.indexOf(await findLeader(nodes)) + 1) % 3];
+    await offline.kill();
     for (let id = 0; id < n; id++) {
       await eventually(async () => at(await findLeader(nodes)).ok('INSERT INTO s.kept VALUES ($1, $2)', [id, text]));
     }
-    await away.start();
+    await offline.start();
     const stale = async (node: Server) => { // counts the node's local rows without contacting the leader
       const reply = await at(node).post('/v1/api/sql', { sql: 'SELECT COUNT(*) FROM s.kept', max_staleness_ms: -1 });
       return Number((await reply.json() as { results: { rows: unknown[][] }[] }).results[0].rows[0][0]);
@@ -193,26 +193,26 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
 
   test('no row is lost when leadership is transferred under load', { timeout: 120_000 }, async () => {
     await create('handed');
-    const taken: number[] = [], text = 'z'.repeat(full ? 5000 : 2000);
+    const acknowledged: number[] = [], text = 'z'.repeat(full ? 5000 : 2000);
     let next = 0, done = false;
     const writers = range(0, 6).map(async (i) => {
       while (!done && next < 9000) { // stay within the capacity of the buffer
         const id = next++;
         if ((await at(nodes[i % 3]).sql('INSERT INTO s.handed VALUES ($1, $2)', [id, text])).http === 200) {
-          taken.push(id);
+          acknowledged.push(id);
         }
       }
     });
     for (let i = 0; i < (full ? 30 : 6); i++) {
-      const before = taken.length;
+      const before = acknowledged.length;
       await eventually(() => nodes[0].root().ok(`CLUSTER TRANSFER LEADER ${i % 3 + 1}`), 30_000);
-      await eventually(() => assert.ok(taken.length > before + 20 || next >= 9000), 30_000);
+      await eventually(() => assert.ok(acknowledged.length > before + 20 || next >= 9000), 30_000);
     }
     done = true;
     await Promise.all(writers);
     for (const node of nodes) {
       const found = new Set(await ids(at(node), 'handed'));
-      assert.deepEqual(taken.filter((id) => !found.has(id)), []);
+      assert.deepEqual(acknowledged.filter((id) => !found.has(id)), []);
     }
   });
 
@@ -252,7 +252,7 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
     const copies = await Promise.all(nodes.map((n) => Copy.open(at(n), 'moved')));
     const old = await findLeader(nodes), other = nodes.find((x) => x !== old)!;
     await at(old).ok("INSERT INTO s.moved VALUES (1, 'before'), (2, 'before')");
-    await Promise.all(copies.map((c) => c.becomes([[1, 'before'], [2, 'before']])));
+    await Promise.all(copies.map((c) => c.waitForRows([[1, 'before'], [2, 'before']])));
     links.isolate(nodes.indexOf(old) + 1);
     await at(old).sql("INSERT INTO s.moved VALUES (3, 'lost')"); // accepted during the lease, but never replicated
     await eventually(async () => {
@@ -261,7 +261,7 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
     }, 30_000);
     links.heal();
     await eventually(() => at(old).ok("INSERT INTO s.moved VALUES (2, 'again')"), 30_000);
-    await Promise.all(copies.map((c) => c.becomes([[2, 'again'], [4, 'after']])));
+    await Promise.all(copies.map((c) => c.waitForRows([[2, 'again'], [4, 'after']])));
     await Promise.all(copies.map((c) => c.socket.close()));
   });
 

@@ -11,7 +11,7 @@ import { Socket } from './lib/ws.js';
 let nodes: Server[];
 let service: Client;
 
-interface Got {
+interface Delivery {
   partition_id: number;
   offset: number;
   payload: string;
@@ -19,13 +19,13 @@ interface Got {
   delivery_count: number;
 }
 const at = (node: Server) => new Client(() => node.url, () => service.token, 'worker');
-const text = (m: Got) => Buffer.from(m.payload, 'base64').toString();
+const text = (m: Delivery) => Buffer.from(m.payload, 'base64').toString();
 
-async function call(node: Server, what: string, body: object): Promise<{ messages: Got[]; lost: unknown[] }> {
-  const reply = await at(node).post(`/v1/api/topics/${what}`, body);
-  const answer = await reply.text();
-  assert.equal(reply.status, 200, answer);
-  return JSON.parse(answer) as { messages: Got[]; lost: unknown[] };
+async function call(node: Server, action: string, body: object): Promise<{ messages: Delivery[]; lost: unknown[] }> {
+  const reply = await at(node).post(`/v1/api/topics/${action}`, body);
+  const responseText = await reply.text();
+  assert.equal(reply.status, 200, responseText);
+  return JSON.parse(responseText) as { messages: Delivery[]; lost: unknown[] };
 }
 async function roles(): Promise<{ leader: Server; others: Server[] }> {
   const leader = await findLeader(nodes);
@@ -85,24 +85,24 @@ describe('topics in a cluster', { concurrency: false }, () => {
 
   test('a WebSocket consumer stays on its node across leader changes', { timeout: 120_000 }, async () => {
     const { leader, others: [home, other] } = await roles();
-    const topic_id = 'q.pushed', got: Got[] = [];
+    const topic_id = 'q.pushed', received: Delivery[] = [];
     const socket = await Socket.open(at(home));
-    socket.onMessage = (m) => void got.push(...(m.type === 'topic_messages' ? m.messages as Got[] : []));
+    socket.onMessage = (m) => void received.push(...(m.type === 'topic_messages' ? m.messages as Delivery[] : []));
     await leader.root().ok(`CREATE TOPIC ${topic_id}`);
     const consume = { id: 'w', topic_id, group_id: 'g', start: 'Earliest', max_in_flight: 2 };
     socket.send({ type: 'consume', consume });
     let sent = 0;
     const publish = (through: Server) => call(through, 'publish', { topic_id, key: 'k', value: `m${sent++}` });
     const acknowledge = async () => {
-      await eventually(() => assert.equal(got.length, sent), 30_000);
+      await eventually(() => assert.equal(received.length, sent), 30_000);
       socket.send({ type: 'ack', id: 'w', upto_offset: sent - 1 });
       await socket.find((m) => m.type === 'ack_done' && m.acknowledged_offset === sent - 1, 0, 30_000);
     };
-    const lead = (node: Server) => eventually(async () => {
+    const transferLeadership = (node: Server) => eventually(async () => {
       await home.root().ok(`CLUSTER TRANSFER LEADER ${nodes.indexOf(node) + 1}`);
       assert.equal(await findLeader(nodes), node);
     }, 30_000);
-    for (const change of [() => lead(home), () => lead(other), () => other.kill()]) {
+    for (const change of [() => transferLeadership(home), () => transferLeadership(other), () => other.kill()]) {
       await publish(other);
       await inFlight(topic_id, 1);
       await change();
@@ -114,7 +114,7 @@ describe('topics in a cluster', { concurrency: false }, () => {
     assert.deepEqual(socket.messages.filter((m) => m.type === 'error' || m.error), []);
     await socket.close(); // its in-flight message becomes available to the next consumer immediately
     const { messages } = await call(home, 'consume', { topic_id, group_id: 'g', timeout_seconds: 20 });
-    assert.deepEqual(got.map((m) => [text(m), m.key, m.delivery_count]),
+    assert.deepEqual(received.map((m) => [text(m), m.key, m.delivery_count]),
       [0, 1, 2, 3].map((i) => [`m${i}`, 'k', 1]));
     assert.deepEqual(messages.map((m) => [text(m), m.delivery_count]), [['m3', 2]]);
   });
@@ -123,14 +123,14 @@ describe('topics in a cluster', { concurrency: false }, () => {
     await nodes[0].root().all(`CREATE TABLE q.jobs (id INT PRIMARY KEY) WITH (TYPE = 'SHARED');
       CREATE TABLE q.done (id INT) WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PUBLIC');
       CREATE TOPIC q.work WITH (visibility_timeout_seconds = 3); ALTER TOPIC q.work ADD SOURCE q.jobs ON INSERT`);
-    const stop = new AbortController(), troubles: unknown[] = [];
-    const complain = ({ error }: { error: unknown }) => void troubles.push(error);
+    const stop = new AbortController(), errors: unknown[] = [];
+    const recordError = ({ error }: { error: unknown }) => void errors.push(error);
     const clients = nodes.map((_, i) => createConsumerClient({
       url: [...nodes.slice(i), ...nodes.slice(0, i)].map((n) => n.url), auth: Auth.jwt(service.token),
     }));
     const workers = clients.map((client, i) => runConsumer<{ id: number }>({
       client, name: `worker ${i}`, topic: 'q.work', groupId: 'g', start: 'earliest', concurrency: 4,
-      stopSignal: stop.signal, onRetry: complain, onError: complain, onConnectionRetry: complain,
+      stopSignal: stop.signal, onRetry: recordError, onError: recordError, onConnectionRetry: recordError,
       onChange: (ctx, { data }) => ctx.once((tx) => tx.sql`INSERT INTO q.done VALUES (${data.id})`),
     }));
     let n = 0;
@@ -156,7 +156,7 @@ describe('topics in a cluster', { concurrency: false }, () => {
     await Promise.all(clients.map((client) => client.disconnect()));
     // A three-second lease can expire while there is no leader. Another worker then receives the message, which is
     // still processed exactly once.
-    assert.deepEqual(troubles.filter((error) => (error as { sqlstate?: string }).sqlstate !== '55P03'), []);
+    assert.deepEqual(errors.filter((error) => (error as { sqlstate?: string }).sqlstate !== '55P03'), []);
     await leader.start();
   });
 });

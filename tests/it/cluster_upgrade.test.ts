@@ -6,11 +6,11 @@ import { readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { assertSameData, findLeader, startCluster } from './lib/cluster.js';
-import { ended, jobOf } from './lib/cold.js';
+import { awaitJob, jobOf } from './lib/cold.js';
 import { eventually, pace, sleep } from './lib/random.js';
 import { build, serverBinary, type Server } from './lib/server.js';
 
-const oldProgram = serverBinary, newProgram = join(build, 'tests/kalamdb-server-next');
+const oldBinary = serverBinary, newBinary = join(build, 'tests/kalamdb-server-next');
 
 describe('a cluster during a rolling upgrade', { concurrency: false }, () => {
   const acknowledged: number[] = [];
@@ -28,8 +28,8 @@ describe('a cluster during a rolling upgrade', { concurrency: false }, () => {
       await sleep(5); // keeps the load light, so that restarts get enough CPU time
     }
   }
-  const writesGoOn = (n = acknowledged.length + 10) => eventually(() => assert.ok(acknowledged.length >= n), 60_000);
-  const allAnswer = () => eventually(async () => assert.deepEqual(
+  const waitForWrites = (n = acknowledged.length + 10) => eventually(() => assert.ok(acknowledged.length >= n), 60_000);
+  const waitUntilAllActive = () => eventually(async () => assert.deepEqual(
     await (await findLeader(nodes)).root().rows("SELECT COUNT(*) FROM system.cluster WHERE status = 'active'"),
     [['3']]), 60_000);
   async function restart(node: Server, program: string): Promise<void> {
@@ -37,8 +37,8 @@ describe('a cluster during a rolling upgrade', { concurrency: false }, () => {
     node.binary = program;
     await node.start();
     await eventually(() => node.root().rows('SELECT COUNT(*) FROM u.t'), 60_000);
-    await allAnswer();
-    await writesGoOn();
+    await waitUntilAllActive();
+    await waitForWrites();
   }
   async function roll(program: string): Promise<void> {
     for (const node of nodes.filter((n) => n.binary !== program)) {
@@ -49,15 +49,15 @@ describe('a cluster during a rolling upgrade', { concurrency: false }, () => {
     const reply = await nodes[0].root().sql('CLUSTER UPGRADE');
     return reply.error?.message ?? reply.results[0].message!;
   };
-  const upgradeSays = (text: RegExp) => eventually(async () => assert.match(await upgrade(), text), 30_000);
+  const expectUpgradeResult = (text: RegExp) => eventually(async () => assert.match(await upgrade(), text), 30_000);
   let backups = 0;
   const runJob = () => eventually(async () => {
     const root = nodes[0].root();
-    const job = await ended(root, jobOf(await root.message(`BACKUP DATABASE TO 'backup-${backups++}'`))!);
+    const job = await awaitJob(root, jobOf(await root.message(`BACKUP DATABASE TO 'backup-${backups++}'`))!);
     assert.equal(job.status, 'completed');
     return String(job.job_id);
   }, 60_000);
-  const hasNewForms = (node: Server) => readdirSync(join(node.dataDir, 'raft')).filter((n) => n.startsWith('log-'))
+  const hasNewFormat = (node: Server) => readdirSync(join(node.dataDir, 'raft')).filter((n) => n.startsWith('log-'))
     .some((name) => readFileSync(join(node.dataDir, 'raft', name)).includes(Buffer.from('\xffnext', 'latin1')));
 
   before(async () => {
@@ -72,39 +72,39 @@ describe('a cluster during a rolling upgrade', { concurrency: false }, () => {
   });
 
   test('keeps its format while a node runs the old version or is down', async () => {
-    await upgradeSays(/already uses format 4, the newest that its nodes support/);
-    await restart(nodes[0], newProgram);
-    await upgradeSays(
+    await expectUpgradeResult(/already uses format 4, the newest that its nodes support/);
+    await restart(nodes[0], newBinary);
+    await expectUpgradeResult(
       /cannot upgrade the cluster from format 4: node [23] runs an older version, .*; node [23] runs an older version/);
-    await restart(nodes[1], newProgram);
+    await restart(nodes[1], newBinary);
     await nodes[2].stop();
-    await upgradeSays(/cannot upgrade the cluster from format 4: node 3 is not responding$/);
-    await restart(nodes[2], newProgram);
+    await expectUpgradeResult(/cannot upgrade the cluster from format 4: node 3 is not responding$/);
+    await restart(nodes[2], newBinary);
   });
 
   test('can roll back to the old version, which reads everything that the new one wrote', async () => {
     const job = await runJob();
-    assert.deepEqual(nodes.map(hasNewForms), [false, false, false]);
-    await roll(oldProgram);
+    assert.deepEqual(nodes.map(hasNewFormat), [false, false, false]);
+    await roll(oldBinary);
     for (const node of nodes) {
-      assert.equal((await eventually(() => ended(node.root(), job), 30_000)).status, 'completed');
+      assert.equal((await eventually(() => awaitJob(node.root(), job), 30_000)).status, 'completed');
     }
   });
 
   test('writes the new format after CLUSTER UPGRADE', async () => {
-    await roll(newProgram);
-    await upgradeSays(/upgraded from format 4 to 5|already uses format 5/);
+    await roll(newBinary);
+    await expectUpgradeResult(/upgraded from format 4 to 5|already uses format 5/);
     await runJob();
-    await writesGoOn();
-    await eventually(() => assert.deepEqual(nodes.map(hasNewForms), [true, true, true]));
-    await upgradeSays(/already uses format 5, the newest/);
+    await waitForWrites();
+    await eventually(() => assert.deepEqual(nodes.map(hasNewFormat), [true, true, true]));
+    await expectUpgradeResult(/already uses format 5, the newest/);
   });
 
   test('rejects the old version after the upgrade, with or without data', async () => {
     const node = nodes[2];
     await eventually(() => node.root().rows('SELECT COUNT(*) FROM u.t'), 30_000);
     await node.kill();
-    node.binary = oldProgram;
+    node.binary = oldBinary;
     await assert.rejects(node.start(), /upgraded to format 5, but this server supports only formats up to 4 and must/);
     rmSync(node.dataDir, { recursive: true });
     await node.start();
@@ -113,7 +113,7 @@ describe('a cluster during a rolling upgrade', { concurrency: false }, () => {
   });
 
   test('sends a snapshot to a node with the new version and no data', async () => {
-    await restart(nodes[2], newProgram);
+    await restart(nodes[2], newBinary);
     await assertSameData(nodes);
   });
 
@@ -122,8 +122,8 @@ describe('a cluster during a rolling upgrade', { concurrency: false }, () => {
     await Promise.all(writers);
     for (const node of nodes) {
       const rows = await eventually(() => node.root().rows(`SELECT id FROM u.t LIMIT ${next}`), 30_000);
-      const there = new Set(rows.map(([id]) => Number(id)));
-      assert.deepEqual(acknowledged.filter((id) => !there.has(id)), []);
+      const stored = new Set(rows.map(([id]) => Number(id)));
+      assert.deepEqual(acknowledged.filter((id) => !stored.has(id)), []);
     }
   });
 });

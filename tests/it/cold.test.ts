@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
-import { check, compact, ended, flush, jobOf } from './lib/cold.js';
+import { checkData, compact, awaitJob, flush, jobOf } from './lib/cold.js';
 import type { Client } from './lib/http.js';
 import { eventually, pace, scaled } from './lib/random.js';
 import { Server } from './lib/server.js';
@@ -29,14 +29,14 @@ const plain = (rows: unknown[][]) =>
 const files = () => (readdirSync(join(server.dataDir, 'storage'), { recursive: true }) as string[])
   .filter((f) => f.endsWith('.parquet'))
   .sort();
-const folders = () => files().map((f) => f.replace(/\/batch-\d+\.parquet$/, ''));
+const directories = () => files().map((f) => f.replace(/\/batch-\d+\.parquet$/, ''));
 
 describe('a table with hot and archived rows', { concurrency: false }, () => {
   test('a flush moves the rows into one file per user', async () => {
     await ann.ok("INSERT INTO c.m SELECT i, 'r' || (i % 10), 'message ' || i, i FROM generate_series(1, 5000) AS g(i)");
     await root.ok("INSERT INTO c.m VALUES (1, 'r1', 'of root', 0)");
     assert.match((await flush(root, 'c.m'))!, /^Flushed c:m successfully \(5001 rows, 2 files\)$/);
-    assert.deepEqual(folders(), ['user/ann/c/m', 'user/root/c/m']);
+    assert.deepEqual(directories(), ['user/ann/c/m', 'user/root/c/m']);
     const manifest = JSON.parse(readFileSync(join(server.dataDir, 'storage/user/ann/c/m/manifest.json'), 'utf8'));
     assert.equal(manifest.segments[0].row_count, 5000);
     assert.equal(await flush(root, 'c.m'), undefined);
@@ -93,11 +93,11 @@ describe('compaction', { concurrency: false }, () => {
         `INSERT INTO c.z SELECT i, 'v' || i FROM generate_series(${i * 100 + 1}, ${i * 100 + 100}) AS g(i)`);
       await flush(root, 'c.z');
     }
-    const of = () => files().filter((f) => f.includes('/z/'));
-    assert.equal(of().length, 5);
+    const filesOfTable = () => files().filter((f) => f.includes('/z/'));
+    assert.equal(filesOfTable().length, 5);
     await root.ok('DELETE FROM c.z WHERE id % 2 = 0');
     assert.match((await compact(root, 'c.z'))!, /5 files merged/);
-    assert.equal(of().length, 1);
+    assert.equal(filesOfTable().length, 1);
     assert.equal(Number(await root.value('SELECT count(*) FROM c.z')), 250);
     assert.equal(await root.value('SELECT v FROM c.z WHERE id = 333'), 'v333');
   });
@@ -177,15 +177,15 @@ test('a flush of many small partitions loses nothing if the server crashes durin
   for (const [round, before] of [1, 50].entries()) {
     await root.all(users.map((u) => `EXECUTE AS USER '${u}' (INSERT INTO c.few SELECT ${round} * 10 + i, 'v' ` +
       'FROM generate_series(1, 5) AS g(i))').join(';'));
-    const there = own();
+    const existing = own();
     const job = jobOf(await root.message('STORAGE FLUSH TABLE c.few'))!;
-    while (own() < there + before) {
+    while (own() < existing + before) {
       await new Promise(setImmediate);
     }
     await server.kill();
-    assert.match(check(server.dataDir), /: all is well$/);
+    assert.match(checkData(server.dataDir), /: all is well$/);
     await server.start();
-    assert.equal((await ended(root, job)).status, 'completed');
+    assert.equal((await awaitJob(root, job)).status, 'completed');
   }
   const counts = await root.all(users.map((u) => `EXECUTE AS USER '${u}' (SELECT count(v), max(id) FROM c.few)`)
     .join(';'));
@@ -207,7 +207,7 @@ test('FLUSH_POLICY is applied to each partition separately', async () => {
     await owner.ok('INSERT INTO p.rows SELECT i FROM generate_series(1, 100) AS g(i)');
     await bob.ok('INSERT INTO p.rows SELECT i FROM generate_series(1, 99) AS g(i)');
     await owner.all('INSERT INTO p.age VALUES (1); INSERT INTO p.never SELECT i FROM generate_series(1, 500) AS g(i)');
-    const scopes = async (who: Client) => (await who.rows('SHOW MANIFEST')).map((row) => row[0]);
+    const scopes = async (client: Client) => (await client.rows('SHOW MANIFEST')).map((row) => row[0]);
     const flushed = (...tables: string[]) =>
       eventually(async () => assert.deepEqual(await scopes(owner), tables.map((t) => `p:${t}`)));
     await flushed('age:shared', 'rows:root', 'usual:shared');
@@ -231,14 +231,14 @@ test("deleted values that do not fit the column's new type are read as NULL", as
   await root.ok('DELETE FROM c.prices WHERE id = 1');
   await flush(root, 'c.prices');
   await root.all('DELETE FROM c.prices WHERE id > 2; ALTER TABLE c.prices ALTER COLUMN price TYPE INT');
-  const look = async () =>
+  const deletedRows = async () =>
     plain(await root.rows('SELECT id, price FROM c.prices WHERE _deleted = TRUE ORDER BY id'));
   const deleted = [[1, null], [3, null], [4, null]];
-  assert.deepEqual(await look(), deleted);
+  assert.deepEqual(await deletedRows(), deleted);
   await flush(root, 'c.prices');
-  assert.deepEqual(await look(), deleted);
+  assert.deepEqual(await deletedRows(), deleted);
   await compact(root, 'c.prices');
-  assert.deepEqual(await look(), deleted);
+  assert.deepEqual(await deletedRows(), deleted);
   assert.deepEqual(plain(await root.rows('SELECT id, price FROM c.prices')), [[2, 5]]);
 });
 
@@ -246,16 +246,16 @@ test('--check reports missing, corrupt and orphaned files', async () => {
   const dir = server.dataDir;
   await root.ok("COPY c.mixed TO STORAGE 'local' 'out/mixed.parquet'");
   await server.kill();
-  assert.match(check(dir), /^\d+ tables, \d+ partitions, \d+ rows, \d+ files: all is well$/);
+  assert.match(checkData(dir), /^\d+ tables, \d+ partitions, \d+ rows, \d+ files: all is well$/);
   const [first, second] = files().filter((f) => !f.startsWith('out/'));
   rmSync(join(dir, 'storage', first!));
   const bytes = readFileSync(join(dir, 'storage', second!));
   bytes[bytes.length >> 1]! ^= 1;
   writeFileSync(join(dir, 'storage', second!), bytes);
   writeFileSync(join(dir, 'storage/shared/c/stray.parquet'), 'x');
-  const said = check(dir);
+  const text = checkData(dir);
   assert.ok(
-    said.includes(first!) && said.includes(second!) && said.includes('stray.parquet') && /problem\(s\)$/.test(said),
-    said);
+    text.includes(first!) && text.includes(second!) && text.includes('stray.parquet') && /problem\(s\)$/.test(text),
+    text);
   await server.start();
 });

@@ -14,21 +14,21 @@ import { eventually, scale, scaled, seeded, sleep } from './lib/random.js';
 import { makeTempDir, Server, serverBinary } from './lib/server.js';
 
 // Fault points that both flushes and compactions reach.
-const moving = [
+const sharedPoints = [
   'store.commit', 'store.committed', 'cold.sync', 'segment.announce', 'segment.put', 'blob.fs.write', 'blob.fs.sync',
   'segment.commit', 'segment.manifest'
 ];
 // The statements that start each kind of job, and the fault points that the job reaches.
-const works: { name: string; statements: string[]; points: string[] }[] = [
+const workloads: { name: string; statements: string[]; points: string[] }[] = [
   {
     name: 'flush',
     statements: ['STORAGE FLUSH TABLE f.t', 'STORAGE FLUSH TABLE f.own'],
-    points: [...moving, 'flush.begin', 'flush.copies']
+    points: [...sharedPoints, 'flush.begin', 'flush.copies']
   },
   {
     name: 'compaction',
     statements: ['STORAGE COMPACT TABLE f.t', 'STORAGE COMPACT TABLE f.gone'],
-    points: [...moving, 'segment.read', 'compact.marks', 'compact.empty', 'garbage.remove', 'garbage.forget']
+    points: [...sharedPoints, 'segment.read', 'compact.marks', 'compact.empty', 'garbage.remove', 'garbage.forget']
   },
   {
     name: 'backup',
@@ -46,23 +46,23 @@ const works: { name: string; statements: string[]; points: string[] }[] = [
     points: ['store.commit', 'store.committed', 'garbage.remove', 'garbage.forget']
   },
 ];
-const passagesMax = 100;
+const maxHits = 100;
 
 type Rows = Map<number, string | undefined>;
 // The expected contents of the table. If a write was not acknowledged, either the old or the new value is valid.
 class Model {
-  readonly sure: Rows = new Map();
-  readonly perhaps: Rows = new Map();
+  readonly acknowledged: Rows = new Map();
+  readonly uncertain: Rows = new Map();
   async write(root: Client, id: number, value: string | undefined, sql: string): Promise<void> {
     const reply = await root.sql(sql).catch(() => undefined);
-    (reply?.status === 'success' ? this.sure : this.perhaps).set(id, value);
+    (reply?.status === 'success' ? this.acknowledged : this.uncertain).set(id, value);
   }
   check(rows: unknown[][]): void {
-    const there = new Map(rows.map(([id, v]) => [Number(id), String(v)]));
-    assert.equal(there.size, rows.length, 'a row is duplicated');
-    for (const id of new Set([...there.keys(), ...this.sure.keys()])) {
-      const allowed = [this.sure.get(id), ...(this.perhaps.has(id) ? [this.perhaps.get(id)] : [])];
-      assert.ok(allowed.includes(there.get(id)), `row ${id} is ${there.get(id)}, not ${allowed.join(' or ')}`);
+    const actual = new Map(rows.map(([id, v]) => [Number(id), String(v)]));
+    assert.equal(actual.size, rows.length, 'a row is duplicated');
+    for (const id of new Set([...actual.keys(), ...this.acknowledged.keys()])) {
+      const allowed = [this.acknowledged.get(id), ...(this.uncertain.has(id) ? [this.uncertain.get(id)] : [])];
+      assert.ok(allowed.includes(actual.get(id)), `row ${id} is ${actual.get(id)}, not ${allowed.join(' or ')}`);
     }
   }
 }
@@ -83,7 +83,7 @@ const storedFiles = (dir: string) => objectsIn(join(dir, 'storage')).filter((f) 
 describe('fault injection', { concurrency: 2 }, () => {
   const start = new Map<number, string>();
   const config = { 'flush.check_interval_seconds': 1, 'user_management.deletion_grace_period_days': 0 };
-  let made: string;
+  let templateDir: string;
   before(async () => {
     const server = await Server.start({ config });
     const root = server.root();
@@ -111,20 +111,20 @@ describe('fault injection', { concurrency: 2 }, () => {
     await eventually(
       async () => assert.equal(await root.value('SELECT count(*) FROM system.jobs WHERE finished_at IS NULL'), '0'));
     await server.stop();
-    made = server.dir;
+    templateDir = server.dir;
   });
 
   // Runs a workload with a fault, then checks recovery. Returns false if the fault point was not hit often enough to
   // fire.
-  async function suffer(work: (typeof works)[number], fault: string): Promise<boolean> {
+  async function runWithFault(work: (typeof workloads)[number], fault: string): Promise<boolean> {
     const dir = makeTempDir();
-    cpSync(made, dir, { recursive: true });
+    cpSync(templateDir, dir, { recursive: true });
     rmSync(join(dir, 'server.log'));
     const model = new Model();
-    start.forEach((v, id) => model.sure.set(id, v));
-    const hurt = await Server.start({ dir, config, env: { KALAMDB_FAULT: fault } }).catch(() => undefined);
-    if (hurt) {
-      const root = hurt.root();
+    start.forEach((v, id) => model.acknowledged.set(id, v));
+    const faulty = await Server.start({ dir, config, env: { KALAMDB_FAULT: fault } }).catch(() => undefined);
+    if (faulty) {
+      const root = faulty.root();
       const jobs = async () => {
         for (const statement of work.statements) {
           const id = jobOf((await root.sql(statement)).results[0]?.message ?? '');
@@ -139,17 +139,17 @@ describe('fault injection', { concurrency: 2 }, () => {
         }
       };
       await Promise.all([jobs().catch(() => undefined), writes()]);
-      await hurt.kill();
+      await faulty.kill();
     }
     const fired = readFileSync(join(dir, 'server.log'), 'utf8').includes('fault point ');
     if (fired) {
-      await recovers(work, dir, model);
+      await assertRecovers(work, dir, model);
     }
     rmSync(dir, { recursive: true });
     return fired;
   }
 
-  async function recovers(work: (typeof works)[number], dir: string, model: Model): Promise<void> {
+  async function assertRecovers(work: (typeof workloads)[number], dir: string, model: Model): Promise<void> {
     const checked = spawnSync(serverBinary, ['--check', '--data', join(dir, 'data')], { encoding: 'utf8' });
     assert.match(checked.stdout, /: all is well\n$/, checked.stdout + checked.stderr);
     const server = await Server.start({ dir, config });
@@ -175,15 +175,15 @@ describe('fault injection', { concurrency: 2 }, () => {
 
   const random = seeded('faults');
   const every = scale >= 10;
-  const cases = works.flatMap(
+  const cases = workloads.flatMap(
     (work) => work.points.flatMap((point) => ['', '!'].map((mark) => ({ work, point, mark, order: random.next() }))));
   const chosen = every ? cases : cases.sort((a, b) => a.order - b.order).slice(0, scaled(12));
   for (const { work, point, mark } of chosen) {
-    const passages = every ? Array.from({ length: passagesMax }, (_, i) => i + 1) : [random.range(1, 3)];
+    const hits = every ? Array.from({ length: maxHits }, (_, i) => i + 1) : [random.range(1, 3)];
     test(`${work.name} recovers from ${mark ? 'a crash' : 'an error'} at ${point}`, async () => {
-      for (const passage of passages) {
-        const fault = `${point}:${passage}${mark}`;
-        if (!(await suffer(work, fault).catch((e: Error) => assert.fail(`${fault}: ${e.message}`)))) {
+      for (const hit of hits) {
+        const fault = `${point}:${hit}${mark}`;
+        if (!(await runWithFault(work, fault).catch((e: Error) => assert.fail(`${fault}: ${e.message}`)))) {
           break;
         }
       }
@@ -192,18 +192,18 @@ describe('fault injection', { concurrency: 2 }, () => {
 
   test('a read error fails the query instead of returning wrong rows', async () => {
     const queries = ['SELECT id, v FROM f.t', 'SELECT id, max(v) FROM f.t GROUP BY id']; // one for each executor
-    const right = new Model();
-    start.forEach((v, id) => right.sure.set(id, v));
-    for (let passage = 1, fired = true; fired; passage += every ? 1 : random.range(1, 4)) {
+    const expected = new Model();
+    start.forEach((v, id) => expected.acknowledged.set(id, v));
+    for (let hit = 1, fired = true; fired; hit += every ? 1 : random.range(1, 4)) {
       const dir = makeTempDir();
-      cpSync(made, dir, { recursive: true });
+      cpSync(templateDir, dir, { recursive: true });
       rmSync(join(dir, 'server.log'));
-      const env = { KALAMDB_FAULT: `store.iterate:${passage}` };
+      const env = { KALAMDB_FAULT: `store.iterate:${hit}` };
       const server = await Server.start({ dir, env }).catch(() => undefined);
       for (const sql of server ? queries : []) {
         const { status, results } = await server!.root().sql(sql);
         if (status === 'success') {
-          right.check(results[0]!.rows!);
+          expected.check(results[0]!.rows!);
         }
       }
       await server?.kill();
@@ -211,5 +211,5 @@ describe('fault injection', { concurrency: 2 }, () => {
       rmSync(dir, { recursive: true });
     }
   });
-  after(() => rmSync(made, { recursive: true, force: true }));
+  after(() => rmSync(templateDir, { recursive: true, force: true }));
 });

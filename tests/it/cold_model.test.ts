@@ -14,11 +14,11 @@ import { Server } from './lib/server.js';
 import { Socket } from './lib/ws.js';
 
 const steps = scaled(2000);
-const stepsOfWorld = 6000;
-const stepsOfRound = 500; // steps between two full comparisons with the model
+const stepsPerWorld = 6000;
+const stepsPerRound = 500; // steps between two full comparisons with the model
 const total = {
   steps: 0,
-  refused: 0,
+  rejected: 0,
   flushes: 0,
   compactions: 0,
   kills: 0,
@@ -44,7 +44,7 @@ class World {
   private copies: Copy[] = [];
   private readonly events: Event[] = [];
   private up: Promise<void> | undefined; // set while the server is down; resolves when it is up again
-  private made = 0;
+  private nextId = 0;
   private busy = false; // the background tasks run while this is true
   constructor(private readonly random: Random) {}
 
@@ -79,12 +79,12 @@ class World {
     await this.server.stop();
   }
   private async create(t: Table): Promise<void> {
-    await this.tell(t.create());
+    await this.runDdl(t.create());
     if (this.random.chance(0.7)) {
-      await this.tell(`CREATE INDEX i${this.made++} ON ${t.name} (g)`);
+      await this.runDdl(`CREATE INDEX i${this.nextId++} ON ${t.name} (g)`);
     }
   }
-  private async tell(sql: string): Promise<void> {
+  private async runDdl(sql: string): Promise<void> {
     this.events.push({ at: Date.now(), user: 'root', text: sql });
     await this.root.all(sql);
   }
@@ -103,7 +103,7 @@ class World {
         at,
         user: client.user,
         text: sql,
-        ids: new Set(effects.flatMap((e) => [...e.gone, ...e.come]).map((row) => String(row.cells.id)))
+        ids: new Set(effects.flatMap((e) => [...e.removed, ...e.added]).map((row) => String(row.cells.id)))
       })));
       n -= list.length;
       total.steps += list.length;
@@ -111,18 +111,18 @@ class World {
       try {
         reply = await client.sql(list.map((s) => s.sql).join(';\n'));
       } catch (e) {
-        await this.settle(client, writer, units, e);
+        await this.reconcile(client, writer, units, e);
         continue;
       }
-      await this.judge(client, list, reply);
+      await this.checkReply(client, list, reply);
     }
   }
-  private async judge(client: Client, list: Statement[], reply: Reply): Promise<void> {
+  private async checkReply(client: Client, list: Statement[], reply: Reply): Promise<void> {
     const wrong = list.findIndex((s) => s.fails);
     if (reply.error) {
-      const place = list.length > 1 ? `Statement ${wrong + 1} failed` : '';
-      const right = wrong >= 0 && reply.http < 500 && reply.error.message.startsWith(place);
-      total.refused++;
+      const prefix = list.length > 1 ? `Statement ${wrong + 1} failed` : '';
+      const right = wrong >= 0 && reply.http < 500 && reply.error.message.startsWith(prefix);
+      total.rejected++;
       return right ? undefined : await this.fail(client, list.map((s) => s.sql).join(';\n'), {
         text: `${reply.http} ${JSON.stringify(reply.error)}` +
           `${wrong >= 0 ? `, expected a rejection of: ${list[wrong].sql}` : ''}`,
@@ -133,12 +133,12 @@ class World {
       await this.fail(client, list[wrong].sql,
         { text: `must be rejected, but: ${JSON.stringify(reply.results[wrong]).slice(0, 500)}`, ids: new Set() });
     }
-    const answers =
+    const summaries =
       reply.results.map((result, i) => `${list[i]?.sql.slice(0, 100)} -> ${JSON.stringify(result).slice(0, 200)}`);
     if (reply.results.length !== list.length ||
       list.some(({ sql }, i) => /^SELECT/.test(sql) && reply.results[i].rows === undefined)) {
       await this.fail(client, list.map((s) => s.sql).join(';\n'), {
-        text: `${reply.results.length} results for ${list.length} statements:\n${answers.join('\n')}`,
+        text: `${reply.results.length} results for ${list.length} statements:\n${summaries.join('\n')}`,
         ids: new Set()
       });
     }
@@ -151,9 +151,9 @@ class World {
   }
   // Handles a request that was interrupted by a kill. Only a prefix of its units was committed, so this undoes units in
   // the model, last first, until the model matches the server.
-  private async settle(client: Client, writer: Writer, units: Statement[][], why: unknown): Promise<void> {
+  private async reconcile(client: Client, writer: Writer, units: Statement[][], error: unknown): Promise<void> {
     if (this.up === undefined) {
-      throw why;
+      throw error;
     }
     await this.up;
     let difference = await this.compare(client, writer);
@@ -235,15 +235,15 @@ class World {
       return '';
     }
   }
-  private async move(random: Random): Promise<void> {
+  private async archiveRandomly(random: Random): Promise<void> {
     let job = '';
     while (this.busy) {
       const { name } = random.pick(this.tables);
-      const dice = random.next();
+      const roll = random.next();
       let sql = `KILL JOB '${job}'`;
-      if (dice < 0.7 || job === '') {
+      if (roll < 0.7 || job === '') {
         sql = `STORAGE FLUSH TABLE ${name}`;
-      } else if (dice < 0.96) {
+      } else if (roll < 0.96) {
         sql = `STORAGE COMPACT TABLE ${name}`;
       }
       const message = await this.request(sql);
@@ -256,7 +256,7 @@ class World {
   private async index(random: Random): Promise<void> {
     const names: string[] = [];
     while (this.busy) {
-      const name = `i${this.made++}`;
+      const name = `i${this.nextId++}`;
       if (names.length > 0 && random.chance(0.6)) {
         await this.request(`DROP INDEX m.${names.pop()}`);
       } else {
@@ -270,7 +270,7 @@ class World {
       await this.request(`DROP INDEX m.${name}`);
     }
   }
-  private async disturb(random: Random): Promise<void> {
+  private async reconnectRandomly(random: Random): Promise<void> {
     while (this.busy) {
       await sleep(random.int(60));
       await this.reconnect(random.pick(this.copies)).catch(async (e) => {
@@ -314,7 +314,7 @@ class World {
   async round(n: number): Promise<void> {
     const r = this.random;
     this.busy = true;
-    const others = [this.move, this.move, this.index, this.disturb]
+    const others = [this.archiveRandomly, this.archiveRandomly, this.index, this.reconnectRandomly]
       .map((f) => f.call(this, new Random(r.int(2 ** 31))));
     const work = Promise.all(
       this.clients.map((client, i) => this.work(client, this.writers[i], Math.ceil(n / this.clients.length))));
@@ -339,14 +339,14 @@ class World {
     total.changes++;
     if (this.random.chance(0.07)) {
       const other = new Table(name, t.kind, t.keyed);
-      await this.tell(`DROP TABLE ${name}`);
+      await this.runDdl(`DROP TABLE ${name}`);
       await this.create(other);
       this.tables.splice(this.tables.indexOf(t), 1, other);
       this.writers.forEach(
         (w) => w.tables.includes(t) && w.tables !== this.tables && w.tables.splice(w.tables.indexOf(t), 1, other));
       return await this.follow();
     }
-    const change = alter(this.random, t, this.made++);
+    const change = alter(this.random, t, this.nextId++);
     this.events.push({ at: Date.now(), user: 'root', text: change.sql });
     const reply = await this.root.sql(change.sql);
     if (change.fails === true ? !reply.error || reply.http >= 500 : reply.error) {
@@ -402,10 +402,10 @@ test(`results do not depend on whether rows are archived, over ${steps} steps`, 
     const more = () => total.steps < steps;
     while (more()) {
       const world = new World(random);
-      const end = total.steps + stepsOfWorld;
+      const end = total.steps + stepsPerWorld;
       try {
         await world.open();
-        while (more() && total.steps < end) { await world.round(stepsOfRound); }
+        while (more() && total.steps < end) { await world.round(stepsPerRound); }
       } finally { await world.close(); }
     }
     console.log(`${JSON.stringify(total)} in ${((performance.now() - start) / 1000).toFixed(1)} s`);

@@ -22,7 +22,7 @@ after(async () => {
 });
 
 // Returns the number of archived files that a SELECT reads.
-async function read(sql: string): Promise<number> {
+async function filesRead(sql: string): Promise<number> {
   const text = (await root.rows(`EXPLAIN ANALYZE ${sql}`)).join('\n');
   return Number(/Archived files read: (\d+) of \d+/.exec(text)?.[1] ?? assert.fail(text));
 }
@@ -114,17 +114,17 @@ describe('skipping archived files that cannot match', { concurrency: false }, ()
   const columns = 'id, at, room, name, ratio, price, old, wide, late';
   for (const [where, files] of cases) {
     test(where, async () => {
-      const [there, here] =
+      const [hot, cold] =
         await Promise.all(tables.map((t) => root.rows(`SELECT ${columns} FROM ${t} WHERE ${where} ORDER BY id`)));
-      assert.deepEqual(here, there);
-      assert.equal(await read(`SELECT name FROM k.cold WHERE ${where}`), files);
+      assert.deepEqual(cold, hot);
+      assert.equal(await filesRead(`SELECT name FROM k.cold WHERE ${where}`), files);
     });
   }
   for (const [order, files] of first) {
     test(order, async () => {
-      const [there, here] = await Promise.all(tables.map((t) => root.rows(`SELECT ${columns} FROM ${t} ${order}`)));
-      assert.deepEqual(here, there);
-      assert.equal(await read(`SELECT name FROM k.cold ${order}`), files);
+      const [hot, cold] = await Promise.all(tables.map((t) => root.rows(`SELECT ${columns} FROM ${t} ${order}`)));
+      assert.deepEqual(cold, hot);
+      assert.equal(await filesRead(`SELECT name FROM k.cold ${order}`), files);
     });
   }
 });
@@ -144,10 +144,10 @@ describe('a table with many archived rows', { concurrency: false }, () => {
 
   test('DuckDB also skips files that cannot match', async () => {
     const grouped = 'SELECT room, count(*) FROM k.many WHERE day = 30 GROUP BY room ORDER BY room';
-    assert.equal(await read(grouped), 1);
+    assert.equal(await filesRead(grouped), 1);
     assert.deepEqual(await plain(grouped), [0, 1, 2, 3].map((room) => [room, 250]));
     assert.equal(
-      await read('SELECT count(*) FROM k.many a JOIN k.many b USING (id) WHERE a.day < 2 AND b.day < 20'), 2);
+      await filesRead('SELECT count(*) FROM k.many a JOIN k.many b USING (id) WHERE a.day < 2 AND b.day < 20'), 2);
     // In an outer join, a wrongly skipped row would appear as NULLs.
     assert.deepEqual(
       await plain('SELECT count(*) FROM k.hot h LEFT JOIN k.many m ON m.id = h.id AND m.day = 30 WHERE m.day IS NULL'),

@@ -45,11 +45,11 @@ test('a large transaction is matched in steps, and its messages are published be
   const topic = await create('large', "'USER'", 'FROM QUERY (SELECT * FROM large.t WHERE n > 0)');
   await root.ok('ALTER TOPIC large.q ADD QUERY total (SELECT sum(n) FROM large.t)');
   assert.equal(await countCommits(() => ann.ok('INSERT INTO large.t VALUES (0, 1)')), 1);
-  await topic.news();
+  await topic.poll();
   const commits = await countCommits(() => ann.all(`BEGIN; INSERT INTO large.t SELECT i, 1 ${series(1500)};
     UPDATE large.t SET n = 0 WHERE id > 1200; COMMIT`));
   assert.ok(commits > 3, `${commits} commits`);
-  const news = await topic.news();
+  const news = await topic.poll();
   assert.deepEqual(news.filter((m) => m.query === 'total').map((m) => m.row), [{ sum: '1201' }]);
   assert.deepEqual(news.filter((m) => m.query === 'q').map((m) => `${m.op} ${m.key}`),
     Array.from({ length: 1200 }, (_, i) => `insert ${i + 1}`));
@@ -168,7 +168,7 @@ for (const [ns, fault] of [['failure', 'standing.backlog:2'], ['crash', 'standin
     }
     topic.client = root = server.root();
     await untilCurrent(root);
-    await topic.news();
-    assert.equal(topic.answer('q', 'ann').size, 2000);
+    await topic.poll();
+    assert.equal(topic.resultOf('q', 'ann').size, 2000);
   });
 }

@@ -14,10 +14,10 @@ import { freePort } from './lib/ports.js';
 import { eventually } from './lib/random.js';
 import { cleanEnv, cliBinary, makeTempDir, Server } from './lib/server.js';
 
-const folder = resolve(fileURLToPath(import.meta.url), '../../../docker');
+const dir = resolve(fileURLToPath(import.meta.url), '../../../docker');
 const parser = (utils as { yaml: { parseAllDocuments(text: string, o: object): { toJS(): unknown }[] } }).yaml;
 const read = <T>(file: string) =>
-  parser.parseAllDocuments(readFileSync(join(folder, file), 'utf8'), { merge: true }).map((one) => one.toJS()) as T[];
+  parser.parseAllDocuments(readFileSync(join(dir, file), 'utf8'), { merge: true }).map((one) => one.toJS()) as T[];
 
 interface Container {
   name: string;
@@ -30,14 +30,14 @@ async function start(containers: Container[]): Promise<Server[]> {
   for (const { name } of containers) {
     ports.set(`${name}:8080`, await freePort()).set(`${name}:9188`, await freePort());
   }
-  const here = (text: string) => [...ports].reduce((t, [name, port]) => t.replaceAll(name, `127.0.0.1:${port}`), text);
+  const remap = (text: string) => [...ports].reduce((t, [name, port]) => t.replaceAll(name, `127.0.0.1:${port}`), text);
   return await Promise.all(containers.map(({ name, env }) => Server.start({
     port: ports.get(`${name}:8080`)!,
-    env: Object.fromEntries(Object.entries(env).map(([key, value]) => [key, here(String(value))])),
+    env: Object.fromEntries(Object.entries(env).map(([key, value]) => [key, remap(String(value))])),
   })));
 }
 
-async function assertOneDatabase(nodes: Server[]): Promise<void> {
+async function assertClusterWorks(nodes: Server[]): Promise<void> {
   const all = (status: string) => eventually(async () =>
     assert.deepEqual(await nodes[2]!.root().rows('SELECT node_id, status FROM system.cluster ORDER BY 1'),
       ['1', '2', '3'].map((id) => [id, status])), 30_000);
@@ -69,7 +69,7 @@ test('docker/compose.cluster.yml starts a working cluster', { timeout: 60_000 },
     env: { ...environment, KALAMDB_ROOT_PASSWORD: '', KALAMDB_JWT_SECRET_FILE:
       environment.KALAMDB_JWT_SECRET_FILE!.replace(/^\/secret/, secret) },
   })));
-  await assertOneDatabase(nodes);
+  await assertClusterWorks(nodes);
   const [kind, program, ...args] = services[0]![1].healthcheck.test;
   assert.deepEqual([kind, program], ['CMD', 'kalam']);
   const check = (node: Server) =>
@@ -119,15 +119,15 @@ test('docker/kubernetes.yml starts a working cluster', { timeout: 60_000 }, asyn
   assert.deepEqual(spec.template.spec.affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution,
     [{ topologyKey: 'kubernetes.io/hostname', labelSelector: { matchLabels: labels } }]);
   assert.deepEqual(container.resources, { requests: { cpu: '1', memory: '2Gi' }, limits: { memory: '2Gi' } });
-  const given = Object.fromEntries(container.env.map(({ name, value }) => [name, value ?? '']));
+  const baseEnv = Object.fromEntries(container.env.map(({ name, value }) => [name, value ?? '']));
   const nodes = await start(Array.from({ length: spec.replicas }, (_, i) => {
     const index = String(spec.ordinals.start + i);
     return {
       name: `kalamdb-${index}.${spec.serviceName}`,
-      env: { ...given, KALAMDB_NODE_ID: index, KALAMDB_JWT_SECRET: '0123456789abcdef'.repeat(4) },
+      env: { ...baseEnv, KALAMDB_NODE_ID: index, KALAMDB_JWT_SECRET: '0123456789abcdef'.repeat(4) },
     };
   }));
-  await assertOneDatabase(nodes);
+  await assertClusterWorks(nodes);
   const proxies = "SELECT value FROM system.settings WHERE name = 'security.trusted_proxy_ranges'";
   assert.match(String(await nodes[0]!.root().value(proxies)), /10\.0\.0\.0\/8/);
   const probe = async (node: Server, { httpGet: { path } }: { httpGet: { path: string } }) =>

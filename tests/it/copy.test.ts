@@ -5,7 +5,7 @@ import http from 'node:http';
 import {after, before, describe, test} from 'node:test';
 import {gzipSync} from 'node:zlib';
 import {Copy} from './lib/copy.js';
-import {assertAnswerDescribed} from './lib/described.js';
+import {assertBodyDescribed} from './lib/described.js';
 import type {Client, Reply} from './lib/http.js';
 import {eventually} from './lib/random.js';
 import {Server} from './lib/server.js';
@@ -23,28 +23,28 @@ before(async () => {
 after(() => server.stop());
 
 const address = (sql: string, rest = '') => `/v1/api/copy?sql=${encodeURIComponent(sql)}${rest}`;
-type Answer = Omit<Reply, 'headers'>;
-async function copy(client: Client, sql: string, body: string, key?: string, rest = ''): Promise<Answer> {
+type CopyReply = Omit<Reply, 'headers'>;
+async function copy(client: Client, sql: string, body: string, key?: string, rest = ''): Promise<CopyReply> {
     const reply = await client.post(address(sql, rest), body,
         {'content-type' : 'text/plain', ...(key === undefined ? {} : {'idempotency-key' : key})});
     const json = (await reply.json()) as Reply;
-    assertAnswerDescribed('POST', '/v1/api/copy', reply.status, json);
+    assertBodyDescribed('POST', '/v1/api/copy', reply.status, json);
     return {...json, http : reply.status};
 }
 async function copied(client: Client, sql: string, body: string, key?: string, rest = '') {
     const reply = await copy(client, sql, body, key, rest);
     assert.equal(reply.http, 200, JSON.stringify(reply.error));
-    return {rows : reply.results[0]!.row_count, leftOut : reply.results[1]?.rows ?? []};
+    return {rows : reply.results[0]!.row_count, skipped : reply.results[1]?.rows ?? []};
 }
 // Starts a COPY request and leaves its body open. Returns the request and a promise of the response text.
 function begin(client: Client, sql: string, rest = '', headers = {}) {
     const request = http.request(server.url + address(sql, rest),
         {method : 'POST', headers : {authorization : `Bearer ${client.token}`, ...headers}});
-    const answer = new Promise<string>((done, fail) => request.on('error', fail).on('response', (r) => {
+    const response = new Promise<string>((done, fail) => request.on('error', fail).on('response', (r) => {
         let all = '';
         r.on('data', (piece) => (all += piece)).on('end', () => done(all));
     }));
-    return {request, answer};
+    return {request, response};
 }
 const lines = (n: number, from = 0) => Array.from({length : n}, (_, i) => `${from + i},${'x'.repeat(40)}\n`).join('');
 const sums = (n: number) => [[ String(n), String(n), String((n * (n - 1)) / 2) ]];
@@ -52,7 +52,7 @@ const found = (table: string) => root.rows(`SELECT count(*), count(DISTINCT n), 
 
 describe('formats', () => {
     const table = '(id INT PRIMARY KEY, body TEXT, n DECIMAL(5, 1) DEFAULT 7, meta JSON)';
-    const wanted = [ [ 1, 'a,"b"', '1.5', '{"x":[1]}' ], [ 2, null, '7.0', null ] ];
+    const expectedRows = [ [ 1, 'a,"b"', '1.5', '{"x":[1]}' ], [ 2, null, '7.0', null ] ];
     const texts: [ string, string ][] = [
         [ '(FORMAT csv, HEADER match)', '\ufeffMeta,ID,body,N\r\n"{""x"":[1]}",1,"a,""b""",1.5\r\n' ],
         [ "(FORMAT csv, DELIMITER ';', QUOTE '''', NULL '-')", "1;'a,\"b\"';1.5;'{\"x\":[1]}'\n" ],
@@ -64,9 +64,9 @@ describe('formats', () => {
     for (const [options, text] of texts) {
         test(options || 'text', async () => {
             await root.all(`DROP TABLE IF EXISTS c.f; CREATE TABLE c.f ${table}`);
-            assert.deepEqual(await copied(root, `COPY c.f FROM STDIN ${options}`, text), {rows : 1, leftOut : []});
-            assert.deepEqual(await copied(root, 'COPY c.f (id) FROM STDIN', '2\n'), {rows : 1, leftOut : []});
-            assert.deepEqual(await root.rows('SELECT id, body, n, meta FROM c.f ORDER BY id'), wanted);
+            assert.deepEqual(await copied(root, `COPY c.f FROM STDIN ${options}`, text), {rows : 1, skipped : []});
+            assert.deepEqual(await copied(root, 'COPY c.f (id) FROM STDIN', '2\n'), {rows : 1, skipped : []});
+            assert.deepEqual(await root.rows('SELECT id, body, n, meta FROM c.f ORDER BY id'), expectedRows);
         });
     }
     test('ENCODING is applied, and a row with an invalid character is rejected', async () => {
@@ -82,14 +82,14 @@ describe('formats', () => {
     test('a JSON row with a NUL or an unpaired surrogate is rejected', async () => {
         const rows = [ 'a\\u0000b', '\\ud800', '\\ud83d\\ude00' ]
             .map((body, i) => `{"id":${10 + i},"body":"${body}"}`);
-        const {leftOut} =
+        const {skipped} =
             await copied(root, 'COPY c.words FROM STDIN (FORMAT jsonl, ON_ERROR ignore)', rows.join('\n'));
-        assert.deepEqual(leftOut.map(([ , line ]) => line), [ '1', '2' ]);
-        assert.match(String(leftOut[0]![2]), /^body: unsupported Unicode escape sequence/);
+        assert.deepEqual(skipped.map(([ , line ]) => line), [ '1', '2' ]);
+        assert.match(String(skipped[0]![2]), /^body: unsupported Unicode escape sequence/);
         assert.deepEqual(await root.rows('SELECT body FROM c.words WHERE id >= 10'), [ [ '\u{1f600}' ] ]);
     });
     test('errors name the invalid option, table or column', async () => {
-        for (const [sql, why] of [[ 'COPY c.f FROM STDIN (FORMAT binary)', /"binary" not recognized/],
+        for (const [sql, expected] of [[ 'COPY c.f FROM STDIN (FORMAT binary)', /"binary" not recognized/],
                  [ "COPY c.f FROM STDIN (ENCODING 'EBCDIC')", /"EBCDIC" is not a valid encoding/],
                  [ 'COPY c.f FROM STDIN (FORCE_NULL (id))', /option "FORCE_NULL" not recognized/],
                  [ 'COPY c.f FROM STDIN (FORMAT json, HEADER)', /HEADER is not available/],
@@ -100,7 +100,7 @@ describe('formats', () => {
                  [ 'COPY c.f FROM STDIN (FORMAT csv, HEADER match)', /"x", which is not a target/],
         ] as const) {
             const reply = await copy(root, sql, 'x,id\n');
-            assert.match(reply.error?.message ?? 'no error', why);
+            assert.match(reply.error?.message ?? 'no error', expected);
         }
         const reply = await root.sql('COPY c.f FROM STDIN');
         assert.match(reply.error!.message, /body of POST \/v1\/api\/copy/);
@@ -122,12 +122,12 @@ describe('invalid rows', () => {
         await root.all('DELETE FROM c.bad WHERE TRUE');
     });
     test('ON_ERROR ignore skips and reports invalid rows', async () => {
-        const {rows, leftOut} =
+        const {rows, skipped} =
             await copied(root, 'COPY c.bad FROM STDIN (FORMAT csv, ON_ERROR ignore)', `${text}9,8\n`);
         assert.equal(rows, 3);
-        assert.deepEqual(leftOut.map(([ row, line ]) => [row, line]),
+        assert.deepEqual(skipped.map(([ row, line ]) => [row, line]),
             [ [ '2', '2' ], [ '3', '3' ], [ '4', '4' ], [ '6', '6' ], [ '7', '7' ], [ '9', '9' ] ]);
-        assert.match(String(leftOut[5]![2]), /unique constraint/);
+        assert.match(String(skipped[5]![2]), /unique constraint/);
         assert.deepEqual(await root.rows('SELECT id, n FROM c.bad ORDER BY id'), [ [ 1, 1 ], [ 5, null ], [ 8, 8 ] ]);
     });
     test('REJECT_LIMIT limits the number of skipped rows', async () => {
@@ -144,7 +144,7 @@ describe('invalid rows', () => {
     });
     test('ON_CONFLICT ignore skips rows that already exist', async () => {
         assert.deepEqual(await copied(root, 'COPY c.bad FROM STDIN (FORMAT csv, ON_CONFLICT ignore)', '1,1\n30,30\n'),
-            {rows : 1, leftOut : []});
+            {rows : 1, skipped : []});
     });
 });
 
@@ -175,17 +175,17 @@ describe('an import with an Idempotency-Key', () => {
         const text = `${lines(2500)}x,y\n${lines(500, 2500)}`;
         const first = await copied(root, sql('c.once'), text, 'k1');
         assert.equal(first.rows, 3000);
-        assert.equal(first.leftOut.length, 1);
+        assert.equal(first.skipped.length, 1);
         assert.deepEqual(await copied(root, sql('c.once'), text, 'k1'), first);
         assert.deepEqual(
-            await copied(root, sql('c.once'), lines(5, 3000), 'k1', '&rows_before=3001'), {rows : 3005, leftOut : []});
+            await copied(root, sql('c.once'), lines(5, 3000), 'k1', '&rows_before=3001'), {rows : 3005, skipped : []});
         assert.deepEqual(await found('c.once'), sums(3005));
         assert.match(
             (await copy(root, sql('c.once'), '1,1\n', 'k1', '&rows_before=4000')).error!.message, /are missing/);
         assert.equal((await copy(root, 'COPY c.once FROM STDIN', '', 'k1')).error!.code, 'IDEMPOTENCY_KEY_REUSED');
         await root.all('DROP TABLE c.once; CREATE TABLE c.once (n INT, body TEXT)');
-        const anew = await copied(root, sql('c.once'), text, 'k1');
-        assert.equal(anew.rows, 3000, 'a recreated table does not inherit the progress of the import');
+        const recreated = await copied(root, sql('c.once'), text, 'k1');
+        assert.equal(recreated.rows, 3000, 'a recreated table does not inherit the progress of the import');
     });
     test('rejects reuse of the key by another request, including the same COPY for another user', async () => {
         await root.all('CREATE TABLE c.mine (n INT, body TEXT) WITH (TYPE = \'USER\')');
@@ -204,7 +204,7 @@ describe('an import with an Idempotency-Key', () => {
         await root.all('CREATE TABLE c.faults (n INT, body TEXT)');
         const text = lines(10_000).replace(/^\d+0(?=,)/gm, `${'x'.repeat(300)}`), left = 1000 - 1;
         const first = await copied(root, sql('c.faults'), text, 'k4');
-        assert.deepEqual([first.rows, first.leftOut.length], [ 10_000 - left, left ]);
+        assert.deepEqual([first.rows, first.skipped.length], [ 10_000 - left, left ]);
         assert.deepEqual(await copied(root, sql('c.faults'), text, 'k4'), first);
     });
     test('inserts each row once when it is sent several times concurrently', async () => {
@@ -238,15 +238,15 @@ describe('an import with an Idempotency-Key', () => {
 });
 
 test('ADD COLUMN during COPY fails the import only if it changes the target columns', async () => {
-    for (const [columns, why] of [[ '(n, body)', /"row_count":40000/], [ '', /columns of the table changed/]] as
+    for (const [columns, expected] of [[ '(n, body)', /"row_count":40000/], [ '', /columns of the table changed/]] as
          const) {
         await root.all('DROP TABLE IF EXISTS c.alter; CREATE TABLE c.alter (n INT, body TEXT)');
-        const {request, answer} = begin(root, `COPY c.alter ${columns} FROM STDIN CSV`);
+        const {request, response} = begin(root, `COPY c.alter ${columns} FROM STDIN CSV`);
         request.write(lines(20_000));
         await eventually(async () => assert.notEqual(await root.value('SELECT count(*) FROM c.alter'), '0'));
         await root.all(`ALTER TABLE c.alter ADD COLUMN more INT`);
         request.end(lines(20_000, 20_000));
-        assert.match(await answer, why);
+        assert.match(await response, expected);
     }
 });
 
@@ -262,7 +262,7 @@ test('live queries and topics receive the imported rows, and other users can wri
             await ann.ok('INSERT INTO c.other VALUES (1)');
     })();
     // The import stays open until the other user has written several rows after its first commit.
-    const {request, answer} = begin(root, 'COPY c.seen FROM STDIN CSV');
+    const {request, response} = begin(root, 'COPY c.seen FROM STDIN CSV');
     try {
         request.write(lines(29_000));
         await eventually(async () => assert.notEqual(await root.value('SELECT count(*) FROM c.seen'), '0'));
@@ -270,10 +270,10 @@ test('live queries and topics receive the imported rows, and other users can wri
         await eventually(() => assert.ok(written - earlier > 3, `${written - earlier} rows written by the other user`));
     } finally {
         request.end(lines(1000, 29_000));
-        await answer.finally(() => (busy = false));
+        await response.finally(() => (busy = false));
     }
     await others;
-    assert.match(await answer, /"row_count":30000\b/);
+    assert.match(await response, /"row_count":30000\b/);
     await eventually(() => assert.equal(rows.rows.size, 1000));
     assert.deepEqual(rows.anomalies, []);
     rows.socket?.close();
@@ -287,14 +287,14 @@ test('system.queries shows the progress of an import', async () => {
     const seen = () => root.value("SELECT progress FROM system.queries WHERE sql LIKE 'COPY c.half%'");
     for (const [rest, headers, percent] of [[ '', {'content-length' : text.length}, [ 30, 50 ] ],
              [ '&percent=62', {}, [ 62, 62 ] ], [ '', {}, [ null, null ] ]] as const) {
-        const {request, answer} = begin(root, sql, rest, headers);
+        const {request, response} = begin(root, sql, rest, headers);
         request.write(text.slice(0, text.length / 2));
         await eventually(async () => {
             const found = await seen() as number;
             assert.ok(found === percent[0] || (found >= percent[0]! && found <= percent[1]!), `${found} %`);
         });
         request.end(text.slice(text.length / 2));
-        assert.match(await answer, /success/);
+        assert.match(await response, /success/);
         await root.ok('DELETE FROM c.half WHERE TRUE');
     }
 });
@@ -302,11 +302,11 @@ test('system.queries shows the progress of an import', async () => {
 test('an import that stops early responds without waiting for the rest of the body', async () => {
     await root.all('CREATE TABLE c.early (n INT, body TEXT)');
     const row = '1\tx\n', more = row.repeat(100_000);
-    for (const [text, why] of [[ `${row}wrong\n`, /line 2: row has 1 value/], [ `${row}\\.\n`, /"row_count":1/]] as
+    for (const [text, expected] of [[ `${row}wrong\n`, /line 2: row has 1 value/], [ `${row}\\.\n`, /"row_count":1/]] as
          const) {
-        const {request, answer} = begin(root, 'COPY c.early FROM STDIN');
+        const {request, response} = begin(root, 'COPY c.early FROM STDIN');
         request.write(text + more); // more than one chunk, and the body is left open
-        assert.match(await answer, why);
+        assert.match(await response, expected);
         request.write(more);
         request.destroy();
     }
@@ -321,10 +321,10 @@ test('a gzip body is accepted, and an import fails if its user is dropped', asyn
         body : gzipSync(lines(3000))
     });
     assert.equal(((await packed.json()) as Reply).results[0]!.row_count, 3000);
-    const {request, answer} = begin(ann, 'COPY c.rights FROM STDIN CSV');
+    const {request, response} = begin(ann, 'COPY c.rights FROM STDIN CSV');
     request.write(lines(20_000));
     await eventually(async () => assert.ok(Number(await ann.value('SELECT count(*) FROM c.rights')) > 3000));
     await root.all("DROP USER 'ann'");
     request.end(lines(20_000));
-    assert.match(await answer, /"INVALID_CREDENTIALS"|was dropped/);
+    assert.match(await response, /"INVALID_CREDENTIALS"|was dropped/);
 });

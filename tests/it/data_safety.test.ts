@@ -23,7 +23,7 @@ after(() => server.stop());
 
 /** Runs the statements in one transaction over the PostgreSQL protocol, rolls it back, and returns its error. */
 async function errorOf(...statements: string[]): Promise<string | undefined> {
-  const messages = await wire.ask(['BEGIN', ...statements].join('; '));
+  const messages = await wire.exec(['BEGIN', ...statements].join('; '));
   await wire.rows('ROLLBACK');
   return messages.find((m) => m.startsWith('E '))?.slice(2);
 }
@@ -105,7 +105,7 @@ describe('migrations of a USER table', () => {
   test("an administrator's UPDATE or DELETE that matches nothing returns a notice", async () => {
     assert.match(await root.message('UPDATE t SET b = 1 WHERE TRUE'), /^Updated 0 row\(s\)\. Notice: .* USER table/);
     assert.match((await root.all('BEGIN; DELETE FROM t WHERE TRUE; COMMIT'))[1].message!, /Notice: .* user's rows$/);
-    assert.deepEqual(await wire.ask('DELETE FROM t'), ['N 00000', 'C DELETE 0', 'Z I']);
+    assert.deepEqual(await wire.exec('DELETE FROM t'), ['N 00000', 'C DELETE 0', 'Z I']);
     assert.equal(await root.message('DELETE FROM other WHERE TRUE'), 'Deleted 0 row(s)');
     assert.equal(await alice.message('DELETE FROM t WHERE id = 9'), 'Deleted 0 row(s)');
   });
@@ -160,8 +160,8 @@ test('the offset in a TIMESTAMP string is ignored over the PostgreSQL protocol',
   await wire.rows(`CREATE TABLE visits (id INT PRIMARY KEY, at TIMESTAMP DEFAULT '${local}', t TEXT DEFAULT '${local}');
     INSERT INTO visits (id) VALUES (1); INSERT INTO visits VALUES (2, '${local}'), (3, NULL);
     UPDATE visits SET at = '${local}' WHERE id = 3`);
-  await wire.ask(run('INSERT INTO visits VALUES (4, $1)', local), sync);
-  await wire.ask('COPY visits FROM STDIN', copyData(`5\t${local}\t${local}\n`), copyDone);
+  await wire.exec(run('INSERT INTO visits VALUES (4, $1)', local), sync);
+  await wire.exec('COPY visits FROM STDIN', copyData(`5\t${local}\t${local}\n`), copyDone);
   assert.deepEqual(await wire.rows('SELECT at, count(*) FROM visits GROUP BY at'), [['2026-07-01 12:00:00', '5']]);
   for (const condition of [`at = '${local}'`, `at = TIMESTAMP '${local}'`, `at BETWEEN '${local}' AND '${local}'`,
     'at = t::TIMESTAMP', `at = ANY ('{${local}}')`, `at IN (SELECT * FROM unnest('{${local}}'::TIMESTAMP[]) u)`,
@@ -177,7 +177,7 @@ test('the offset in a TIMESTAMP string is ignored over the PostgreSQL protocol',
 test('jsonb - $1 removes the keys of an array parameter', async () => {
   const json = `'{"a":1,"b":2,"c":3}'::JSONB`;
   assert.equal(await root.value(`SELECT ${json} - $1`, [['a', 'b']]), '{"c":3}');
-  assert.ok((await wire.ask(run(`SELECT (${json} - $1::TEXT[]) = '{"c":3}'`, '{a,b}'), sync)).includes('D t'));
+  assert.ok((await wire.exec(run(`SELECT (${json} - $1::TEXT[]) = '{"c":3}'`, '{a,b}'), sync)).includes('D t'));
 });
 
 describe('inferred types keep every digit', () => {
@@ -235,7 +235,7 @@ describe('live queries', () => {
       CREATE POLICY p ON posts FOR SELECT USING (room IN (SELECT room FROM members WHERE user_id = CURRENT_USER()));
       INSERT INTO members VALUES ('alice', 1);
       INSERT INTO posts VALUES (1, 1, ''), (2, 2, ''), (3, 2, ''), (4, 3, '')`);
-    const copy = Object.assign(new Copy(alice, 'w', 'SELECT * FROM posts'), { guarded: true, keepHistory: true });
+    const copy = Object.assign(new Copy(alice, 'w', 'SELECT * FROM posts'), { hasPolicy: true, keepHistory: true });
     await copy.connect();
     await events(copy);
     await root.all(`BEGIN; INSERT INTO members VALUES ('alice', 2); UPDATE posts SET body = 'new' WHERE id = 1;

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { test } from 'node:test';
-import { post } from './lib/open.js';
+import { post } from './lib/transaction.js';
 import { scaled, seeded } from './lib/random.js';
 import { Server, serverBinary } from './lib/server.js';
 
@@ -51,9 +51,9 @@ test('random concurrent transactions with DDL and DML leave the database consist
         const log = `INSERT INTO r.log VALUES (${next++}, '')`;
         sql = ['BEGIN', ...all, log, random.chance(0.9) ? 'COMMIT' : 'ROLLBACK'];
       }
-      const answer = await post(root, { sql: sql.join('; ') });
-      const outcome = answer.error?.sqlstate ?? 'ok';
-      assert.ok(answer.http < 500 || answer.error?.retryable === true, `${sql.join('; ')}: ${JSON.stringify(answer)}`);
+      const reply = await post(root, { sql: sql.join('; ') });
+      const outcome = reply.error?.sqlstate ?? 'ok';
+      assert.ok(reply.http < 500 || reply.error?.retryable === true, `${sql.join('; ')}: ${JSON.stringify(reply)}`);
       outcomes.set(outcome, (outcomes.get(outcome) ?? 0) + 1);
     }
   }

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Client } from './lib/http.js';
-import { Open, post } from './lib/open.js';
+import { OpenTransaction, post } from './lib/transaction.js';
 import { eventually, seeded } from './lib/random.js';
 import { Server } from './lib/server.js';
 import { type Change, Socket } from './lib/ws.js';
@@ -69,7 +69,7 @@ test('after a restart and a transaction that only alters a table, a new table st
 });
 
 test('a transaction over several requests sees its own DDL, and other transactions do not', async () => {
-  const open = await Open.begin(root,
+  const open = await OpenTransaction.begin(root,
     "BEGIN; CREATE TABLE app.notes (id INT PRIMARY KEY, body TEXT) WITH (TYPE = 'USER')");
   await open.all("INSERT INTO app.notes VALUES (1, 'a'); ALTER TABLE app.notes RENAME COLUMN body TO title");
   await open.all('CREATE INDEX ON app.notes (title)');
@@ -91,7 +91,7 @@ test('a transaction over several requests sees its own DDL, and other transactio
 });
 
 test('ROLLBACK TO a savepoint rolls back both DDL and rows', async () => {
-  const open = await Open.begin(root, "BEGIN; CREATE TABLE app.s (id INT PRIMARY KEY, a TEXT)");
+  const open = await OpenTransaction.begin(root, "BEGIN; CREATE TABLE app.s (id INT PRIMARY KEY, a TEXT)");
   await open.all("INSERT INTO app.s VALUES (1, 'x'); SAVEPOINT one");
   await open.all("ALTER TABLE app.s ADD COLUMN b INT DEFAULT 7; INSERT INTO app.s VALUES (2, 'y', 8)");
   await open.all('DROP TABLE app.versions');
@@ -107,10 +107,10 @@ test('ROLLBACK TO a savepoint rolls back both DDL and rows', async () => {
 
 test('the second of two transactions that alter a table conflicts, and DDL on other tables does not', async () => {
   await root.all("CREATE TABLE app.t (id INT PRIMARY KEY); INSERT INTO app.t VALUES (1)");
-  const one = await Open.begin(root, 'BEGIN; ALTER TABLE app.t ADD COLUMN a INT');
-  const two = await Open.begin(root, 'BEGIN; ALTER TABLE app.t ADD COLUMN b INT');
-  const three = await Open.begin(root, "BEGIN; CREATE TABLE app.three (id INT PRIMARY KEY)");
-  const reader = await Open.begin(root, 'BEGIN; INSERT INTO app.t VALUES (2)');
+  const one = await OpenTransaction.begin(root, 'BEGIN; ALTER TABLE app.t ADD COLUMN a INT');
+  const two = await OpenTransaction.begin(root, 'BEGIN; ALTER TABLE app.t ADD COLUMN b INT');
+  const three = await OpenTransaction.begin(root, "BEGIN; CREATE TABLE app.three (id INT PRIMARY KEY)");
+  const reader = await OpenTransaction.begin(root, 'BEGIN; INSERT INTO app.t VALUES (2)');
   await one.all('COMMIT');
   await two.fails('COMMIT', '40001');
   await reader.fails('COMMIT', '40001');
@@ -131,7 +131,7 @@ test('ROLLBACK TO does not hide a conflict with concurrent DDL', async () => {
     'ALTER TABLE app.late ADD CONSTRAINT positive CHECK (y > 0)']) {
     for (const own of ['CREATE TABLE app.own (id INT PRIMARY KEY)', 'ALTER TABLE app.late ALTER COLUMN y TYPE INT']) {
       await root.all('CREATE TABLE app.late (id INT PRIMARY KEY, y INT); INSERT INTO app.late VALUES (1, 1)');
-      const open = await Open.begin(root, `BEGIN; ${own}; INSERT INTO app.late VALUES (7, 0)`);
+      const open = await OpenTransaction.begin(root, `BEGIN; ${own}; INSERT INTO app.late VALUES (7, 0)`);
       await root.all(change);
       await open.all('SAVEPOINT s');
       await open.fails('SELECT * FROM app.nothing', '42P01');
@@ -162,12 +162,12 @@ test('the commit fails if a concurrently written row violates the new definition
     ['CREATE UNIQUE INDEX ON app.fit (s)', '7', "'7'"],
   ];
   for (const [i, [sql, n, s]] of changes.entries()) {
-    const wrong = await Open.begin(root, `BEGIN; ${sql}`);
+    const wrong = await OpenTransaction.begin(root, `BEGIN; ${sql}`);
     await root.all(`INSERT INTO app.fit VALUES (${1000 + i}, ${n}, ${s})`);
     await wrong.fails('COMMIT', '40001');
     assert.match((await root.fail(`BEGIN; ${sql}; COMMIT`)).sqlstate, /^23/, sql); // a retry reports the violation
     await root.all(`DELETE FROM app.fit WHERE id = ${1000 + i}`);
-    const right = await Open.begin(root, `BEGIN; ${sql}`);
+    const right = await OpenTransaction.begin(root, `BEGIN; ${sql}`);
     if (!sql!.includes('UNIQUE')) { // a unique index has every row in its read set
       await root.all(`INSERT INTO app.fit VALUES (${2000 + i}, 5, '${2000 + i}')`);
     }
@@ -180,11 +180,11 @@ test('the commit fails if a concurrently written row violates the new definition
 test('readers see rows and definitions change together', async () => {
   await root.all('CREATE TABLE app.seen (id INT PRIMARY KEY, c0 INT); ' +
     'INSERT INTO app.seen SELECT n, 0 FROM generate_series(1, 200) g(n)');
-  let over = false;
+  let done = false;
   const reads = ['SELECT * FROM app.seen', 'SELECT * FROM app.seen WHERE id = 7',
     'SELECT max(id) FROM app.seen GROUP BY id % 3'];
   const readers = reads.map(async (sql) => {
-    for (let n = 0; !over || n === 0; n++) {
+    for (let n = 0; !done || n === 0; n++) {
       const { schema, rows } = (await root.all(sql))[0]!;
       const column = schema!.findIndex((c) => /^c\d+$/.test(c.name));
       const round = column < 0 ? 0 : Number(schema![column]!.name.slice(1));
@@ -195,7 +195,7 @@ test('readers see rows and definitions change together', async () => {
     await root.all(`BEGIN; ALTER TABLE app.seen ADD COLUMN c${n} INT; UPDATE app.seen SET c${n} = ${n} WHERE TRUE; ` +
       `ALTER TABLE app.seen DROP COLUMN c${n - 1}; COMMIT`);
   }
-  over = true;
+  done = true;
   await Promise.all(readers);
 });
 
@@ -219,24 +219,24 @@ test('live queries work on tables that a transaction creates or alters', async (
   await root.all("BEGIN; ALTER TABLE app.live ADD COLUMN a TEXT DEFAULT 'd'; INSERT INTO app.live VALUES (2, 'e'); " +
     "CREATE TABLE app.born (id INT PRIMARY KEY); INSERT INTO app.born VALUES (1); COMMIT");
   await eventually(() => {
-    const told = socket.messages.filter((m) => m.subscription_id === 'old') as Change[];
-    assert.ok(told.some((m) => m.rows?.some((r) => r.id === 2 && r.a === 'e')), JSON.stringify(told));
+    const received = socket.messages.filter((m) => m.subscription_id === 'old') as Change[];
+    assert.ok(received.some((m) => m.rows?.some((r) => r.id === 2 && r.a === 'e')), JSON.stringify(received));
   });
   socket.subscribe('new', 'SELECT id FROM app.born', { last_rows: 10 });
   await root.all('INSERT INTO app.born VALUES (2)');
   await eventually(() => {
-    const told = socket.messages.filter((m) => m.subscription_id === 'new') as Change[];
-    assert.deepEqual([...new Set(told.flatMap((m) => m.rows ?? []).map((r) => r.id))].sort(), [1, 2]);
+    const received = socket.messages.filter((m) => m.subscription_id === 'new') as Change[];
+    assert.deepEqual([...new Set(received.flatMap((m) => m.rows ?? []).map((r) => r.id))].sort(), [1, 2]);
   });
   await socket.close();
 });
 
 test('a topic receives the rows of the transaction that creates it', async () => {
-  const made = "BEGIN; CREATE TABLE app.source (id INT PRIMARY KEY, a TEXT); CREATE TOPIC app.news; " +
+  const setup = "BEGIN; CREATE TABLE app.source (id INT PRIMARY KEY, a TEXT); CREATE TOPIC app.news; " +
     "ALTER TOPIC app.news ADD SOURCE app.source ON INSERT; INSERT INTO app.source VALUES (1, 'x'); " +
     `PUBLISH TO app.news VALUE '{"id":0}'`;
-  await root.all(`${made}; ROLLBACK`);
-  await root.all(`${made}; COMMIT`);
+  await root.all(`${setup}; ROLLBACK`);
+  await root.all(`${setup}; COMMIT`);
   await root.all("BEGIN; ALTER TABLE app.source ADD COLUMN b INT; INSERT INTO app.source VALUES (2, 'y', 5); COMMIT");
   const messages = await root.objects("CONSUME FROM app.news GROUP 'g' FROM EARLIEST LIMIT 10");
   assert.deepEqual(messages.map((m) => JSON.parse(String(m.payload)).id).sort(), [0, 1, 2]);
@@ -258,17 +258,17 @@ test('statements that cannot be rolled back are rejected in a transaction, and t
 test('kill -9 around COMMIT leaves all of a migration or nothing', async () => {
   for (let round = 0; round < 6; round++) {
     const name = `app.k${round}`;
-    const open = await Open.begin(root, `BEGIN; CREATE TABLE ${name} (id INT PRIMARY KEY, v TEXT)`);
+    const open = await OpenTransaction.begin(root, `BEGIN; CREATE TABLE ${name} (id INT PRIMARY KEY, v TEXT)`);
     await open.all(`INSERT INTO ${name} SELECT n, 'v' FROM generate_series(1, 2000) g(n); ` +
       `CREATE INDEX ON ${name} (v); INSERT INTO app.versions VALUES ('${name}')`);
     const committed = open.send('COMMIT').then((a) => a.status === 'success', () => false);
     await new Promise((done) => setTimeout(done, random.int(12))); // kill the server at a random point in the commit
     await server.kill();
-    const sure = await committed;
+    const acknowledged = await committed;
     await server.start();
-    const there = (await root.rows(`SELECT name FROM app.versions WHERE name = '${name}'`)).length === 1;
-    assert.ok(there || !sure, `${name} was committed`);
-    if (there) {
+    const exists = (await root.rows(`SELECT name FROM app.versions WHERE name = '${name}'`)).length === 1;
+    assert.ok(exists || !acknowledged, `${name} was committed`);
+    if (exists) {
       assert.deepEqual(await root.rows(`SELECT count(*) FROM ${name} WHERE v = 'v'`), [['2000']]);
     } else {
       assert.equal((await root.fail(`SELECT * FROM ${name}`)).sqlstate, '42P01');

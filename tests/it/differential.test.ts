@@ -3,7 +3,7 @@
 // Statements that the native executor rejects are counted and must remain rare. Set KL_IT_SEED to repeat a run.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { asSecond, ranInto, type Client, type Reply } from './lib/http.js';
+import { asSecond, runtimePrefix, type Client, type Reply } from './lib/http.js';
 import { JoinGenerator, joinTables } from './lib/random-joins.js';
 import { scaled, seeded, type Random } from './lib/random.js';
 import { Server } from './lib/server.js';
@@ -23,9 +23,9 @@ const columns: Record<string, string[]> = {
   ts: ['ts'],
 };
 before(async () => {
-  const ways = 1 + seeded('differential ways').int(1_000_000);
+  const pathSeed = 1 + seeded('differential ways').int(1_000_000);
   [nativeServer, duckServer] = await Promise.all([
-    Server.start({ config: { 'execution.executor': 'native', 'execution.random_ways': ways } }),
+    Server.start({ config: { 'execution.executor': 'native', 'execution.random_ways': pathSeed } }),
     Server.start({ config: { 'execution.executor': 'duckdb' } }),
   ]);
   [native, duck] = [asSecond(nativeServer.root()), asSecond(duckServer.root())];
@@ -256,8 +256,8 @@ function lazy(sql: string): boolean {
   return /NULL::|, NULL|LIMIT|AND|OR |CASE|COALESCE| IN \(|NULLIF/.test(sql);
 }
 // Returns true if the only difference is an integer range error that DuckDB omits in a comparison. DuckDB rewrites
-// `CAST(b AS INT) <= 2` and `i + 2147483647 <> 0` so that the number is never computed. See docs/differences.md,
-// "Errors inside comparisons".
+// `CAST(b AS INT) <= 2` and `i + 2147483647 <> 0` so that the number is never computed. See
+// docs/reference/differences.md, "Errors inside comparisons".
 function rewritten(sql: string, native: string | undefined, duckdb: string | undefined): boolean {
   return duckdb === undefined && /(smallint|integer|bigint) out of range/.test(native ?? '') &&
     /(=|<>|[<>]=?|BETWEEN|IN \(|DISTINCT FROM)/.test(sql);
@@ -265,7 +265,7 @@ function rewritten(sql: string, native: string | undefined, duckdb: string | und
 function difference(sql: string, a: Reply, b: Reply): string | undefined {
   const errors = [a, b].map((r) => (r.status === 'error' ? JSON.stringify(r.error!.message) : undefined));
   if (errors[0] !== undefined || errors[1] !== undefined) {
-    const runtime = [a, b].every((r) => r.status === 'success' || r.error!.message.startsWith(ranInto));
+    const runtime = [a, b].every((r) => r.status === 'success' || r.error!.message.startsWith(runtimePrefix));
     return (errors[0] !== undefined && errors[1] !== undefined) ||
         (runtime && (lazy(sql) || rewritten(sql, errors[0], errors[1]))) ?
       undefined :
@@ -285,7 +285,7 @@ function difference(sql: string, a: Reply, b: Reply): string | undefined {
 
 // Regression cases that random statements have found. `wanted` is the result in PostgreSQL 15, or `error` if the
 // statement fails.
-const settled: [sql: string, wanted: unknown[][] | 'error'][] = [
+const regressions: [sql: string, wanted: unknown[][] | 'error'][] = [
   ['SELECT i % s FROM x.e ORDER BY id', [[null], ['1']]], // NULL % 0 is NULL
   ['SELECT d / f FROM x.e ORDER BY id', [[null], [0.5]]],
   ['SELECT m / s FROM x.e WHERE id = 1', [[null]]],
@@ -314,7 +314,7 @@ test('both executors return the expected results for earlier regressions', async
       'INSERT INTO x.e VALUES (1, NULL, 0, NULL, 0, NULL, 0.5, 1, 1, 99999.99, TRUE), (2, 3, 2, 1, 2, 1.5, 2.5, ' +
       '2, 2, NULL, FALSE)');
   }
-  for (const [sql, wanted] of settled) {
+  for (const [sql, wanted] of regressions) {
     for (const [name, client] of [['native', native], ['duckdb', duck]] as const) {
       await t.test(`${name}: ${sql}`, async () => {
         const reply = await client.sql(sql);
@@ -335,7 +335,7 @@ test('the native executor and DuckDB agree on random statements', { timeout: 300
   const total = scaled(400);
   let skipped = 0;
   let failed = 0;
-  const why = new Map<string, number>();
+  const skipReasons = new Map<string, number>();
   const differences: string[] = [];
   const run = async () => {
     for (;;) {
@@ -346,13 +346,13 @@ test('the native executor and DuckDB agree on random statements', { timeout: 300
       const [a, b] = await Promise.all([native.sql(sql), duck.sql(sql)]);
       if (a.status === 'error' && /needs the analytical executor|not available natively/.test(a.error!.message)) {
         skipped++;
-        const text = a.error!.message.replace(ranInto, '');
-        why.set(text, (why.get(text) ?? 0) + 1);
+        const text = a.error!.message.replace(runtimePrefix, '');
+        skipReasons.set(text, (skipReasons.get(text) ?? 0) + 1);
         continue;
       }
-      const what = difference(sql, a, b);
-      if (what !== undefined) {
-        differences.push(`${sql}\n    ${what}`);
+      const mismatch = difference(sql, a, b);
+      if (mismatch !== undefined) {
+        differences.push(`${sql}\n    ${mismatch}`);
       } else if (a.status === 'error') {
         failed++;
       }
@@ -362,7 +362,7 @@ test('the native executor and DuckDB agree on random statements', { timeout: 300
   await Promise.all(Array.from({ length: 4 }, run));
   console.log(
     `${total} statements: ${skipped} not native, ${failed} errors on both sides, ${differences.length} differ`);
-  console.log([...why].sort((a, b) => b[1] - a[1]).slice(0, 10).map(([w, n]) => `${n} ${w}`).join('\n'));
+  console.log([...skipReasons].sort((a, b) => b[1] - a[1]).slice(0, 10).map(([w, n]) => `${n} ${w}`).join('\n'));
   if (process.env.KL_IT_ALL) {
     console.log(differences.join('\n'));
   }
@@ -381,22 +381,22 @@ test('the native executor and DuckDB agree on joins and subqueries', { timeout: 
   const generator = new JoinGenerator(random);
   const total = scaled(80);
   const differences: string[] = [];
-  let refused = 0;
+  let rejected = 0;
   for (let i = 0; i < total; i++) {
     const sql = generator.statement();
     const [a, b] = await Promise.all([native.sql(sql), duck.sql(sql)]);
-    let what: string | undefined;
+    let mismatch: string | undefined;
     if (a.status === 'error') {
-      what = a.error!.message;
+      mismatch = a.error!.message;
     } else if (b.status !== 'error') {
-      what = difference(sql, a, b);
+      mismatch = difference(sql, a, b);
     }
-    refused += b.status === 'error' ? 1 : 0;
-    if (what !== undefined) {
-      differences.push(`${sql}\n    ${what}`);
+    rejected += b.status === 'error' ? 1 : 0;
+    if (mismatch !== undefined) {
+      differences.push(`${sql}\n    ${mismatch}`);
     }
   }
-  assert.ok(refused < total * 0.1, `DuckDB rejects ${refused} of ${total} statements`);
+  assert.ok(rejected < total * 0.1, `DuckDB rejects ${rejected} of ${total} statements`);
   assert.equal(differences.length, 0,
     `${differences.length} statements differ, among them:\n` +
       differences.sort((a, b) => a.length - b.length).slice(0, 10).join('\n'));

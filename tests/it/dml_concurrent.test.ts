@@ -10,10 +10,10 @@ import { Server, type Config } from './lib/server.js';
 const random = seeded('concurrent DML');
 const keys = 24;
 const padding = 400; // number of unchanged rows, enough for the partitions to become resident
-let over = false; // stops all clients after a failure
+let aborted = false; // stops all clients after a failure
 const servers: Server[] = [];
 after(async () => {
-  over = true;
+  aborted = true;
   await Promise.all(servers.map((s) => s.stop()));
 });
 
@@ -56,7 +56,7 @@ for (const [name, config] of setups) {
     const added = new Map<string, number>(); // number of acknowledged increments of n, by row
     const count = (table: string, id: number) => added.set(`${table}${id}`, (added.get(`${table}${id}`) ?? 0) + 1);
     let next = 1_000_000;
-    let refused = 0;
+    let rejected = 0;
     let stop = false;
 
     const write = async (client: Client) => {
@@ -92,7 +92,7 @@ for (const [name, config] of setups) {
       }
       const reply = await client.sql(sql);
       if (reply.status !== 'success') {
-        refused++;
+        rejected++;
         assert.match(reply.error!.message, /violates unique constraint/, sql);
         return;
       }
@@ -143,17 +143,17 @@ for (const [name, config] of setups) {
       assert.equal(new Set(us.map((r) => r[0])).size, us.length, 'unique');
     };
     const work = (fn: (c: Client) => Promise<void>) => async () => {
-      while (!stop && !over) {
+      while (!stop && !aborted) {
         await fn(root);
       }
     };
     const readers = [...Array.from({ length: 5 }, () => work(read)()), work(audit)()];
     const failed = Promise.all(readers);
-    failed.catch(() => (over = true));
+    failed.catch(() => (aborted = true));
     try {
       await Promise.all(
         Array.from({ length: 16 }, async () => {
-          for (let i = 0; (i < scaled(20) || reads <= 50) && !over; i++) {
+          for (let i = 0; (i < scaled(20) || reads <= 50) && !aborted; i++) {
             await write(root);
           }
         }),
@@ -174,7 +174,7 @@ for (const [name, config] of setups) {
       const through = await root.rows(`SELECT id, n FROM m.${table} WHERE n > 0 ORDER BY n LIMIT 1000`);
       assert.deepEqual(through.map(String).sort(), rows.map((r) => `${r[0]},${r[1]}`).sort());
     }
-    console.log(`${name}: ${reads} reads, ${refused} writes rejected`);
+    console.log(`${name}: ${reads} reads, ${rejected} writes rejected`);
     assert.ok(reads > 50);
   });
 }

@@ -28,7 +28,7 @@ before(async () => {
 });
 after(() => server.stop());
 
-async function answer(sql: string, params?: unknown[]): Promise<void> {
+async function assertSameResult(sql: string, params?: unknown[]): Promise<void> {
   const [indexed, plain] = await Promise.all(['indexed', 'plain'].map(async (ns) =>
     (await root.rows(sql, params, ns)).map((row) => JSON.stringify(row)).sort()));
   assert.deepEqual(indexed, plain, sql);
@@ -50,7 +50,7 @@ const narrowed = [
 
 test('pushed-down conditions reduce the number of rows read', async () => {
   for (const sql of narrowed) {
-    await answer(sql, [7]);
+    await assertSameResult(sql, [7]);
     const plan = String(await root.rows(`EXPLAIN ANALYZE ${sql}`, [7], 'indexed'));
     assert.ok(Number(/Rows read: (\d+)/.exec(plan)![1]) < ROWS / 2, `${sql}\n${plan}`);
   }
@@ -85,10 +85,10 @@ const joined = (depth: number) => `${relation(depth)} x ${join()} ${relation(dep
 // This many statements would also exhaust a DuckDB instance's memory if the state that they leave in it were unbounded.
 test('pushdown does not change the results of random joins', async () => {
   for (let i = 0; i < scaled(60); i++) {
-    await answer(`WITH shared AS (SELECT k, v FROM c) SELECT x.k, x.v, y.k, y.v, z.k, z.v
+    await assertSameResult(`WITH shared AS (SELECT k, v FROM c) SELECT x.k, x.v, y.k, y.v, z.k, z.v
       FROM ${joined(0)} ${join()} ${relation(1)} z ON ${column()} = ${column(['z'])}
       WHERE ${comparison(['x', 'y', 'z'])}`);
   }
-  await answer(`WITH RECURSIVE r (k) AS (SELECT k FROM a UNION SELECT k + 1 FROM r WHERE k IN (3, 19))
+  await assertSameResult(`WITH RECURSIVE r (k) AS (SELECT k FROM a UNION SELECT k + 1 FROM r WHERE k IN (3, 19))
     SELECT k FROM r WHERE k = 20`);
 });

@@ -150,12 +150,12 @@ class Writer {
     // An unacknowledged INSERT must have written all of its rows or none.
     for (const [stmt, s] of this.statements) {
       if (!s.acked) {
-        const there = s.ids.filter((id) => found.has(id)).length;
-        if (there !== 0 && there !== s.ids.length) {
-          faults.push(`round ${round}: ${this.table} statement ${stmt}: ${there} of ${s.ids.length} rows`);
+        const present = s.ids.filter((id) => found.has(id)).length;
+        if (present !== 0 && present !== s.ids.length) {
+          faults.push(`round ${round}: ${this.table} statement ${stmt}: ${present} of ${s.ids.length} rows`);
         }
         s.acked = true;
-        if (there === 0) {
+        if (present === 0) {
           s.ids.forEach((id) => this.rows.delete(id));
         }
       }

@@ -14,7 +14,7 @@ const nWriters = 8;
 const ids = 12; // number of row ids that each writer uses in each table
 let server: Server;
 let root: Client;
-let over = false; // stops all writers after a failure
+let aborted = false; // stops all writers after a failure
 
 before(async () => {
   server = await Server.start({ config: { 'execution.writers': 3 } });
@@ -32,7 +32,7 @@ before(async () => {
   }
 });
 after(async () => {
-  over = true;
+  aborted = true;
   await server.stop();
 });
 
@@ -55,7 +55,7 @@ class Writer {
   get low(): number {
     return this.w * 1000;
   }
-  private fresh(): number {
+  private nextUnique(): number {
     return this.w * 1_000_000_000 + this.counter++;
   }
   private id(): number {
@@ -69,7 +69,7 @@ class Writer {
     const dice = this.r.int(8);
     if (dice < 3) {
       const some = [...new Set(Array.from({ length: this.r.range(1, 5) }, () => this.id()))].map(
-        (id) => ({ id, u: this.fresh(), n: this.r.range(1, 9) }));
+        (id) => ({ id, u: this.nextUnique(), n: this.r.range(1, 9) }));
       for (const row of some) {
         const old = t.get(row.id);
         t.set(row.id, old ? { u: dice === 0 ? row.u : old.u, n: old.n + row.n } : { u: row.u, n: row.n });
@@ -142,7 +142,7 @@ class Writer {
     return false;
   }
   async run(): Promise<void> {
-    while (!over && (await this.step())) {
+    while (!aborted && (await this.step())) {
       // Repeat until the server is killed.
     }
   }
@@ -155,31 +155,31 @@ class Writer {
   }
 }
 
-async function readTable(who: Client, table: string): Promise<{ id: number; u: number; n: number }[]> {
-  return (await who.rows(`SELECT id, u, n FROM z.${table}`))
+async function readTable(client: Client, table: string): Promise<{ id: number; u: number; n: number }[]> {
+  return (await client.rows(`SELECT id, u, n FROM z.${table}`))
     .map((r) => ({ id: Number(r[0]), u: Number(r[1]), n: Number(r[2]) }));
 }
 
 // Asserts that a query that uses the index returns the same rows as an equivalent query that cannot use any index.
-async function sameThroughIndex(who: Client, table: string, column: string, index: string): Promise<void> {
+async function checkIndex(client: Client, table: string, column: string, index: string): Promise<void> {
   const low = column === 'k' ? "''" : '-5';
   const through = `SELECT id, ${column} FROM z.${table} WHERE ${column} > ${low} ORDER BY ${column} LIMIT 1000000`;
   assert.match(JSON.stringify(await root.rows(`EXPLAIN ${through}`)), new RegExp(`index ${index}`), through);
-  const scanned = await who.rows(
+  const scanned = await client.rows(
     `SELECT id, ${column} FROM z.${table} WHERE ${column === 'k' ? "k || ''" : `${column} + 0`} > ${low}`);
   assert.deepEqual(
-    (await who.rows(through)).map(String).sort(), scanned.map(String).sort(), `${table}.${column} through ${index}`);
+    (await client.rows(through)).map(String).sort(), scanned.map(String).sort(), `${table}.${column} through ${index}`);
 }
 
 test(
   `writes of every kind and index builds survive ${rounds} rounds of kill -9`, { timeout: 600_000 }, async () => {
     const users = await Promise.all(Array.from({ length: nWriters }, (_, w) => server.createUser(`z${w}`, 'service')));
     const writers = users.map((u, w) => new Writer(w, u, random));
-    let made = 0;
+    let created = 0;
     let resumed = 0;
     const builder = async (round: number) => {
       try {
-        for (let i = 0; !over; i++) {
+        for (let i = 0; !aborted; i++) {
           const [table, column] =
             random.pick([['own', 'n'], ['pool', 'n'], ['pool', 'k'], ['big', 'k'], ['big', 'u']]);
           const index = `x_${table}_${column}_${round}_${i}`;
@@ -187,7 +187,7 @@ test(
             await root.sql(`CREATE ${column === 'u' ? 'UNIQUE ' : ''}INDEX ${index} ON z.${table} (${column})`);
           if (reply.http >= 500) { return; }
           assert.equal(reply.status, 'success', JSON.stringify(reply.error));
-          made++;
+          created++;
           if (random.chance(0.8)) { await root.sql(`DROP INDEX z.${index}`); }
         }
       } catch (e) {
@@ -227,7 +227,7 @@ test(
           continue; // the planner may choose any of these indexes; all are dropped below
         }
         seen.add(table + column);
-        for (const who of table === 'own' ? users : [root]) { await sameThroughIndex(who, table, column, index); }
+        for (const client of table === 'own' ? users : [root]) { await checkIndex(client, table, column, index); }
       }
       for (const [table, , index] of indexes.filter((x) => x[2].startsWith('x_'))) {
         if (index.startsWith('x_big_u')) {
@@ -236,18 +236,18 @@ test(
         await root.message(`DROP INDEX z.${index}`);
         assert.ok(table);
       }
-      for (const who of users) {
-        const [first] = await readTable(who, 'own');
+      for (const client of users) {
+        const [first] = await readTable(client, 'own');
         if (first) {
-          await who.fail(
+          await client.fail(
             `INSERT INTO z.own VALUES (-1, ${first.u}, 0, '')`, undefined, /violates unique constraint/);
-          assert.equal(await who.value(`SELECT id FROM z.own WHERE u = ${first.u}`), String(first.id));
+          assert.equal(await client.value(`SELECT id FROM z.own WHERE u = ${first.u}`), String(first.id));
         }
       }
     }
     const acked = writers.reduce((n, w) => n + w.acked, 0);
     console.log(
-      `${acked} requests acknowledged, ${made} indexes created and ${resumed} builds resumed in ${rounds}` +
+      `${acked} requests acknowledged, ${created} indexes created and ${resumed} builds resumed in ${rounds}` +
       ' rounds');
     assert.ok(acked > rounds * 3, `only ${acked}`); // a low bound, for sanitizer builds on a busy machine
   });

@@ -3,9 +3,9 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { connect } from 'node:net';
 import { after, before, describe, test } from 'node:test';
-import { movedClock } from './lib/clock.js';
-import { check } from './lib/cold.js';
-import { CLOSE, JSON_TYPE, producer, Streams, type Follower } from './lib/durable.js';
+import { adjustableClock } from './lib/clock.js';
+import { checkData } from './lib/cold.js';
+import { CLOSE, JSON_TYPE, producer, Streams, type EventReader } from './lib/durable.js';
 import type { Client } from './lib/http.js';
 import { eventually, scaled, seeded } from './lib/random.js';
 import { Server, type StartOptions } from './lib/server.js';
@@ -27,7 +27,7 @@ async function start(options: StartOptions = {}): Promise<Server> {
   return server;
 }
 
-async function person(server: Server, name: string): Promise<[Streams, Client]> {
+async function createUser(server: Server, name: string): Promise<[Streams, Client]> {
   const client = await server.createUser(name);
   return [new Streams(server, client.token), client];
 }
@@ -44,12 +44,12 @@ describe('streams of users and agents', () => {
   const body = (id: string) => annSql.rows('SELECT body FROM chat.messages WHERE id = $1', [id]);
   before(async () => {
     server = await start({ config: { 'durable_streams.max_user_readers': READERS } });
-    [ann, annSql] = await person(server, 'ann');
-    [bob, bobSql] = await person(server, 'bob');
+    [ann, annSql] = await createUser(server, 'ann');
+    [bob, bobSql] = await createUser(server, 'bob');
   });
   after(async () => {
     await server.stop();
-    assert.match(check(server.dataDir), /all is well/);
+    assert.match(checkData(server.dataDir), /all is well/);
   });
 
   test("no path, fork or role reaches another user's stream", async () => {
@@ -71,11 +71,11 @@ describe('streams of users and agents', () => {
 
   test('a login cookie authorizes reads but not writes', async () => {
     await ann.create('cookie', 'crumbs');
-    const ask = (method: string) =>
+    const withCookie = (method: string) =>
       fetch(`${server.url}/v1/streams/cookie`, { method, headers: { cookie: `kalamdb_auth=${ann.token}` } });
-    assert.equal(await (await ask('GET')).text(), 'crumbs');
+    assert.equal(await (await withCookie('GET')).text(), 'crumbs');
     for (const method of ['POST', 'PUT', 'DELETE']) {
-      assert.equal((await ask(method)).status, 401);
+      assert.equal((await withCookie(method)).status, 401);
     }
   });
 
@@ -262,7 +262,7 @@ describe('streams of users and agents', () => {
   });
 
   test('an event stream ends when its token or user is dropped', async () => {
-    const [eve] = await person(server, 'eve');
+    const [eve] = await createUser(server, 'eve');
     const helper = await agent(annSql, 'helper');
     await ann.create('watched', 'a');
     await eve.create('watched', 'a');
@@ -275,15 +275,15 @@ describe('streams of users and agents', () => {
   });
 
   test('an export contains the streams of a user, and an erasure deletes them', async () => {
-    const [kim, kimSql] = await person(server, 'kim');
+    const [kim, kimSql] = await createUser(server, 'kim');
     await kim.create('a/text', 'some words');
     await kim.create('b', '[1]', JSON_TYPE);
     await kim.append('b', '2', { ...JSON_TYPE, ...CLOSE });
     await kimSql.ok('EXPORT USER DATA');
     const url = await eventually(async () => {
-      const [made] = await kimSql.objects('SHOW EXPORT');
-      assert.equal(made.status, 'completed');
-      return new URL(made.download_url as string, server.url);
+      const [job] = await kimSql.objects('SHOW EXPORT');
+      assert.equal(job.status, 'completed');
+      return new URL(job.download_url as string, server.url);
     }, 30_000);
     const zip = await fetch(url, { headers: { authorization: `Bearer ${kim.token}` } });
     const files = unzip(Buffer.from(await zip.arrayBuffer()));
@@ -293,13 +293,13 @@ describe('streams of users and agents', () => {
     assert.deepEqual([files.get('streams/1.txt'), files.get('streams/2.json')].map(String), ['some words', '[1,2]']);
 
     await server.root().ok("DROP USER 'kim' IMMEDIATELY");
-    const [next, nextSql] = await eventually(() => person(server, 'kim'), 30_000);
+    const [next, nextSql] = await eventually(() => createUser(server, 'kim'), 30_000);
     await next.expect(404, 'GET', 'a/text');
     assert.deepEqual(await nextSql.rows('SELECT path FROM system.streams'), []);
   });
 
   test('clients that disconnect at any time leave no partial write and no leaked reader slot', async () => {
-    const [zoe, sql] = await person(server, 'zoe');
+    const [zoe, sql] = await createUser(server, 'zoe');
     const random = seeded('hanging up');
     await zoe.create('long', 'line\n'.repeat(100_000));
     const send = (target: string, more = '\r\n') => new Promise((closed) => {
@@ -316,11 +316,11 @@ describe('streams of users and agents', () => {
     }
     await eventually(async () => assert.deepEqual(await sql.rows('SELECT id, body FROM chat.messages ORDER BY 1'),
       await sql.rows("SELECT substr(path, 25), 'ok' FROM system.streams WHERE path <> 'long' ORDER BY 1")));
-    const readers: Follower[] = [];
+    const readers: EventReader[] = [];
     while (readers.length < READERS) {
       readers.push(await eventually(() => zoe.follow('long', 'now')));
     }
-    await Promise.all(readers.map((reader) => reader.leave()));
+    await Promise.all(readers.map((reader) => reader.cancel()));
   });
 
   test('a server that shuts down disconnects its readers without waiting for them', async () => {
@@ -340,28 +340,28 @@ test('limits apply per user, and a stalled reader is disconnected', async () => 
     'durable_streams.max_user_streams': 3, 'durable_streams.max_user_readers': 4,
     'durable_streams.max_stream_bytes': 24_000_000, 'durable_streams.max_user_bytes': 25_000_000,
     'execution.max_parameter_size_bytes': 100, 'performance.write_timeout': 2 } });
-  const [[mallory], [ann]] = [await person(server, 'mallory'), await person(server, 'ann')];
+  const [[mallory], [ann]] = [await createUser(server, 'mallory'), await createUser(server, 'ann')];
   const large = 'x'.repeat(4_000_000);
-  const refused = async (status: number, limit: RegExp, ...request: Parameters<Streams['fetch']>) =>
+  const assertRejected = async (status: number, limit: RegExp, ...request: Parameters<Streams['fetch']>) =>
     assert.match((await mallory.expect(status, ...request)).text, limit);
   await mallory.create('large');
-  await refused(413, /max_append_bytes/, 'POST', 'large', large + large);
+  await assertRejected(413, /max_append_bytes/, 'POST', 'large', large + large);
   for (let i = 0; i < 6; i++) {
     await mallory.append('large', large);
   }
-  await refused(413, /max_stream_bytes/, 'POST', 'large', 'x');
-  await refused(413, /max_user_bytes/, 'PUT', 'more', large);
-  await refused(413, /max_parameter_size_bytes/, 'PUT', 'into/chat.messages/body/1', 'x'.repeat(101));
+  await assertRejected(413, /max_stream_bytes/, 'POST', 'large', 'x');
+  await assertRejected(413, /max_user_bytes/, 'PUT', 'more', large);
+  await assertRejected(413, /max_parameter_size_bytes/, 'PUT', 'into/chat.messages/body/1', 'x'.repeat(101));
   await mallory.create('two');
   await mallory.create('three');
-  await refused(413, /max_user_streams/, 'PUT', 'four');
+  await assertRejected(413, /max_user_streams/, 'PUT', 'four');
 
   const waiting = [await mallory.follow('two'), await mallory.follow('two'), await mallory.follow('two')];
   const stalled = connect(server.port, '127.0.0.1').on('error', () => undefined);
   stalled.write('GET /v1/streams/large?offset=-1&live=sse HTTP/1.1\r\nhost: x\r\n'
     + `authorization: Bearer ${mallory.token}\r\n\r\n`);
   await once(stalled, 'readable');
-  await refused(429, /max_user_readers/, 'GET', 'two?offset=now&live=long-poll');
+  await assertRejected(429, /max_user_readers/, 'GET', 'two?offset=now&live=long-poll');
   await ann.create('answer', large);
   const reader = await ann.follow('answer', 'now');
   await ann.append('answer', 'fine', CLOSE);
@@ -369,19 +369,19 @@ test('limits apply per user, and a stalled reader is disconnected', async () => 
   assert.equal(reader.text, 'fine');
 
   waiting.push(await eventually(() => mallory.follow('two'), 30_000)); // gets the slot of the stalled reader
-  await Promise.all(waiting.map((one) => one.leave()));
+  await Promise.all(waiting.map((one) => one.cancel()));
   await eventually(() => mallory.follow('two'));
   await mallory.expect(204, 'DELETE', 'large');
   await mallory.create('four', large);
   stalled.destroy();
   await server.stop();
-  assert.match(check(server.dataDir), /all is well/);
+  assert.match(checkData(server.dataDir), /all is well/);
 });
 
 test('streams expire a week after their last use or an hour after their row is written', async () => {
-  const clock = movedClock();
+  const clock = adjustableClock();
   const server = await start({ env: clock.env, config: { 'durable_streams.max_user_streams': 6 } });
-  let [ann] = await person(server, 'ann');
+  let [ann] = await createUser(server, 'ann');
   const move = async (hours: number) => {
     clock.set(hours);
     ann = new Streams(server, (await server.login('ann')).token);
@@ -416,12 +416,12 @@ test('streams expire a week after their last use or an hour after their row is w
   }
   await ann.expect(413, 'PUT', 'seventh');
   await server.stop();
-  assert.match(check(server.dataDir), /all is well/);
+  assert.match(checkData(server.dataDir), /all is well/);
 });
 
 test('after kill -9, acknowledged appends exist once, and a stream is closed exactly if its row exists', async () => {
   const server = await start();
-  const [ann, sql] = await person(server, 'ann');
+  const [ann, sql] = await createUser(server, 'ann');
   const WORDS = 6;
   const whole = Array.from({ length: WORDS }, (_, i) => `word${i} `);
   const writers = Array.from({ length: 8 }, (_, id) => ({ id, step: 0 }));
@@ -455,5 +455,5 @@ test('after kill -9, acknowledged appends exist once, and a stream is closed exa
       closed.map(([id]) => [id, whole.join('')]));
   }
   await server.stop();
-  assert.match(check(server.dataDir), /all is well/);
+  assert.match(checkData(server.dataDir), /all is well/);
 });

@@ -6,7 +6,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
 import { assertSameData, startCluster } from './lib/cluster.js';
-import { ended, jobOf } from './lib/cold.js';
+import { awaitJob, jobOf } from './lib/cold.js';
 import type { Client } from './lib/http.js';
 import { eventually } from './lib/random.js';
 import { cleanEnv, cliBinary, Server } from './lib/server.js';
@@ -22,19 +22,19 @@ const schema = (ns: string) => `CREATE NAMESPACE ${ns}; CREATE TYPE ${ns}.size A
   CREATE SHARED TABLE ${ns}.t (id INT PRIMARY KEY, s ${ns}.size);
   INSERT INTO ${ns}.t VALUES (1, 'large'), (2, 'small')`;
 
-async function assertHolds(client: Client, ns: string): Promise<void> {
+async function assertEnumWorks(client: Client, ns: string): Promise<void> {
   assert.deepEqual(await client.rows(`SELECT s FROM ${ns}.t ORDER BY s`), [['small'], ['large']]);
   assert.equal((await client.sql(`INSERT INTO ${ns}.t VALUES (3, 'huge')`)).error?.sqlstate, '22P02');
 }
 
 test('restoring a backup restores an enum type with its namespace', async () => {
   const root = server.root();
-  const job = async (sql: string) => (await ended(root, jobOf(await root.message(sql))!)).status;
+  const job = async (sql: string) => (await awaitJob(root, jobOf(await root.message(sql))!)).status;
   await root.all(schema('bk'));
   assert.equal(await job("BACKUP DATABASE bk TO 'b/enums'"), 'completed');
   await root.all('DROP NAMESPACE bk CASCADE');
   assert.equal(await job("RESTORE DATABASE bk FROM 'b/enums'"), 'completed');
-  await assertHolds(root, 'bk');
+  await assertEnumWorks(root, 'bk');
   await root.all("ALTER TYPE bk.size ADD VALUE 'huge'; INSERT INTO bk.t VALUES (3, 'huge')");
 });
 
@@ -43,8 +43,8 @@ test("Prisma's enum casts work over the PostgreSQL protocol", async () => {
   await wire.rows(`CREATE TYPE "Role" AS ENUM ('USER', 'ADMIN');
     CREATE TABLE "User" (id INT PRIMARY KEY, role "Role" NOT NULL DEFAULT 'USER'::"Role")`);
   const insert = 'INSERT INTO "public"."User" VALUES ($1, CAST($2::text AS "public"."Role"))';
-  assert.match((await wire.ask(run(insert, '1', 'ADMIN'), sync)).join(), /INSERT 0 1/);
-  assert.match((await wire.ask(run(insert, '2', 'GUEST'), sync)).join(), /22P02/);
+  assert.match((await wire.exec(run(insert, '1', 'ADMIN'), sync)).join(), /INSERT 0 1/);
+  assert.match((await wire.exec(run(insert, '2', 'GUEST'), sync)).join(), /22P02/);
   await wire.rows('INSERT INTO "User" (id) VALUES (2)');
   assert.deepEqual(await wire.rows('SELECT role FROM "User" ORDER BY role'), [['USER'], ['ADMIN']]);
   wire.close();
@@ -62,7 +62,7 @@ test('an enum type is replicated to every node of a cluster', async () => {
   const nodes = await startCluster();
   await eventually(() => nodes[0].root().all('CREATE NAMESPACE IF NOT EXISTS up'), 30_000);
   await nodes[1].root().all(schema('all3'));
-  for (const node of nodes) await eventually(() => assertHolds(node.root(), 'all3'));
+  for (const node of nodes) await eventually(() => assertEnumWorks(node.root(), 'all3'));
   await assertSameData(nodes);
   await Promise.all(nodes.map((n) => n.stop()));
 });

@@ -11,7 +11,7 @@ import type { Client } from './lib/http.js';
 import { startGcs } from './lib/objectstores.js';
 import { eventually, long, sleep } from './lib/random.js';
 import { Server } from './lib/server.js';
-import { TroubledStore } from './lib/trouble.js';
+import { FaultyStore } from './lib/faultystore.js';
 
 const password = 'Long-Enough-7!';
 
@@ -23,7 +23,7 @@ const literal = (c: Canary) => `X'${c.bytes.toString('hex')}'`;
 
 // Returns the files under `dir` that contain the canary. Searches only for the middle of its bytes, because a file
 // format may cut off either end.
-const holding = (dir: string, c: Canary) =>
+const filesWithCanary = (dir: string, c: Canary) =>
   filesWith(dir, (content) => content.includes(c.bytes.subarray(16, 48)) || content.includes(c.word));
 
 async function setUp(root: Client): Promise<void> {
@@ -36,31 +36,31 @@ async function setUp(root: Client): Promise<void> {
 }
 // Writes rows that are archived, updated, deleted and hot, and a deleted row with a canary as its key. Returns the
 // canary of each.
-async function fill(root: Client, who: Client): Promise<Canary[]> {
+async function fill(root: Client, client: Client): Promise<Canary[]> {
   const [cold, changed, deleted, hot, key] = Array.from({ length: 5 }, canary);
   const insert = (c: Canary, id: string) =>
-    who.ok(`INSERT INTO e.notes VALUES ('${id}', '${c.word}', ${literal(c)}, 0)`);
+    client.ok(`INSERT INTO e.notes VALUES ('${id}', '${c.word}', ${literal(c)}, 0)`);
   await insert(cold, 'cold');
   await insert(changed, 'changed');
   await insert(deleted, 'deleted');
   await flush(root, 'e.notes');
-  await who.ok("UPDATE e.notes SET word = 'x', raw = X'00' WHERE id = 'changed'");
-  await who.ok("DELETE FROM e.notes WHERE id = 'deleted'");
+  await client.ok("UPDATE e.notes SET word = 'x', raw = X'00' WHERE id = 'changed'");
+  await client.ok("DELETE FROM e.notes WHERE id = 'deleted'");
   await insert(hot, 'hot');
   await insert(key, key.word);
-  await who.ok(`DELETE FROM e.notes WHERE id = '${key.word}'`);
+  await client.ok(`DELETE FROM e.notes WHERE id = '${key.word}'`);
   return [cold, changed, deleted, hot, key];
 }
 // Inserts and searches enough rows that their word is written to the text index. Returns the canary.
-async function fillWords(who: Client): Promise<Canary> {
+async function fillWords(client: Client): Promise<Canary> {
   const indexed = canary();
-  await who.ok(`INSERT INTO e.words SELECT i, '${indexed.word}' FROM generate_series(1, 1000) s(i)`);
-  assert.equal((await who.rows(`SELECT id FROM e.words WHERE word @@ '${indexed.word}'`)).length, 1000);
+  await client.ok(`INSERT INTO e.words SELECT i, '${indexed.word}' FROM generate_series(1, 1000) s(i)`);
+  assert.equal((await client.rows(`SELECT id FROM e.words WHERE word @@ '${indexed.word}'`)).length, 1000);
   return indexed;
 }
 const receipts = (root: Client, user: string) =>
   root.objects(`SELECT * FROM system.erasures WHERE user_id = '${user}' ORDER BY requested_at`);
-async function erased(root: Client, user: string): Promise<void> {
+async function waitForErasure(root: Client, user: string): Promise<void> {
   await eventually(async () => assert.ok((await receipts(root, user)).at(-1)?.done_at, JSON.stringify([
     await receipts(root, user), await root.rows("SELECT * FROM system.jobs WHERE job_type = 'user_cleanup'")
   ])),
@@ -114,14 +114,14 @@ describe('a dropped user', { concurrency: false }, () => {
     await ann.message('EXPORT USER DATA');
     await eventually(async () => assert.equal((await ann.objects('SHOW EXPORT'))[0].status, 'completed'));
     for (const c of canaries) {
-      assert.notDeepEqual(holding(server.dataDir, c), [], 'the canary is found before the erasure');
+      assert.notDeepEqual(filesWithCanary(server.dataDir, c), [], 'the canary is found before the erasure');
     }
     const message = await root.message("DROP USER 'ann' IMMEDIATELY");
     const id = /^User 'ann' dropped, all its data is being erased\. Job ID: (UC-[0-9a-f]{12})$/.exec(message)?.[1];
     assert.ok(id, message);
-    await erased(root, 'ann');
+    await waitForErasure(root, 'ann');
     for (const c of canaries) {
-      assert.deepEqual(holding(server.dataDir, c), []);
+      assert.deepEqual(filesWithCanary(server.dataDir, c), []);
     }
     assert.deepEqual(filesWith(server.dataDir, (f) => f.includes('canary-mail')), []);
     assert.deepEqual(
@@ -137,7 +137,7 @@ describe('a dropped user', { concurrency: false }, () => {
   test('is erased without affecting other users', async () => {
     assert.deepEqual(await bob.rows('SELECT id FROM e.notes ORDER BY id'), [['changed'], ['cold'], ['hot']]);
     assert.deepEqual(await bob.rows(`SELECT id FROM e.notes WHERE word = '${bobs[0].word}'`), [['cold']]);
-    assert.notDeepEqual(holding(server.dataDir, bobs[0]), []);
+    assert.notDeepEqual(filesWithCanary(server.dataDir, bobs[0]), []);
   });
 
   test('passes no data to a new user of the same name', async () => {
@@ -151,7 +151,7 @@ describe('a dropped user', { concurrency: false }, () => {
     await ann.ok("INSERT INTO e.notes VALUES ('cold', 'again', X'00', 1)");
     await ann.ok('EXPORT USER DATA');
     await root.ok("DROP USER 'ann' IMMEDIATELY");
-    await erased(root, 'ann');
+    await waitForErasure(root, 'ann');
     assert.equal((await receipts(root, 'ann')).length, 2);
   });
 
@@ -160,7 +160,7 @@ describe('a dropped user', { concurrency: false }, () => {
     await sam.ok("INSERT INTO e.wall VALUES ('1', 'of everybody')");
     await root.ok("DROP USER 'sam'");
     await root.ok("DROP USER 'sam' IMMEDIATELY"); // skips the rest of the grace period
-    await erased(root, 'sam');
+    await waitForErasure(root, 'sam');
     assert.deepEqual(await root.rows('SELECT word FROM e.wall'), [['of everybody']]);
     await root.fail("DROP USER 'sam' IMMEDIATELY", undefined, /not found/);
     assert.deepEqual(
@@ -184,19 +184,19 @@ describe('erasure in a non-default storage', { concurrency: false }, () => {
         WITH (TYPE = 'USER', STORAGE_ID = 'far')`);
       const [ann, bob] = [await server.createUser('ann'), await server.createUser('bob')];
       const canaries = [await fill(root, ann), await fill(root, bob)];
-      for (const who of [ann, bob]) {
-        assert.equal(await who.value("SELECT n FROM e.notes WHERE id = 'cold'"), 0);
+      for (const client of [ann, bob]) {
+        assert.equal(await client.value("SELECT n FROM e.notes WHERE id = 'cold'"), 0);
       }
-      const kept = [base, join(server.dataDir, 'cache')];
-      assert.ok(kept.every((dir) => holding(dir, canaries[0][0]).length > 0), 'segment and cached copy exist');
+      const dirs = [base, join(server.dataDir, 'cache')];
+      assert.ok(dirs.every((dir) => filesWithCanary(dir, canaries[0][0]).length > 0), 'segment and cached copy exist');
       writeFileSync(join(base, 'e/notes/ann/batch-77.parquet'), canaries[0][0].bytes);
       await root.ok("DROP USER 'ann' IMMEDIATELY");
-      await erased(root, 'ann');
+      await waitForErasure(root, 'ann');
       for (const c of canaries[0]) {
-        assert.deepEqual([holding(base, c), holding(server.dataDir, c)], [[], []]);
+        assert.deepEqual([filesWithCanary(base, c), filesWithCanary(server.dataDir, c)], [[], []]);
       }
       assert.deepEqual(readdirSync(join(base, 'e/notes')), ['bob']);
-      assert.ok(kept.every((dir) => holding(dir, canaries[1][0]).length > 0), "the other user's files remain");
+      assert.ok(dirs.every((dir) => filesWithCanary(dir, canaries[1][0]).length > 0), "the other user's files remain");
     } finally {
       await server.stop();
     }
@@ -207,7 +207,7 @@ describe('erasure with an unreachable storage', { concurrency: false }, () => {
   let server: Server;
   let root: Client;
   let store: Awaited<ReturnType<typeof startGcs>>;
-  let proxy: TroubledStore;
+  let proxy: FaultyStore;
   const config = {
     'storage.remote_timeouts.request_timeout_secs': 1,
     'storage.remote_timeouts.connect_timeout_secs': 1,
@@ -216,12 +216,12 @@ describe('erasure with an unreachable storage', { concurrency: false }, () => {
   };
   before(async () => {
     store = await startGcs();
-    proxy = await TroubledStore.start(String(store.config.endpoint));
+    proxy = await FaultyStore.start(String(store.config.endpoint));
     server = await Server.start(
       { config, env: { KALAMDB_STORAGE_CREDENTIALS_SECRET: 'a-secret-of-at-least-32-bytes-for-tests' } });
     root = server.root();
     await setUp(root);
-    await makeStorage();
+    await createStorage();
   });
   after(async () => {
     await server.stop();
@@ -229,7 +229,7 @@ describe('erasure with an unreachable storage', { concurrency: false }, () => {
     await store.stop();
   });
 
-  async function makeStorage(): Promise<void> {
+  async function createStorage(): Promise<void> {
     await root.ok(
       `CREATE STORAGE far TYPE gcs BUCKET '${store.bucket}' CREDENTIALS '${JSON.stringify(store.credentials)}` +
       `' CONFIG '${JSON.stringify({ endpoint: proxy.endpoint })}'`);
@@ -239,18 +239,18 @@ describe('erasure with an unreachable storage', { concurrency: false }, () => {
 
   // Creates a user and erases it while the storage is unreachable. Asserts that all local data is deleted and that the
   // receipt lists the storage as outstanding.
-  async function loses(user: string): Promise<void> {
-    const who = await server.createUser(user);
-    const canaries = await fill(root, who);
-    const away = canary();
-    await who.ok(`INSERT INTO e.away VALUES ('1', '${away.word}', ${literal(away)})`);
+  async function eraseDuringOutage(user: string): Promise<void> {
+    const client = await server.createUser(user);
+    const canaries = await fill(root, client);
+    const remote = canary();
+    await client.ok(`INSERT INTO e.away VALUES ('1', '${remote.word}', ${literal(remote)})`);
     await flush(root, 'e.away');
-    assert.equal(await who.value('SELECT word FROM e.away'), away.word); // caches a local copy of the segment
-    await proxy.make({ kind: 'refuse' });
+    assert.equal(await client.value('SELECT word FROM e.away'), remote.word); // caches a local copy of the segment
+    await proxy.inject({ kind: 'refuse' });
     await root.ok(`DROP USER '${user}' IMMEDIATELY`);
     await eventually(async () => assert.equal((await receipts(root, user))[0].outstanding, 'far'), 60_000);
-    for (const c of [...canaries, away]) {
-      assert.deepEqual(holding(server.dataDir, c), []);
+    for (const c of [...canaries, remote]) {
+      assert.deepEqual(filesWithCanary(server.dataDir, c), []);
     }
     const [receipt] = await receipts(root, user);
     assert.equal(receipt.done_at, null);
@@ -265,42 +265,42 @@ describe('erasure with an unreachable storage', { concurrency: false }, () => {
   }
 
   test('deletes local data immediately, and remote data when the storage recovers', async () => {
-    await loses('ann');
+    await eraseDuringOutage('ann');
     await server.restart();
     assert.equal((await receipts(root, 'ann'))[0].outstanding, 'far');
-    await proxy.calm();
-    await erased(root, 'ann');
+    await proxy.heal();
+    await waitForErasure(root, 'ann');
     assert.equal((await receipts(root, 'ann'))[0].outstanding, null);
     assert.equal(store.gcs.objects.size, 0);
   });
 
   test('lists a force-dropped storage as outstanding in the receipt', async () => {
-    await loses('bob');
+    await eraseDuringOutage('bob');
     await root.ok('DROP TABLE e.away');
-    const refused = await root.sql('DROP STORAGE far');
-    assert.match(refused.error?.message ?? '',
+    const rejected = await root.sql('DROP STORAGE far');
+    assert.match(rejected.error?.message ?? '',
       /Cannot drop storage 'far': files of dropped tables or users cannot be removed from it: storage "far"/);
-    assert.match(refused.error?.hint ?? '', /FORCE/);
+    assert.match(rejected.error?.hint ?? '', /FORCE/);
     await root.ok('DROP STORAGE far FORCE');
-    await erased(root, 'bob');
+    await waitForErasure(root, 'bob');
     assert.equal((await receipts(root, 'bob'))[0].outstanding, 'far');
   });
 
   test('finishes if the storage is force-dropped while its files are being deleted', async () => {
     store.gcs.objects.clear();
-    await proxy.calm();
-    await makeStorage();
-    await loses('cid');
+    await proxy.heal();
+    await createStorage();
+    await eraseDuringOutage('cid');
     const [name, object] = [...store.gcs.objects].find(([key]) => key.endsWith('.parquet'))!;
     for (let i = 0; i < 100; i++) { // enough objects that the concurrent deletions cannot finish first
       store.gcs.objects.set(name.replace(/\d+\.parquet$/, `${1000 + i}.parquet`), object);
     }
     await root.ok('DROP TABLE e.away');
     const seen = proxy.requests.length;
-    await proxy.make({ kind: 'delay', ms: 300 });
+    await proxy.inject({ kind: 'delay', ms: 300 });
     await eventually(async () => assert.ok(proxy.requests.slice(seen).some((r) => r.startsWith('DELETE'))));
     await root.ok('DROP STORAGE far FORCE');
-    await erased(root, 'cid');
+    await waitForErasure(root, 'cid');
     assert.equal((await receipts(root, 'cid'))[0].outstanding, 'far');
     assert.ok(store.gcs.objects.size > 0);
   });
@@ -327,9 +327,9 @@ describe('a server that is killed during an erasure', { concurrency: false }, ()
       await root.sql(`CREATE USER '${user}' WITH PASSWORD '${password}' ROLE 'user'`).then(async (reply) => {
         assert.ok(reply.error || (await receipts(root, user))[0].done_at, 'the name is free only after the erasure');
       });
-      await erased(root, user);
+      await waitForErasure(root, user);
       for (const c of canaries) {
-        assert.deepEqual(holding(server.dataDir, c), [], `round ${round}`);
+        assert.deepEqual(filesWithCanary(server.dataDir, c), [], `round ${round}`);
       }
       assert.ok(Number((await receipts(root, user))[0].rows) >= 5);
     }

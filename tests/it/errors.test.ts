@@ -28,7 +28,7 @@ for (const m of readFileSync(join(root, 'api/errors.def'), 'utf8')
 
 // A failing statement and its expected error. `at` is the part of the statement, or the offset, that the error's
 // `position` must point to. If `at` is absent, the error must have no position.
-interface Failing {
+interface ErrorCase {
   sql: string;
   message: RegExp;
   at?: string | number;
@@ -36,39 +36,39 @@ interface Failing {
   params?: unknown[];
   as?: 'user';
 }
-type Provoked = Failing[] | ((t: Tools) => Promise<void>) | { never: string };
+type Trigger = ErrorCase[] | ((t: Tools) => Promise<void>) | { never: string };
 interface Tools {
   server: Server;
   root: Client;
   user: Client;
   isolated(options: StartOptions, run: (s: Server) => Promise<void>): Promise<void>;
-  check(name: string, reply: Reply, failing: Failing): void;
+  check(name: string, reply: Reply, errorCase: ErrorCase): void;
 }
 
-function position(failing: Failing): number | undefined {
-  if (typeof failing.at !== 'string') {
-    return failing.at;
+function position(errorCase: ErrorCase): number | undefined {
+  if (typeof errorCase.at !== 'string') {
+    return errorCase.at;
   }
-  const index = failing.sql.indexOf(failing.at);
-  assert.ok(index >= 0, `${failing.at} is not in ${failing.sql}`);
-  return Buffer.byteLength(failing.sql.slice(0, index)) + 1;
+  const index = errorCase.sql.indexOf(errorCase.at);
+  assert.ok(index >= 0, `${errorCase.at} is not in ${errorCase.sql}`);
+  return Buffer.byteLength(errorCase.sql.slice(0, index)) + 1;
 }
 
-function check(name: string, reply: Reply, failing: Failing): void {
+function check(name: string, reply: Reply, errorCase: ErrorCase): void {
   const code = codes.get(name)!;
-  const where = `${name}: ${reply.http} ${JSON.stringify(reply.error)}\n${failing.sql.slice(0, 300)}`;
+  const where = `${name}: ${reply.http} ${JSON.stringify(reply.error)}\n${errorCase.sql.slice(0, 300)}`;
   assert.equal(reply.http, code.http, where);
   assert.equal(reply.status, 'error', where);
   assert.deepEqual(reply.results, [], where);
   assert.equal(typeof reply.took, 'number', where);
   const error = reply.error!;
   assert.equal(error.code, code.wire, where);
-  assert.match(error.message, failing.message, where);
+  assert.match(error.message, errorCase.message, where);
   assert.match(error.sqlstate, /^[0-9A-Z]{5}$/, where);
-  assert.equal(error.position, position(failing), where);
+  assert.equal(error.position, position(errorCase), where);
   assert.equal((error as { retryable?: boolean }).retryable ?? false, code.retryable, where);
-  if (failing.hint !== undefined) {
-    assert.match(error.hint ?? '', failing.hint, where);
+  if (errorCase.hint !== undefined) {
+    assert.match(error.hint ?? '', errorCase.hint, where);
   }
   const known = new Set(['code', 'sqlstate', 'message', 'position', 'hint', 'retryable', 'details']);
   assert.deepEqual(Object.keys(error).filter((k) => !known.has(k)), [], where);
@@ -87,7 +87,7 @@ const basic = (id: string, password: string) =>
   ({ authorization: `Basic ${Buffer.from(`${id}:${password}`).toString('base64')}` });
 const request1 = { sql: 'SELECT 1' };
 
-const catalogue: Record<string, Provoked> = {
+const catalog: Record<string, Trigger> = {
   OK: { never: 'not an error' },
   INVALID_INPUT: [
     { sql: "EXECUTE AS USER 'u' SELECT 1", message: /^EXECUTE AS USER must wrap SQL in parentheses$/, at: 'SELECT' },
@@ -219,7 +219,7 @@ const catalogue: Record<string, Provoked> = {
     { sql: 'INSERT INTO e.u VALUES (3, 6, -1)', message: /violates check constraint "positive"/ },
     { sql: 'CREATE UNIQUE INDEX once ON e.twice (v)', message: /could not create unique index "once"/ },
     { sql: 'ALTER TABLE e.t ALTER COLUMN m SET NOT NULL',
-      message: /column "m" of table "e\.t" contains NULL values and cannot be NOT NULL$/ },
+      message: /column "m" of relation "t" contains NULL values and cannot be NOT NULL$/ },
     { sql: 'ALTER TABLE e.t ADD CONSTRAINT c CHECK (n > 5)',
       message: /check constraint "c" of table e\.t is violated by some row$/ },
     { sql: 'ALTER TABLE e.t ALTER COLUMN v TYPE INT',
@@ -345,10 +345,10 @@ const catalogue: Record<string, Provoked> = {
   async RATE_LIMIT({ isolated }) {
     await isolated({ config: { 'rate_limit.max_queries_per_sec': 2 } }, async (s) => {
       const r = s.root();
-      const refused = (await Promise.all(Array.from({ length: 20 }, () => r.sql('SELECT 1'))))
+      const rejected = (await Promise.all(Array.from({ length: 20 }, () => r.sql('SELECT 1'))))
         .filter((x) => x.status === 'error');
-      assert.ok(refused.length > 0);
-      check('RATE_LIMIT', refused[0], { ...request1, message: /^Too many queries per second\. Please slow down\.$/ });
+      assert.ok(rejected.length > 0);
+      check('RATE_LIMIT', rejected[0], { ...request1, message: /^Too many queries per second\. Please slow down\.$/ });
     });
   },
 
@@ -369,7 +369,7 @@ const catalogue: Record<string, Provoked> = {
       const agent = new Agent({ keepAlive: true, maxSockets: 1 });
       const token = s.root().token;
       const headers = { authorization: `Bearer ${token}`, 'content-type': 'application/json' };
-      const ask = () =>
+      const send = () =>
         new Promise<Reply>((done, fail) => {
           const r = request(`${s.url}/v1/api/sql`, { method: 'POST', agent, headers }, (res) => {
             let text = '';
@@ -380,21 +380,21 @@ const catalogue: Record<string, Provoked> = {
           r.on('error', fail);
           r.end('{"sql":"SELECT 1"}');
         });
-      assert.equal((await ask()).http, 200);
+      assert.equal((await send()).http, 200);
       const sql = "SELECT count(*) FROM e.t a, e.t b, e.t c WHERE (a.id + b.id + c.id)::TEXT = 'x'";
-      const leave = new AbortController();
-      const slow = postText(`${s.url}/v1/api/sql`, headers, JSON.stringify({ sql }), leave.signal)
+      const controller = new AbortController();
+      const slow = postText(`${s.url}/v1/api/sql`, headers, JSON.stringify({ sql }), controller.signal)
         .catch(() => undefined);
       const running = "SELECT count(*) FROM system.queries WHERE sql LIKE '%e.t ' || 'c%'"; // does not match itself
       await eventually(async () => assert.equal(await s.root().value(running), '1'));
       const stopping = s.stop();
       // Send requests on an open connection while the shutdown waits for the slow statement.
-      let reply = await ask();
+      let reply = await send();
       while (reply.http === 200) {
-        reply = await ask();
+        reply = await send();
       }
       agent.destroy();
-      leave.abort();
+      controller.abort();
       check('SHUTTING_DOWN', reply, { ...request1, message: /^the server is shutting down$/i });
       await slow;
       await stopping;
@@ -519,24 +519,24 @@ describe('the error catalog', { concurrency: false }, () => {
   test('covers every code in api/errors.def', () => {
     assert.ok(codes.size >= 33, 'too few codes were parsed from api/errors.def');
     assert.equal(codes.size, (readFileSync(join(root, 'api/errors.def'), 'utf8').match(/^KL_ERROR\(/gm) ?? []).length);
-    assert.deepEqual(Object.keys(catalogue).sort(), [...codes.keys()].sort());
+    assert.deepEqual(Object.keys(catalog).sort(), [...codes.keys()].sort());
   });
-  for (const [name, provoked] of Object.entries(catalogue)) {
-    if (Array.isArray(provoked)) {
-      test(`${name} (${provoked.length})`, async () => {
-        for (const failing of provoked) {
-          const client = failing.as === 'user' ? tools.user : tools.root;
-          const reply = await client.sql(failing.sql, failing.params);
-          check(name, reply, failing);
+  for (const [name, trigger] of Object.entries(catalog)) {
+    if (Array.isArray(trigger)) {
+      test(`${name} (${trigger.length})`, async () => {
+        for (const errorCase of trigger) {
+          const client = errorCase.as === 'user' ? tools.user : tools.root;
+          const reply = await client.sql(errorCase.sql, errorCase.params);
+          check(name, reply, errorCase);
           // Ordinary users do not get error details.
-          if (failing.as === 'user') {
+          if (errorCase.as === 'user') {
             assert.equal(reply.error!.details, undefined);
           }
         }
         assert.deepEqual(await tools.root.rows('SELECT id, v, n FROM e.t'), [[1, 'x', 1]], 'nothing was changed');
       });
-    } else if (typeof provoked === 'function') {
-      test(name, { timeout: 60_000 }, () => provoked(tools));
+    } else if (typeof trigger === 'function') {
+      test(name, { timeout: 60_000 }, () => trigger(tools));
     }
   }
   test('reports a malformed request body without a position', async () => {

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { readdirSync, readlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
-import { ended, flush } from './lib/cold.js';
+import { awaitJob, flush } from './lib/cold.js';
 import type { Client } from './lib/http.js';
 import { parquet } from './lib/parquet.js';
 import { eventually } from './lib/random.js';
@@ -28,16 +28,16 @@ const openFiles = () => {
     })
     .filter((f) => f.includes('/exports/'));
 };
-const get = (who: Client, at: string, headers: Record<string, string> = {}, method = 'GET') =>
-  fetch(at, { method, headers: { authorization: `Bearer ${who.token}`, ...headers } });
+const get = (client: Client, at: string, headers: Record<string, string> = {}, method = 'GET') =>
+  fetch(at, { method, headers: { authorization: `Bearer ${client.token}`, ...headers } });
 const body = async (reply: Response) => Buffer.from(await reply.arrayBuffer());
-async function exportOf(who: Client): Promise<string> {
-  const message = await who.message('EXPORT USER DATA');
+async function runExport(client: Client): Promise<string> {
+  const message = await client.message('EXPORT USER DATA');
   const id = /^User data export started\. Job ID: (UE-[0-9a-f]{12})\. Use SHOW EXPORT to check status and /
     .exec(message)?.[1];
   assert.match(message, / get the download link\.$/);
   assert.ok(id, message);
-  const job = await ended(root, id);
+  const job = await awaitJob(root, id);
   assert.equal(job.status, 'completed', JSON.stringify(job));
   return id;
 }
@@ -74,7 +74,7 @@ describe('an export', { concurrency: false }, () => {
     await flush(root, 'x.notes');
     await ann.all("UPDATE x.notes SET body = 'a \"new\"\nbody' WHERE id = 1; DELETE FROM x.notes WHERE id = 2; " +
       "INSERT INTO x.notes (id) VALUES (3001)");
-    const id = await exportOf(ann);
+    const id = await runExport(ann);
     const [row] = await ann.objects('SHOW EXPORT');
     assert.equal(row.job_id, id);
     assert.equal(row.status, 'completed');
@@ -137,25 +137,25 @@ describe('an export', { concurrency: false }, () => {
     assert.equal(Number(head.headers.get('content-length')), zip.length);
   });
   test('can be downloaded only by its owner and administrators', async () => {
-    const refused = await get(bob, url);
-    assert.equal(refused.status, 403);
-    assert.equal((await refused.json()).error.message, 'You can only download your own exports');
+    const denied = await get(bob, url);
+    assert.equal(denied.status, 403);
+    assert.equal((await denied.json()).error.message, 'You can only download your own exports');
     assert.deepEqual(await bob.rows('SHOW EXPORT'), []);
     assert.equal((await fetch(url)).status, 401);
     assert.deepEqual(await body(await get(root, url)), zip);
     await ann.fail('SELECT * FROM system.exports', 'PERMISSION_DENIED');
   });
   test('can be downloaded with a login cookie, which does not authorize SQL', async () => {
-    const asked = (at: string, token: string, more: RequestInit = {}) =>
+    const withCookie = (at: string, token: string, more: RequestInit = {}) =>
       fetch(at, { ...more, headers: { cookie: `theme=dark; kalamdb_auth=${token}`, ...more.headers } });
-    const reply = await asked(url, ann.token);
+    const reply = await withCookie(url, ann.token);
     assert.equal(reply.headers.get('cache-control'), 'private');
     assert.deepEqual(await body(reply), zip);
-    assert.equal((await asked(url, bob.token)).status, 403);
-    assert.equal((await asked(url, `${ann.token}x`)).status, 401);
-    assert.equal((await asked(url, ann.token, { headers: { authorization: 'Bearer x' } })).status, 401);
+    assert.equal((await withCookie(url, bob.token)).status, 403);
+    assert.equal((await withCookie(url, `${ann.token}x`)).status, 401);
+    assert.equal((await withCookie(url, ann.token, { headers: { authorization: 'Bearer x' } })).status, 401);
     const sql = { method: 'POST', headers: { 'content-type': 'application/json' }, body: '{"sql":"SELECT 1"}' };
-    assert.equal((await asked(`${server.url}/v1/api/sql`, ann.token, sql)).status, 401);
+    assert.equal((await withCookie(`${server.url}/v1/api/sql`, ann.token, sql)).status, 401);
   });
   test('returns 404 for unknown or invalid paths', async () => {
     for (const path of ['ann/export-ann-20200101-000000', 'ann/export-bob-20200101-000000', 'ann/x', 'ann/', 'ann',
@@ -167,7 +167,7 @@ describe('an export', { concurrency: false }, () => {
   });
   test('is limited to one per user per day', async () => {
     await ann.fail('EXPORT USER DATA', 'SQL_EXECUTION_ERROR', /already exported today/);
-    await exportOf(bob);
+    await runExport(bob);
     assert.equal((await bob.rows('SHOW EXPORT')).length, 1);
   });
   test('leaves no temporary files', async () => {
@@ -181,14 +181,14 @@ test('a large export downloads completely, and aborted downloads leak no file de
   await eve.ok(
     "INSERT INTO x.notes (id, body) SELECT i, md5(i::text) || md5((-i)::text) || md5((2 * i)::text) || md5((3 * " +
     "i)::text) FROM generate_series(1, 20000) AS g(i)");
-  await exportOf(eve);
+  await runExport(eve);
   const [row] = await eve.objects('SHOW EXPORT');
   for (let i = 0; i < 20; i++) {
-    const leaving = new AbortController();
+    const controller = new AbortController();
     const reply = await fetch(
-      String(row.download_url), { headers: { authorization: `Bearer ${eve.token}` }, signal: leaving.signal });
+      String(row.download_url), { headers: { authorization: `Bearer ${eve.token}` }, signal: controller.signal });
     await reply.body!.getReader().read();
-    leaving.abort();
+    controller.abort();
   }
   const whole = await body(await get(eve, String(row.download_url)));
   assert.ok(whole.length > 2_000_000, `${whole.length}`);
@@ -199,7 +199,7 @@ test('a large export downloads completely, and aborted downloads leak no file de
 test('an export works for a user name with characters that are special in paths', async () => {
   const odd = await server.createUser('. a%2Fb+é"', 'user');
   await odd.ok("INSERT INTO x.notes (id, body) VALUES (1, 'odd')");
-  await exportOf(odd);
+  await runExport(odd);
   const [row] = await odd.objects('SHOW EXPORT');
   const files = unzip(await body(await get(odd, String(row.download_url))));
   assert.equal(lines(files, 'x.notes.jsonl')[0].body, 'odd');

@@ -25,7 +25,7 @@ const metric = async (name: string) => (await scrape(server.url)).get(name);
 /** Declares cursors until the session's user has no memory left. */
 async function fillMemory(wire: Wire): Promise<void> {
   for (let n = 0, rows = 16; rows >= 1; n++) {
-    const reply = await wire.ask(
+    const reply = await wire.exec(
       `DECLARE c${n} CURSOR WITH HOLD FOR SELECT repeat('a', 60000) FROM generate_series(1, ${rows})`);
     rows /= reply[0] === 'C DECLARE CURSOR' ? 1 : 4;
   }

@@ -5,7 +5,7 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { promisify } from 'node:util';
-import { download, filesBelow, reference, refused, sha256, storedName, uploaded } from './lib/files.js';
+import { download, filesBelow, reference, uploadFails, sha256, storedName, uploadOk } from './lib/files.js';
 import type { Client } from './lib/http.js';
 import { eventually } from './lib/random.js';
 import { cleanEnv, cliBinary, Server } from './lib/server.js';
@@ -38,7 +38,7 @@ after(async () => {
 describe('files', { concurrency: false }, () => {
   test('a file is downloaded unchanged from each of its URLs', async () => {
     const photo = new File([png], 'Cat Photo.png', { type: 'image/png' });
-    await uploaded(alice, 'INSERT INTO f.docs (id, note, scan) VALUES ($1, $2, FILE("pic"))', { pic: photo }, [1, 'x']);
+    await uploadOk(alice, 'INSERT INTO f.docs (id, note, scan) VALUES ($1, $2, FILE("pic"))', { pic: photo }, [1, 'x']);
     const result = await alice.ok('SELECT scan FROM f.docs WHERE id = 1');
     assert.equal(result.schema![0].data_type, 'File');
     const ref = JSON.parse(result.rows![0][0] as string);
@@ -64,8 +64,8 @@ describe('files', { concurrency: false }, () => {
   test("a user cannot download another user's file", async () => {
     const ref = await reference(alice, 'SELECT scan FROM f.docs WHERE id = 1');
     const at = { sub: ref.sub, at: ref.id };
-    const status = async (who: Client | null, query = '') =>
-      (await download(who, server.url, 'f.docs', at, { query })).status;
+    const status = async (client: Client | null, query = '') =>
+      (await download(client, server.url, 'f.docs', at, { query })).status;
     assert.equal(await status(alice), 200);
     assert.equal(await status(alice, '?user_id=alice'), 200);
     assert.equal(await status(bob), 404);
@@ -83,7 +83,7 @@ describe('files', { concurrency: false }, () => {
 
   test('files of a SHARED table require read access to the table', async () => {
     for (const table of ['f.logos', 'f.hidden']) {
-      await uploaded(root, `INSERT INTO ${table} VALUES (1, FILE('a'))`, { a: new File(['text'], 'a.txt') });
+      await uploadOk(root, `INSERT INTO ${table} VALUES (1, FILE('a'))`, { a: new File(['text'], 'a.txt') });
       const ref = await reference(root, `SELECT logo FROM ${table}`);
       const at = { sub: ref.sub, at: storedName(ref) };
       assert.equal((await download(alice, server.url, table, at)).status, table === 'f.logos' ? 200 : 403);
@@ -116,29 +116,30 @@ describe('files', { concurrency: false }, () => {
     const before = filesBelow(storage());
     const one = { a: 'one' };
     const insert = "INSERT INTO f.docs VALUES (7, '', FILE('a'))";
-    await refused('MISSING_FILE', /file:b/, alice, "INSERT INTO f.docs VALUES (7, '', FILE('b'))", {});
-    await refused('MISSING_FILE', /file:b/, alice, "INSERT INTO f.docs VALUES (7, '', FILE('b'))", one);
-    await refused('EXTRA_FILE', /\bb\b/, alice, insert, { a: 'x', b: 'y' });
-    await refused('TOO_MANY_FILES', /maximum 3 allowed/, alice, insert, { a: '1', b: '2', c: '3', d: '4' });
-    await refused('FILE_TOO_LARGE', /'a' exceeds maximum size of 100000 bytes/, alice, insert,
+    await uploadFails('MISSING_FILE', /file:b/, alice, "INSERT INTO f.docs VALUES (7, '', FILE('b'))", {});
+    await uploadFails('MISSING_FILE', /file:b/, alice, "INSERT INTO f.docs VALUES (7, '', FILE('b'))", one);
+    await uploadFails('EXTRA_FILE', /\bb\b/, alice, insert, { a: 'x', b: 'y' });
+    await uploadFails('TOO_MANY_FILES', /maximum 3 allowed/, alice, insert, { a: '1', b: '2', c: '3', d: '4' });
+    await uploadFails('FILE_TOO_LARGE', /'a' exceeds maximum size of 100000 bytes/, alice, insert,
       { a: Buffer.alloc(100_001) });
-    await refused('FILE_TOO_LARGE', /'a' exceeds maximum size of 100000 bytes/, alice, insert,
+    await uploadFails('FILE_TOO_LARGE', /'a' exceeds maximum size of 100000 bytes/, alice, insert,
       { a: Buffer.alloc(5_000_000) });
-    await refused('INVALID_INPUT', /single SQL statement/, alice, `${insert}; SELECT 1`, one);
-    await refused('INVALID_INPUT', /stream or system/, alice, "INSERT INTO f.s VALUES (1, FILE('a'))", one);
-    await refused('INVALID_INPUT', /no FILE column/, alice, "INSERT INTO f.plain VALUES (1, FILE('a'))", one);
-    for (const lost of ["INSERT INTO f.docs VALUES (7, FILE('a'))", "UPDATE f.docs SET note = FILE('a') WHERE TRUE"]) {
-      await refused('INVALID_INPUT', /does not write to a FILE column/, alice, lost, one);
+    await uploadFails('INVALID_INPUT', /single SQL statement/, alice, `${insert}; SELECT 1`, one);
+    await uploadFails('INVALID_INPUT', /stream or system/, alice, "INSERT INTO f.s VALUES (1, FILE('a'))", one);
+    await uploadFails('INVALID_INPUT', /no FILE column/, alice, "INSERT INTO f.plain VALUES (1, FILE('a'))", one);
+    for (const bad of ["INSERT INTO f.docs VALUES (7, FILE('a'))", "UPDATE f.docs SET note = FILE('a') WHERE TRUE"]) {
+      await uploadFails('INVALID_INPUT', /does not write to a FILE column/, alice, bad, one);
     }
-    await refused('INVALID_INPUT', /require an INSERT or UPDATE/, alice, "SELECT FILE('a')", one);
-    await refused('PERMISSION_DENIED', /./, alice, "INSERT INTO f.hidden VALUES (1, FILE('a'))", one);
+    await uploadFails('INVALID_INPUT', /require an INSERT or UPDATE/, alice, "SELECT FILE('a')", one);
+    await uploadFails('PERMISSION_DENIED', /./, alice, "INSERT INTO f.hidden VALUES (1, FILE('a'))", one);
     const json = await alice.sql(insert);
     assert.equal(json.error?.code, 'INVALID_INPUT');
     assert.match(json.error!.message, /FILE placeholders require multipart\/form-data/);
     // The upload is valid, but the statement fails or writes no row.
-    await refused('SQL_EXECUTION_ERROR', /already exists/, alice, "INSERT INTO f.docs VALUES (1, '', FILE('a'))", one);
-    await uploaded(alice, "INSERT INTO f.docs VALUES (1, '', FILE('a')) ON CONFLICT DO NOTHING", one);
-    await uploaded(alice, "UPDATE f.docs SET scan = FILE('a') WHERE id = 999", one);
+    await uploadFails('SQL_EXECUTION_ERROR', /already exists/, alice, "INSERT INTO f.docs VALUES (1, '', FILE('a'))",
+      one);
+    await uploadOk(alice, "INSERT INTO f.docs VALUES (1, '', FILE('a')) ON CONFLICT DO NOTHING", one);
+    await uploadOk(alice, "UPDATE f.docs SET scan = FILE('a') WHERE id = 999", one);
     await eventually(() => assert.deepEqual(filesBelow(storage()), before));
   });
 
@@ -146,15 +147,15 @@ describe('files', { concurrency: false }, () => {
     await alice.ok("INSERT INTO f.plain VALUES (1, 'FILE(''a'') file(\"b\")')");
     assert.equal(await alice.value('SELECT v FROM f.plain WHERE id = 1'), 'FILE(\'a\') file("b")');
     const sql = `INSERT INTO f.docs (id, note, scan) VALUES (20, 'FILE("x")', File ( "a" )) -- FILE("y")`;
-    await uploaded(alice, sql, { a: 'spaces' });
+    await uploadOk(alice, sql, { a: 'spaces' });
     assert.equal(await alice.value('SELECT note FROM f.docs WHERE id = 20'), 'FILE("x")');
   });
 
   test('identical content is stored once, and a new directory starts when one is full', async () => {
-    const folder = storage('user/bob/f/docs');
+    const dir = storage('user/bob/f/docs');
     await Promise.all(Array.from({ length: 6 }, (_, i) =>
-      uploaded(bob, "INSERT INTO f.docs VALUES ($1, '', FILE('a'))", { a: new File(['same'], `${i}.txt`) }, [i])));
-    await eventually(() => assert.equal(filesBelow(folder).length, 1));
+      uploadOk(bob, "INSERT INTO f.docs VALUES ($1, '', FILE('a'))", { a: new File(['same'], `${i}.txt`) }, [i])));
+    await eventually(() => assert.equal(filesBelow(dir).length, 1));
     const refs = (await bob.rows('SELECT scan FROM f.docs ORDER BY id')).map(([ref]) => JSON.parse(ref as string));
     assert.deepEqual(refs.map((ref) => ref.name), ['0.txt', '1.txt', '2.txt', '3.txt', '4.txt', '5.txt']);
     assert.deepEqual(new Set(refs.map((ref) => ref.sub)), new Set(['f0001', 'f0002']));
@@ -165,9 +166,9 @@ describe('files', { concurrency: false }, () => {
   });
 
   test('a file is unavailable once no row references it', async () => {
-    await uploaded(alice, "INSERT INTO f.docs VALUES (30, '', FILE('a'))", { a: 'first' });
+    await uploadOk(alice, "INSERT INTO f.docs VALUES (30, '', FILE('a'))", { a: 'first' });
     const first = await reference(alice, 'SELECT scan FROM f.docs WHERE id = 30');
-    await uploaded(alice, "UPDATE f.docs SET scan = FILE('a') WHERE id = 30", { a: 'second' });
+    await uploadOk(alice, "UPDATE f.docs SET scan = FILE('a') WHERE id = 30", { a: 'second' });
     const second = await reference(alice, 'SELECT scan FROM f.docs WHERE id = 30');
     const status = async (ref: { sub: string; id: string }) =>
       (await download(alice, server.url, 'f.docs', { sub: ref.sub, at: ref.id })).status;
@@ -182,18 +183,18 @@ describe('files', { concurrency: false }, () => {
 
   test('a service account can upload and download files for its users', async () => {
     const service = await server.createUser('uploader', 'service');
-    await uploaded(service, `EXECUTE AS USER 'bob' (INSERT INTO f.docs VALUES (50, '', FILE("a")))`, { a: 'for bob' });
+    await uploadOk(service, `EXECUTE AS USER 'bob' (INSERT INTO f.docs VALUES (50, '', FILE("a")))`, { a: 'for bob' });
     const ref = await reference(bob, 'SELECT scan FROM f.docs WHERE id = 50');
     assert.equal(await (await download(bob, server.url, 'f.docs', { sub: ref.sub, at: ref.id })).text(), 'for bob');
     const seen = await download(
       service, server.url, 'f.docs', { sub: ref.sub, at: ref.id }, { query: '?user_id=bob' });
     assert.equal(seen.status, 200);
-    await refused('PERMISSION_DENIED', /./, bob,
+    await uploadFails('PERMISSION_DENIED', /./, bob,
       `EXECUTE AS USER 'alice' (INSERT INTO f.docs VALUES (50, '', FILE("a")))`, { a: 'x' });
   });
 
   test('downloads support range requests and conditional requests', async () => {
-    await uploaded(alice, "INSERT INTO f.docs VALUES (60, '', FILE('a'))", { a: new File(['0123456789'], 'a.txt') });
+    await uploadOk(alice, "INSERT INTO f.docs VALUES (60, '', FILE('a'))", { a: new File(['0123456789'], 'a.txt') });
     const ref = await reference(alice, 'SELECT scan FROM f.docs WHERE id = 60');
     const at = { sub: ref.sub, at: ref.id };
     const get = async (headers: Record<string, string>, method?: string) => {
@@ -210,7 +211,7 @@ describe('files', { concurrency: false }, () => {
     assert.deepEqual(await get({ 'if-none-match': `"x", ${tag}` }), [304, '', null]);
     assert.deepEqual(await get({ 'if-none-match': '"x"' }), [200, '0123456789', null]);
     assert.deepEqual(await get({}, 'HEAD'), [200, '', null]);
-    await uploaded(alice, "INSERT INTO f.docs VALUES (61, '', FILE('a'))", { a: '' });
+    await uploadOk(alice, "INSERT INTO f.docs VALUES (61, '', FILE('a'))", { a: '' });
     const empty = await reference(alice, 'SELECT scan FROM f.docs WHERE id = 61');
     assert.equal(await (await download(alice, server.url, 'f.docs', { sub: empty.sub, at: empty.id })).text(), '');
   });
@@ -236,7 +237,7 @@ describe('files', { concurrency: false }, () => {
       [new File(['x'], 'a.txt', { type: 'text/html\r\nx-evil: 1' }), 'text/plain', 'text/plain; charset=utf-8', true],
     ];
     for (const [i, [file, mime, served, shown]] of cases.entries()) {
-      await uploaded(alice, "INSERT INTO f.docs VALUES ($1, '', FILE('a'))", { a: file }, [100 + i]);
+      await uploadOk(alice, "INSERT INTO f.docs VALUES ($1, '', FILE('a'))", { a: file }, [100 + i]);
       const ref = await reference(alice, 'SELECT scan FROM f.docs WHERE id = $1', [100 + i]);
       assert.equal(ref.mime, mime, file.name);
       const { headers } = await download(alice, server.url, 'f.docs', { sub: ref.sub, at: ref.id });
@@ -250,7 +251,7 @@ describe('files', { concurrency: false }, () => {
   test("system.user_stats shows a user's uploads and their size", async () => {
     const carl = await server.createUser('carl');
     for (const id of [1, 2]) {
-      await uploaded(carl, "INSERT INTO f.docs (id, scan) VALUES ($1, FILE('a'))", { a: '12345' }, [id]);
+      await uploadOk(carl, "INSERT INTO f.docs (id, scan) VALUES ($1, FILE('a'))", { a: '12345' }, [id]);
     }
     assert.deepEqual(await carl.rows('SELECT table_name, uploads, upload_bytes FROM system.user_stats'),
       [['docs', '2', '10']]);
@@ -262,14 +263,14 @@ describe('files', { concurrency: false }, () => {
       "it's; DROP TABLE f.docs; --.pdf", 'new\nline.txt'];
     for (const [i, name] of names.entries()) {
       const file = new File([`${i}`], name);
-      await uploaded(alice, "INSERT INTO f.docs VALUES ($1, '', FILE('a'))", { a: file }, [200 + i]);
+      await uploadOk(alice, "INSERT INTO f.docs VALUES ($1, '', FILE('a'))", { a: file }, [200 + i]);
       const ref = await reference(alice, 'SELECT scan FROM f.docs WHERE id = $1', [200 + i]);
       assert.equal(ref.name, name.replace('\n', '').slice(0, 255));
       for (const at of [ref.id, storedName(ref)]) {
         const reply = await download(alice, server.url, 'f.docs', { sub: ref.sub, at });
         assert.equal(await reply.text(), `${i}`, at);
-        const [, said] = /filename\*=UTF-8''(.*)$/.exec(reply.headers.get('content-disposition')!)!;
-        assert.equal(decodeURIComponent(said!), ref.name);
+        const [, encodedName] = /filename\*=UTF-8''(.*)$/.exec(reply.headers.get('content-disposition')!)!;
+        assert.equal(decodeURIComponent(encodedName!), ref.name);
       }
     }
     assert.ok(filesBelow(storage()).every((path) => /^[\w/.-]+$/.test(path)));
@@ -300,7 +301,7 @@ describe('files', { concurrency: false }, () => {
   });
 
   test('a retry with the same Idempotency-Key replays the response and stores no second file', async () => {
-    const send = (text: string) => uploaded(
+    const send = (text: string) => uploadOk(
       alice, "INSERT INTO f.docs (id, scan) VALUES (65, FILE('a')) RETURNING scan", { a: text }, undefined,
       { 'idempotency-key': 'upload-1' });
     const [first, second] = [await send('once'), await send('once')];
@@ -324,7 +325,7 @@ describe('files', { concurrency: false }, () => {
       { env });
     await assert.rejects(missing, /\/no: No such file/);
 
-    const text = readFileSync(join(import.meta.dirname, '../../docs/sql.md'), 'utf8');
+    const text = readFileSync(join(import.meta.dirname, '../../docs/guides/files.md'), 'utf8');
     const [, curl] = /```sh\n(curl[^`]*file:scan[^`]*)```/.exec(text)!;
     await root.all('CREATE NAMESPACE guide; CREATE TABLE guide.papers (id BIGINT PRIMARY KEY, title TEXT, scan FILE)');
     writeFileSync(join(server.dir, 'lease.pdf'), '%PDF-1.7');

@@ -4,8 +4,8 @@ import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, test } from 'node:test';
-import { check } from './lib/cold.js';
-import { download, filesBelow, refused, storedName, upload, uploaded, type Reference } from './lib/files.js';
+import { checkData } from './lib/cold.js';
+import { download, filesBelow, uploadFails, storedName, upload, uploadOk, type Reference } from './lib/files.js';
 import type { Client } from './lib/http.js';
 import { eventually, scaled, seeded } from './lib/random.js';
 import { Server } from './lib/server.js';
@@ -21,25 +21,25 @@ async function setUp(root: Client): Promise<void> {
 }
 
 /** Uploads four files and one duplicate row, ignoring errors. Returns the ids of the acknowledged rows. */
-async function come(root: Client): Promise<Set<number>> {
-  const sure = new Set<number>();
+async function uploadFiles(root: Client): Promise<Set<number>> {
+  const acked = new Set<number>();
   for (let id = 1; id <= 4; id++) {
     const reply = await upload(root, insert, { a: new File([`${id} `.repeat(9000)], 'a.txt') }, [id])
       .catch(() => undefined);
     if (reply?.status === 'success') {
-      sure.add(id);
+      acked.add(id);
     }
   }
   await upload(root, insert, { a: '1 unless there is one' }, [1]).catch(() => undefined);
-  return sure;
+  return acked;
 }
 
 /** Asserts that the acknowledged rows exist, and that the stored files are exactly those that the rows reference. */
-async function fits(server: Server, sure: Set<number>): Promise<void> {
+async function assertConsistent(server: Server, acked: Set<number>): Promise<void> {
   const root = server.root();
   const rows = (await root.rows('SELECT id, scan FROM f.docs ORDER BY id'))
     .map(([id, scan]) => [Number(id), JSON.parse(scan as string)] as [number, Reference]);
-  assert.ok([...sure].every((id) => rows.some(([there]) => there === id)), `${[...sure]} in ${rows.map(([id]) => id)}`);
+  assert.ok([...acked].every((id) => rows.some(([n]) => n === id)), `${[...acked]} in ${rows.map(([id]) => id)}`);
   for (const [id, ref] of rows) {
     const file = await download(root, server.url, 'f.docs', { sub: ref.sub, at: ref.id });
     assert.ok((await file.text()).startsWith(`${id} `));
@@ -51,20 +51,20 @@ async function fits(server: Server, sure: Set<number>): Promise<void> {
 describe('files with fault injection', { concurrency: 2 }, () => {
   const random = seeded('files and faults');
   for (const point of points) {
-    for (const how of ['', '!']) {
-      test(`rows and files stay consistent after a ${how ? 'crash' : 'failure'} at ${point}`, async () => {
+    for (const suffix of ['', '!']) {
+      test(`rows and files stay consistent after a ${suffix ? 'crash' : 'failure'} at ${point}`, async () => {
         for (let round = 0; round < scaled(1); round++) {
           const server = await Server.start();
           await setUp(server.root());
           await server.stop();
-          const fault = `${point}:${random.int(8) + 1}${how}`;
-          const hurt = await Server.start(
+          const fault = `${point}:${random.int(8) + 1}${suffix}`;
+          const faulty = await Server.start(
             { dir: server.dir, env: { KALAMDB_FAULT: fault } }).catch(() => undefined);
-          const sure = hurt ? await come(hurt.root()) : new Set<number>();
-          await hurt?.kill();
-          assert.match(check(server.dataDir), /all is well/, fault);
+          const acked = faulty ? await uploadFiles(faulty.root()) : new Set<number>();
+          await faulty?.kill();
+          assert.match(checkData(server.dataDir), /all is well/, fault);
           await server.start();
-          await fits(server, sure);
+          await assertConsistent(server, acked);
           await server.stop();
           rmSync(server.dir, { recursive: true });
         }
@@ -75,9 +75,9 @@ describe('files with fault injection', { concurrency: 2 }, () => {
   test('an upload fails with DISK_FULL, and the next one succeeds', async () => {
     const server = await Server.start({ env: { KALAMDB_FAULT: 'file.stage.write:1' } });
     await setUp(server.root());
-    await refused('DISK_FULL', /No space left on device/, server.root(), insert, { a: 'x' }, [1]);
-    await uploaded(server.root(), insert, { a: '1 x' }, [1]);
-    await fits(server, new Set([1]));
+    await uploadFails('DISK_FULL', /No space left on device/, server.root(), insert, { a: 'x' }, [1]);
+    await uploadOk(server.root(), insert, { a: '1 x' }, [1]);
+    await assertConsistent(server, new Set([1]));
     await server.stop();
   });
 });

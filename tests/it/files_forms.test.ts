@@ -97,10 +97,10 @@ test('huge ranges are clamped, and unsupported or invalid ranges are ignored', a
     [`bytes=8-${far}`, 206, '89', 'bytes 8-9/10'], [`bytes=-${far}`, 206, '0123456789', 'bytes 0-9/10'],
     [`bytes=${far}-`, 416, '', 'bytes */10'], ['Bytes=1-2', 206, '12', 'bytes 1-2/10'],
     ['bytes=0-1,4-5', 200, '0123456789', null], ['bytes=5-2', 200, '0123456789', null]];
-  for (const [range, status, text, said] of cases) {
+  for (const [range, status, text, contentRange] of cases) {
     const reply = await get(ref, { range });
     const got = [reply.status, await reply.text(), reply.headers.get('content-range')];
-    assert.deepEqual(got, [status, text, said], range);
+    assert.deepEqual(got, [status, text, contentRange], range);
   }
   const head = await get(ref, { range: 'bytes=2-4' }, 'HEAD');
   assert.deepEqual([head.status, head.headers.get('content-length')], [200, '10']);

@@ -4,9 +4,9 @@
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { movedClock } from './lib/clock.js';
-import { check, compact, flush } from './lib/cold.js';
-import { download, filesBelow, uploaded, type Reference } from './lib/files.js';
+import { adjustableClock } from './lib/clock.js';
+import { checkData, compact, flush } from './lib/cold.js';
+import { download, filesBelow, uploadOk, type Reference } from './lib/files.js';
 import type { Client } from './lib/http.js';
 import { eventually, scaled, seeded, type Random } from './lib/random.js';
 import { isSanitized, Server } from './lib/server.js';
@@ -20,7 +20,7 @@ class Model {
   private readonly seen = new Map<string, Reference>();
   private last = 0;
   constructor(private readonly root: Client, private readonly random: Random, readonly name: string,
-    private readonly folder: string) {}
+    private readonly dir: string) {}
 
   /** Runs one random statement and applies its effect to the model's rows. */
   async step(): Promise<void> {
@@ -30,7 +30,7 @@ class Model {
     const column: Column = random.pick(['a', 'b']);
     const id = ids.length ? random.pick(ids) : ++this.last;
     const row = rows.get(id);
-    const send = (sql: string, files: Record<string, string>) => uploaded(root, sql, files);
+    const send = (sql: string, files: Record<string, string>) => uploadOk(root, sql, files);
     if (!row || random.chance(0.2)) {
       const other = row ? ++this.last : id;
       await send(`INSERT INTO ${name} VALUES (${other}, FILE('x'), FILE('y'), 0)`, { x: content, y: contents[0]! });
@@ -111,7 +111,7 @@ class Model {
   /** Asserts that the storage has one file for each distinct content. */
   checkStorage(dataDir: string): void {
     const wanted = new Set([...this.rows.values()].flatMap(({ a, b }) => [a, b]).filter((content) => content !== null));
-    const stored = filesBelow(join(dataDir, 'storage', this.folder)).filter((path) => /^f\d/.test(path));
+    const stored = filesBelow(join(dataDir, 'storage', this.dir)).filter((path) => /^f\d/.test(path));
     assert.equal(stored.length, wanted.size, `${this.name}: ${stored}`);
   }
 }
@@ -119,15 +119,15 @@ class Model {
 const skip = isSanitized && 'moving the clock needs LD_PRELOAD';
 test('rows and their files match a model over many simulated hours', { skip }, async () => {
   const random = seeded('files and a model');
-  const clock = movedClock();
+  const clock = adjustableClock();
   const server = await Server.start({ env: clock.env });
   const root = server.root();
   await root.ok('CREATE NAMESPACE f');
   const models: Model[] = [];
-  for (const [name, type, folder] of [['f.own', 'USER', 'user/root/f/own'], ['f.all', 'SHARED', 'shared/f/all']]) {
+  for (const [name, type, dir] of [['f.own', 'USER', 'user/root/f/own'], ['f.all', 'SHARED', 'shared/f/all']]) {
     await root.ok(`CREATE TABLE ${name} (id BIGINT PRIMARY KEY, a FILE, b FILE, n INT)
       WITH (TYPE = '${type}', DELETED_RETENTION_HOURS = 1)`);
-    models.push(new Model(root, random, name!, folder!));
+    models.push(new Model(root, random, name!, dir!));
   }
   for (let round = 1; round <= scaled(3); round++) {
     for (let i = 0; i < 50; i++) {
@@ -135,7 +135,7 @@ test('rows and their files match a model over many simulated hours', { skip }, a
     }
     await Promise.all(models.map((model) => model.compare()));
     await (random.chance(0.3) ? server.kill() : server.stop());
-    assert.match(check(server.dataDir), /all is well/);
+    assert.match(checkData(server.dataDir), /all is well/);
     clock.set(2 * round);
     await server.start(); // startup removes files whose retention has expired
     await eventually(() => models.forEach((model) => model.checkStorage(server.dataDir)), 20_000);

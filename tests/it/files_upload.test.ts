@@ -5,7 +5,7 @@ import { connect, type Socket } from 'node:net';
 import { readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
-import { download, filesBelow, reference, refused, storedName, uploaded } from './lib/files.js';
+import { download, filesBelow, reference, uploadFails, storedName, uploadOk } from './lib/files.js';
 import type { Client } from './lib/http.js';
 import { eventually, scaled } from './lib/random.js';
 import { isSanitized, Server } from './lib/server.js';
@@ -32,7 +32,7 @@ const write = (socket: Socket, bytes: string | Buffer): Promise<void> =>
   new Promise((done, fail) => socket.write(bytes, (error) => error ? fail(error) : done()));
 
 /** Returns the status and body of the next response as soon as it is complete. */
-const answer = (socket: Socket): Promise<{ status: number; json: { error?: { code: string; message: string } } }> =>
+const readReply = (socket: Socket): Promise<{ status: number; json: { error?: { code: string; message: string } } }> =>
   new Promise((done, fail) => {
     let text = '';
     socket.on('error', fail).on('end', () => fail(new Error(`incomplete response: ${text}`)));
@@ -62,7 +62,7 @@ describe('uploads', { concurrency: false }, () => {
     writeFileSync(`/proc/${server.pid}/clear_refs`, '5');
     const before = peak();
     const socket = await open();
-    const reply = answer(socket);
+    const reply = readReply(socket);
     await write(socket, head(`Content-Length: ${start(1).length + LARGE + end.length}`) + start(1));
     for (let sent = 0; sent < LARGE; sent += piece.length) {
       piece.writeUInt32LE(sent, 0);
@@ -87,7 +87,7 @@ describe('uploads', { concurrency: false }, () => {
 
   test('an upload can use chunks of any size and Expect: 100-continue', async () => {
     const socket = await open();
-    const reply = answer(socket);
+    const reply = readReply(socket);
     await write(socket, head('Transfer-Encoding: chunked\r\nExpect: 100-continue'));
     const body = start(2) + 'x'.repeat(100_000) + end;
     for (let at = 0, n = 1; at < body.length; at += n, n = n * 3 % 7001 + 1) {
@@ -99,7 +99,7 @@ describe('uploads', { concurrency: false }, () => {
     assert.equal((await reference(alice, 'SELECT scan FROM f.docs WHERE id = 2')).size, 100_000);
     // The connection can be reused for another request.
     socket.removeAllListeners('data');
-    const next = answer(socket);
+    const next = readReply(socket);
     const sql = '{"sql":"SELECT 1"}';
     await write(socket, `POST /v1/api/sql HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer ${alice.token}\r\n` +
       `Content-Type: application/json\r\nContent-Length: ${sql.length}\r\n\r\n${sql}`);
@@ -120,17 +120,17 @@ describe('uploads', { concurrency: false }, () => {
       const [staged] = filesBelow(join(small.dataDir, 'tmp'));
       assert.ok(statSync(join(small.dataDir, 'tmp', staged)).size > 1_500_000);
     });
-    await refused('FILE_QUOTA_EXCEEDED', /exceed the per-user file quota/, ann, insert, file);
+    await uploadFails('FILE_QUOTA_EXCEEDED', /exceed the per-user file quota/, ann, insert, file);
     endless.destroy();
-    await eventually(() => uploaded(ann, insert, file));
+    await eventually(() => uploadOk(ann, insert, file));
     await small.stop();
   });
 
-  const left = () => [...filesBelow(join(server.dataDir, 'storage')), ...filesBelow(join(server.dataDir, 'tmp'))];
+  const allFiles = () => [...filesBelow(join(server.dataDir, 'storage')), ...filesBelow(join(server.dataDir, 'tmp'))];
   const large = `Content-Length: ${4 * GB}`;
-  async function assertRejected(bytes: string, status: number, code: string): Promise<void> {
+  async function assertRawRejected(bytes: string, status: number, code: string): Promise<void> {
     const socket = await open();
-    const reply = answer(socket);
+    const reply = readReply(socket);
     await write(socket, bytes);
     const { status: got, json } = await reply;
     assert.deepEqual([got, json.error?.code], [status, code], JSON.stringify(json));
@@ -138,7 +138,7 @@ describe('uploads', { concurrency: false }, () => {
   }
 
   test('a rejected upload gets an error response and leaves no files', async () => {
-    const before = left();
+    const before = allFiles();
     const piece = 'x'.repeat(300_000); // the server parses a body after each 256 KiB
     const cases: [string, string, number, string][] = [
       [head(large, 'forged'), start(3), 401, 'INVALID_CREDENTIALS'],
@@ -146,13 +146,13 @@ describe('uploads', { concurrency: false }, () => {
       [head('Transfer-Encoding: chunked'), 'zz\r\n', 400, 'INVALID_INPUT'],
     ];
     for (const [first, second, status, code] of cases) {
-      await assertRejected(first + second, status, code);
+      await assertRawRejected(first + second, status, code);
     }
-    const gone = await open();
-    await write(gone, head(large) + start(4) + piece);
-    await eventually(() => assert.equal(left().length, before.length + 1));
-    gone.destroy();
-    await eventually(() => assert.deepEqual(left(), before));
+    const aborted = await open();
+    await write(aborted, head(large) + start(4) + piece);
+    await eventually(() => assert.equal(allFiles().length, before.length + 1));
+    aborted.destroy();
+    await eventually(() => assert.deepEqual(allFiles(), before));
     assert.deepEqual(await alice.rows('SELECT id FROM f.docs WHERE id > 2'), []);
   });
 
@@ -160,9 +160,9 @@ describe('uploads', { concurrency: false }, () => {
   test('an upload that stalls times out, and leaves nothing', async () => {
     server.configure({ 'performance.keepalive_timeout': 2 });
     await server.restart();
-    const before = left();
-    await assertRejected(head(large) + start(3), 400, 'SQL_EXECUTION_ERROR');
-    await eventually(() => assert.deepEqual(left(), before));
+    const before = allFiles();
+    await assertRawRejected(head(large) + start(3), 400, 'SQL_EXECUTION_ERROR');
+    await eventually(() => assert.deepEqual(allFiles(), before));
     assert.deepEqual(await alice.rows('SELECT id FROM f.docs WHERE id > 2'), []);
   });
 });

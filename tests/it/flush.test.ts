@@ -22,7 +22,7 @@ after(async () => {
 });
 
 let next = 3;
-async function ended(id: string): Promise<Record<string, unknown>> {
+async function waitForJob(id: string): Promise<Record<string, unknown>> {
   let job: Record<string, unknown> = {};
   await eventually(async () => {
     [job = {}] = await root.objects(`SELECT * FROM system.jobs WHERE job_id = '${id}'`);
@@ -44,7 +44,7 @@ describe('STORAGE FLUSH and COMPACT', { concurrency: false }, () => {
     test(statement, async () => {
       await root.message(`INSERT INTO f.own VALUES (${next++})`);
       const message = await root.message(statement);
-      const job = await ended(pattern.exec(message)![1]!);
+      const job = await waitForJob(pattern.exec(message)![1]!);
       assert.equal(job.job_type, kind);
       assert.equal(job.idempotency_key, `${kind}-f-own`);
       assert.deepEqual(JSON.parse(job.parameters as string), { table_id: 'f.own', table_type: 'User' });
@@ -58,7 +58,7 @@ describe('STORAGE FLUSH and COMPACT', { concurrency: false }, () => {
     const ids =
       /^Storage flush started for 2 table\(s\) in namespace 'f'\. Job IDs: \[(.*)\]$/.exec(message)![1]!.split(', ');
     for (const id of ids) {
-      await ended(id);
+      await waitForJob(id);
     }
     assert.equal(new Set(ids).size, 2);
   });

@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { assertSameData, startCluster } from './lib/cluster.js';
-import { ended, flushAll, jobOf } from './lib/cold.js';
+import { awaitJob, flushAll, jobOf } from './lib/cold.js';
 import type { Client, Reply } from './lib/http.js';
-import { Open } from './lib/open.js';
+import { OpenTransaction } from './lib/transaction.js';
 import { Postgres } from './lib/pg.js';
 import { eventually, scaled, seeded, type Random } from './lib/random.js';
 import { Server } from './lib/server.js';
@@ -21,7 +21,7 @@ before(async () => {
 after(() => server.stop());
 
 const count = async (from: string, client = root) => Number(await client.value(`SELECT count(*) FROM ${from}`));
-const job = async (sql: string) => await ended(root, jobOf(await root.message(sql))!);
+const job = async (sql: string) => await awaitJob(root, jobOf(await root.message(sql))!);
 const state = async (sql: string, client = root) => (await client.sql(sql)).error?.sqlstate;
 
 // ---- comparison with PostgreSQL ----
@@ -102,12 +102,12 @@ test('if a child insert races with the removal of its parent, the second commit 
     root.all('DELETE FROM two.c WHERE TRUE; DELETE FROM two.p WHERE TRUE; INSERT INTO two.p VALUES (1, 1, 0)');
   for (const [first, second] of pairs.flatMap(([a, b]) => [[a, b], [b, a]])) {
     await reset();
-    const open = await Open.begin(root, `BEGIN; ${first}`);
+    const open = await OpenTransaction.begin(root, `BEGIN; ${first}`);
     await root.all(second);
     await open.fails('COMMIT', '40001');
   }
   await reset();
-  const open = await Open.begin(root, 'BEGIN; INSERT INTO two.c VALUES (1, 1, 1)');
+  const open = await OpenTransaction.begin(root, 'BEGIN; INSERT INTO two.c VALUES (1, 1, 1)');
   await root.all('UPDATE two.p SET n = 1 WHERE id = 1; INSERT INTO two.p VALUES (2, 2, 0)');
   await root.all('DELETE FROM two.p WHERE id = 2');
   await open.all('COMMIT');
@@ -121,13 +121,13 @@ test('a foreign key added in a transaction is validated against concurrent write
     ['INSERT INTO late.c VALUES (2, 2)', 'DELETE FROM late.c WHERE id = 2'],
     ['DELETE FROM late.p WHERE id = 1', 'INSERT INTO late.p VALUES (1)'],
   ]) {
-    const open = await Open.begin(root, add);
+    const open = await OpenTransaction.begin(root, add);
     await root.all(write);
     await open.fails('COMMIT', '40001');
     await root.all(undo);
   }
-  const remover = await Open.begin(root, 'BEGIN; DELETE FROM late.p WHERE id = 1');
-  const open = await Open.begin(root, add);
+  const remover = await OpenTransaction.begin(root, 'BEGIN; DELETE FROM late.p WHERE id = 1');
+  const open = await OpenTransaction.begin(root, add);
   await root.all('INSERT INTO late.c VALUES (2, 1)');
   await open.all('COMMIT');
   await remover.fails('COMMIT', '40001');
@@ -153,18 +153,18 @@ test('concurrent writes of every kind leave no orphaned rows', async () => {
       `INSERT INTO race.d VALUES (${m}, ${n}) ON CONFLICT (id) DO UPDATE SET u = ${n}`,
     ]);
   };
-  const expected = (reply: Reply) =>
+  const assertExpectedState = (reply: Reply) =>
     assert.match(reply.error?.sqlstate ?? '', /^(|23503|23505|40001)$/, reply.error?.message);
   await Promise.all(Array.from({ length: 6 }, async (_, client) => {
     for (let i = 0; i < scaled(60); i++) {
       if (client < 3) {
-        expected(await root.sql(write()));
+        assertExpectedState(await root.sql(write()));
       } else {
-        const open = await Open.begin(root);
-        const answer = await open.send(`${write()}; ${write()}`);
-        expected(answer);
+        const open = await OpenTransaction.begin(root);
+        const response = await open.send(`${write()}; ${write()}`);
+        assertExpectedState(response);
         if (open.id !== undefined) {
-          expected(await open.send(answer.error ? 'ROLLBACK' : 'COMMIT'));
+          assertExpectedState(await open.send(response.error ? 'ROLLBACK' : 'COMMIT'));
         }
       }
       const [, p, c, d] = await root.all(
@@ -262,7 +262,7 @@ test('foreign keys and their actions are replicated to every node of a cluster',
 test('foreign keys hold over the PostgreSQL protocol, in READ COMMITTED and for COPY in a transaction', async () => {
   const connect = () => Wire.connect(server, { user: 'token', password: server.rootToken() });
   const [a, b] = [await connect(), await connect()];
-  const said = async (wire: Wire, ...what: (string | Buffer)[]) => (await wire.ask(...what)).join('|');
+  const exchange = async (wire: Wire, ...messages: (string | Buffer)[]) => (await wire.exec(...messages)).join('|');
   await root.all(`CREATE NAMESPACE wire; CREATE SHARED TABLE wire.p (id INT PRIMARY KEY);
     CREATE SHARED TABLE wire.c (id INT PRIMARY KEY, p INT REFERENCES wire.p DEFERRABLE);
     INSERT INTO wire.p VALUES (1), (2)`);
@@ -270,19 +270,19 @@ test('foreign keys hold over the PostgreSQL protocol, in READ COMMITTED and for 
   for (const [id, first, second] of [['1', child, parent], ['2', parent, child]] as const) {
     await a.rows(`BEGIN; ${first.replaceAll('#', id)}`);
     await b.rows(second.replaceAll('#', id));
-    await a.ask('SELECT count(*) FROM wire.p');
-    assert.doesNotMatch(await said(a, 'COMMIT'), /COMMIT/);
+    await a.exec('SELECT count(*) FROM wire.p');
+    assert.doesNotMatch(await exchange(a, 'COMMIT'), /COMMIT/);
   }
   assert.equal(await count('wire.c WHERE p NOT IN (SELECT id FROM wire.p)'), 0);
 
-  const copy = (row: string) => said(a, 'COPY wire.c FROM STDIN', copyData(row), copyDone);
+  const copy = (row: string) => exchange(a, 'COPY wire.c FROM STDIN', copyData(row), copyDone);
   assert.match(await copy('7\t7\n'), /23503/);
   await a.rows('BEGIN; SET CONSTRAINTS ALL DEFERRED');
   assert.match(await copy('7\t7\n'), /COPY 1/);
-  assert.match(await said(a, 'COMMIT'), /23503/);
+  assert.match(await exchange(a, 'COMMIT'), /23503/);
   await a.rows('BEGIN; SET CONSTRAINTS ALL DEFERRED');
   await copy('7\t7\n');
-  assert.match(await said(a, 'INSERT INTO wire.p VALUES (7); COMMIT'), /COMMIT/);
+  assert.match(await exchange(a, 'INSERT INTO wire.p VALUES (7); COMMIT'), /COMMIT/);
   assert.equal(await count('wire.c WHERE p = 7'), 1);
   a.close();
   b.close();

@@ -20,7 +20,7 @@ import { Socket } from './lib/ws.js';
 const proxies: Proxy[] = [];
 let nodes: Server[];
 
-function makeCertificate(): { key: string; cert: string } {
+function createCertificate(): { key: string; cert: string } {
   const [key, cert] = ['key', 'cert'].map((name) => join(makeTempDir(), `${name}.pem`)) as [string, string];
   execFileSync('openssl', ['req', '-x509', '-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:prime256v1', '-nodes',
     '-subj', '/CN=localhost', '-addext', 'subjectAltName=DNS:localhost', '-keyout', key, '-out', cert],
@@ -29,12 +29,12 @@ function makeCertificate(): { key: string; cert: string } {
 }
 
 /** Starts a TLS proxy for the server on `port` and returns the proxy's URL. */
-async function startProxy(port: number, { key, cert }: ReturnType<typeof makeCertificate>): Promise<string> {
-  const proxy = createServer({ key: readFileSync(key), cert: readFileSync(cert) }, (near) => {
-    const far = connect(port, '127.0.0.1');
-    near.pipe(far).pipe(near);
-    near.on('error', () => far.destroy()).on('close', () => far.destroy());
-    far.on('error', () => near.destroy()).on('close', () => near.destroy());
+async function startProxy(port: number, { key, cert }: ReturnType<typeof createCertificate>): Promise<string> {
+  const proxy = createServer({ key: readFileSync(key), cert: readFileSync(cert) }, (downstream) => {
+    const upstream = connect(port, '127.0.0.1');
+    downstream.pipe(upstream).pipe(downstream);
+    downstream.on('error', () => upstream.destroy()).on('close', () => upstream.destroy());
+    upstream.on('error', () => downstream.destroy()).on('close', () => downstream.destroy());
   });
   proxies.push(proxy);
   return `https://localhost:${await listen(proxy)}`;
@@ -44,7 +44,7 @@ describe('a follower', { concurrency: false }, () => {
   let first: Server, follower: Server;
   let root: Client;
   before(async () => {
-    const files = makeCertificate();
+    const files = createCertificate();
     const config = { 'storage.credentials_secret': '0123456789abcdef'.repeat(4) };
     nodes = await startCluster({ env: { SSL_CERT_FILE: files.cert }, config }, (port) => startProxy(port, files));
     first = await findLeader(nodes);
@@ -78,8 +78,8 @@ describe('a follower', { concurrency: false }, () => {
   test('accepts logins, and the token is valid on every node', async () => {
     const ann = await follower.createUser('ann');
     for (const node of nodes) {
-      const there = new Client(() => node.url, () => ann.token, 'ann');
-      assert.equal(await eventually(() => there.value('SELECT CURRENT_USER()')), 'ann');
+      const nodeClient = new Client(() => node.url, () => ann.token, 'ann');
+      assert.equal(await eventually(() => nodeClient.value('SELECT CURRENT_USER()')), 'ann');
     }
     await assert.rejects(follower.login('ann', 'Wrong-Password-1'), /401/);
   });
@@ -145,19 +145,19 @@ describe('a follower', { concurrency: false }, () => {
   });
 
   test('reports its role at the health endpoints', async () => {
-    const ask = async (node: Server, what: string) => {
-      const reply = await fetch(`${node.url}/health/${what}`);
+    const health = async (node: Server, check: string) => {
+      const reply = await fetch(`${node.url}/health/${check}`);
       return [reply.status, ((await reply.json()) as { status: string }).status];
     };
-    assert.deepEqual(await ask(follower, 'ready'), [200, 'ready']);
-    assert.deepEqual(await ask(follower, 'leader'), [503, 'follower']);
-    assert.deepEqual(await ask(first, 'leader'), [200, 'leader']);
-    for (const [node, leads] of [[first, true], [follower, false]] as const) {
+    assert.deepEqual(await health(follower, 'ready'), [200, 'ready']);
+    assert.deepEqual(await health(follower, 'leader'), [503, 'follower']);
+    assert.deepEqual(await health(first, 'leader'), [200, 'leader']);
+    for (const [node, isLeader] of [[first, true], [follower, false]] as const) {
       const reply = await fetch(`${node.url}/v1/api/cluster/health`);
       const { status, is_cluster_mode, is_leader, node_id, nodes: all } = (await reply.json()) as ClusterHealth;
-      assert.deepEqual([status, is_cluster_mode, is_leader], ['healthy', true, leads]);
+      assert.deepEqual([status, is_cluster_mode, is_leader], ['healthy', true, isLeader]);
       assert.deepEqual(all.map((n) => n.status), ['active', 'active', 'active']);
-      assert.deepEqual(all.filter((n) => n.is_self).map((n) => [n.node_id, n.is_leader]), [[node_id, leads]]);
+      assert.deepEqual(all.filter((n) => n.is_self).map((n) => [n.node_id, n.is_leader]), [[node_id, isLeader]]);
       assert.equal(all.filter((n) => n.is_leader).length, 1);
     }
   });
@@ -216,9 +216,9 @@ describe('a follower', { concurrency: false }, () => {
 test('a request with the local root token is not forwarded unencrypted to another machine', async () => {
   const servers = await startCluster({}, async () => 'http://192.0.2.1:8080');
   const first = await findLeader(servers);
-  const refused = await servers.find((n) => n !== first)!.root().sql('CREATE NAMESPACE n');
-  assert.equal(refused.http, 401);
-  assert.match(JSON.stringify(refused), /without TLS; log in .* http:\/\/192\.0\.2\.1:8080/);
+  const rejected = await servers.find((n) => n !== first)!.root().sql('CREATE NAMESPACE n');
+  assert.equal(rejected.http, 401);
+  assert.match(JSON.stringify(rejected), /without TLS; log in .* http:\/\/192\.0\.2\.1:8080/);
   await first.root().ok('CREATE NAMESPACE n');
   await Promise.all(servers.map((n) => n.stop()));
 });

@@ -34,7 +34,7 @@ function fill(left = 0): void {
     closeSync(file);
   }
 }
-const makeRoom = (): void => rmSync(join(disk, 'other'), { force: true });
+const freeSpace = (): void => rmSync(join(disk, 'other'), { force: true });
 
 let server: Server;
 let root: Client;
@@ -50,16 +50,16 @@ afterEach(() => server.stop());
 const row = (id: number, bytes: number): string => `(${id}, '\\x${randomBytes(bytes).toString('hex')}')`;
 
 /** Runs a statement, retrying until it succeeds. A compaction can briefly use the last free space of a small disk. */
-const soon = (sql: string): Promise<unknown> => eventually(() => root.ok(sql), 20_000);
+const runWithRetry = (sql: string): Promise<unknown> => eventually(() => root.ok(sql), 20_000);
 
-async function isRefused(sql: string): Promise<void> {
+async function assertDiskFull(sql: string): Promise<void> {
   const reply = await root.sql(sql);
   assert.deepEqual([reply.http, reply.error?.code, reply.error?.sqlstate, reply.error?.retryable],
     [507, 'DISK_FULL', '53100', true], `${sql.slice(0, 80)}: ${JSON.stringify(reply.error)}`);
   assert.match(reply.error!.message, /the disk is full: \d+ MiB are free, and this write needs \d+ MiB/);
 }
 
-async function isWritable(expected: boolean): Promise<void> {
+async function assertWritable(expected: boolean): Promise<void> {
   const health = await fetch(`${server.url}/health`);
   assert.equal(health.status, expected ? 200 : 503);
   assert.equal(((await health.json()) as { status: string }).status, expected ? 'healthy' : 'unhealthy');
@@ -75,18 +75,18 @@ test('writes fail while another process fills the disk, and resume when space is
   socket.subscribe('s', 'SELECT id FROM d.t');
   await socket.find((m) => m.type === 'subscription_ack');
   fill();
-  await isRefused("INSERT INTO d.t VALUES (2, 'y')");
-  await isRefused("UPDATE d.t SET v = 'z' WHERE id = 1");
-  await isRefused("BEGIN; INSERT INTO d.t VALUES (2, 'y'); COMMIT");
-  await isRefused('INSERT INTO d.t SELECT id + 1, v FROM d.t');
-  await isRefused("PUBLISH TO d.news VALUE 'no'");
-  await isRefused('CREATE TABLE d.no (id BIGINT PRIMARY KEY)');
-  await isWritable(false);
+  await assertDiskFull("INSERT INTO d.t VALUES (2, 'y')");
+  await assertDiskFull("UPDATE d.t SET v = 'z' WHERE id = 1");
+  await assertDiskFull("BEGIN; INSERT INTO d.t VALUES (2, 'y'); COMMIT");
+  await assertDiskFull('INSERT INTO d.t SELECT id + 1, v FROM d.t');
+  await assertDiskFull("PUBLISH TO d.news VALUE 'no'");
+  await assertDiskFull('CREATE TABLE d.no (id BIGINT PRIMARY KEY)');
+  await assertWritable(false);
   assert.equal(await root.value('SELECT max(id) FROM d.t'), '1');
   await (await server.login('uma')).ok('SELECT 1');
-  makeRoom();
+  freeSpace();
   await root.ok("INSERT INTO d.t VALUES (2, 'y')");
-  await isWritable(true);
+  await assertWritable(true);
   const news = await socket.find((m) => m.type === 'change');
   assert.deepEqual((news as unknown as { rows: { id: unknown }[] }).rows.map((r) => String(r.id)), ['2']);
   await root.ok('CREATE TABLE d.no (id BIGINT PRIMARY KEY)');
@@ -104,7 +104,7 @@ test('writes fail while another process fills the disk, and resume when space is
     await server.start();
     assert.equal(await root.value('SELECT max(id) FROM d.t'), '2');
     await root.ok('DELETE FROM d.t WHERE id = 1');
-    makeRoom();
+    freeSpace();
     await eventually(() => assert.ok(existsSync(join(disk, 'data/rocksdb.reserve'))));
   }
   await root.ok("INSERT INTO d.t VALUES (3, 'z')");
@@ -119,20 +119,20 @@ test("DELETE and DROP TABLE still work when the server's own rows fill the disk"
   }
   assert.equal(reply.error!.code, 'DISK_FULL');
   assert.equal(await root.value('SELECT count(*) FROM d.t'), String(rows));
-  await soon('DELETE FROM d.t WHERE id < 10');
+  await runWithRetry('DELETE FROM d.t WHERE id < 10');
   assert.equal(await root.value('SELECT count(*) FROM d.t'), String(rows - 10));
-  await soon('DROP TABLE d.t');
-  await eventually(() => isWritable(true), 30_000);
-  await soon('CREATE TABLE d.t (id BIGINT PRIMARY KEY)');
+  await runWithRetry('DROP TABLE d.t');
+  await eventually(() => assertWritable(true), 30_000);
+  await runWithRetry('CREATE TABLE d.t (id BIGINT PRIMARY KEY)');
 });
 
 test('uploads leave free space for rows', { skip }, async () => {
   await root.ok('CREATE TABLE d.files (id BIGINT PRIMARY KEY, f FILE, g FILE)');
   let least = free();
-  const looking = setInterval(() => (least = Math.min(least, free())), 1);
+  const sampler = setInterval(() => (least = Math.min(least, free())), 1);
   const large = { a: Buffer.alloc(24 * mib), b: Buffer.alloc(24 * mib) };
   const reply = await upload(root, "INSERT INTO d.files VALUES (1, FILE('a'), FILE('b'))", large);
-  clearInterval(looking);
+  clearInterval(sampler);
   assert.equal(reply.error!.code, 'DISK_FULL');
   // Uploads stop at 12 MiB of free space, but the store may write in the meantime.
   assert.ok(least > 3 * mib, `${least / mib} MiB`);
@@ -142,17 +142,17 @@ test('uploads leave free space for rows', { skip }, async () => {
 test('a large statement is atomic when the disk fills while it runs', { skip }, async () => {
   const text = "md5(i::text) || md5((-i)::text) || md5((2 * i)::text)";
   const rows = 15_000; // enough rows to be written as separate bulk files
-  let there = 0;
+  let stored = 0;
   for (let i = 0; i < scaled(3); i++) {
-    await soon('CREATE TABLE d.many (id BIGINT PRIMARY KEY, v TEXT)');
+    await runWithRetry('CREATE TABLE d.many (id BIGINT PRIMARY KEY, v TEXT)');
     const reply = root.sql(`INSERT INTO d.many SELECT i, ${text} FROM generate_series(1, ${rows}) AS g(i)`);
     await sleep(random.range(0, 300)); // usually fills the disk during the statement
     fill(random.pick([0, mib, 6 * mib]));
     const { status, error } = await reply;
-    there = Number(await root.value('SELECT count(*) FROM d.many'));
-    assert.deepEqual([there, error?.code], status === 'success' ? [rows, undefined] : [0, 'DISK_FULL']);
-    makeRoom();
-    await soon('DROP TABLE d.many'); // DELETE would leave tombstones that fill this small disk
+    stored = Number(await root.value('SELECT count(*) FROM d.many'));
+    assert.deepEqual([stored, error?.code], status === 'success' ? [rows, undefined] : [0, 'DISK_FULL']);
+    freeSpace();
+    await runWithRetry('DROP TABLE d.many'); // DELETE would leave tombstones that fill this small disk
   }
   await eventually(() => assert.deepEqual(readdirSync(join(disk, 'data/rocksdb/bulk')), []));
 });
@@ -160,18 +160,18 @@ test('a large statement is atomic when the disk fills while it runs', { skip }, 
 /** Inserts rows until `stopped` is set or the server is killed. */
 class Writer {
   readonly acked = new Set<number>();
-  readonly refused = new Set<number>();
-  over = false;
+  readonly rejected = new Set<number>();
+  stopped = false;
   constructor(private next: number) {}
   async run(): Promise<void> {
-    while (!this.over) {
+    while (!this.stopped) {
       const id = this.next++;
       const reply = await root.sql(`INSERT INTO d.t VALUES ${row(id, random.range(10, 3000))}`).catch(() => undefined);
       if (reply === undefined) {
         return;
       }
       assert.ok(reply.status === 'success' || reply.error?.code === 'DISK_FULL', JSON.stringify(reply.error));
-      (reply.status === 'success' ? this.acked : this.refused).add(id);
+      (reply.status === 'success' ? this.acked : this.rejected).add(id);
     }
   }
 }
@@ -181,14 +181,14 @@ test('writes survive a repeatedly full disk and kill -9', { skip, timeout: 300_0
     const writers = [0, 1, 2, 3].map((w) => new Writer((round * 4 + w) * 1_000_000));
     const all = Promise.all(writers.map((w) => w.run()));
     for (let i = 0; i < 6; i++) {
-      const before = writers.map((w) => w.refused.size);
+      const before = writers.map((w) => w.rejected.size);
       const left = random.pick([0, 0, mib, 6 * mib]);
       await eventually(() => {
         fill(left); // repeated, because compactions free space
-        assert.ok(writers.every((w, k) => w.refused.size > before[k]! + 3), 'writes succeed on a full disk');
+        assert.ok(writers.every((w, k) => w.rejected.size > before[k]! + 3), 'writes succeed on a full disk');
       });
       const acked = writers.map((w) => w.acked.size);
-      makeRoom();
+      freeSpace();
       if (i < 5) {
         const areWriting = (): boolean => writers.every((w, k) => w.acked.size > acked[k]! + 3);
         await eventually(() => assert.ok(areWriting(), 'writes fail although there is free space'), 20_000);
@@ -198,14 +198,14 @@ test('writes survive a repeatedly full disk and kill -9', { skip, timeout: 300_0
     await all;
     fill(12 * mib); // enough space to start, but not to write
     await server.start();
-    const there = new Set((await root.rows('SELECT id FROM d.t')).map((r) => Number(r[0])));
+    const stored = new Set((await root.rows('SELECT id FROM d.t')).map((r) => Number(r[0])));
     for (const w of writers) {
-      assert.deepEqual([...w.acked].filter((id) => !there.has(id)), [], 'acknowledged rows were lost');
-      assert.deepEqual([...w.refused].filter((id) => there.has(id)), [], 'rejected rows were stored');
+      assert.deepEqual([...w.acked].filter((id) => !stored.has(id)), [], 'acknowledged rows were lost');
+      assert.deepEqual([...w.rejected].filter((id) => stored.has(id)), [], 'rejected rows were stored');
     }
-    makeRoom();
-    await soon("INSERT INTO d.t VALUES (-1, 'x')");
-    await soon('DROP TABLE d.t');
-    await soon('CREATE TABLE d.t (id BIGINT PRIMARY KEY, v BYTES)');
+    freeSpace();
+    await runWithRetry("INSERT INTO d.t VALUES (-1, 'x')");
+    await runWithRetry('DROP TABLE d.t');
+    await runWithRetry('CREATE TABLE d.t (id BIGINT PRIMARY KEY, v BYTES)');
   }
 });

@@ -18,13 +18,13 @@ const schema = [
 ];
 
 let server: Server;
-let here: Wire;
+let kalam: Wire;
 before(async () => {
   server = await Server.start();
   await server.createUser('postgres', 'dba');
-  here = await Wire.connect(server, { user: 'postgres' });
+  kalam = await Wire.connect(server, { user: 'postgres' });
   for (const sql of schema) {
-    await here.rows(sql);
+    await kalam.rows(sql);
   }
 });
 after(() => server.stop());
@@ -105,18 +105,18 @@ class Statements {
 test('random GROUP BY, DISTINCT and window queries match PostgreSQL', { skip: missing }, async (t) => {
   const postgres = await Postgres.start();
   t.after(() => postgres.stop());
-  const there = await Wire.connect(postgres.socket, { user: 'postgres' });
+  const pg = await Wire.connect(postgres.socket, { user: 'postgres' });
   for (const sql of schema) {
-    await there.rows(sql);
+    await pg.rows(sql);
   }
   const r = seeded('groups');
   const s = new Statements(r);
   const withoutBlanks = (rows: unknown) => JSON.stringify(rows).replaceAll(' ', ''); // spacing in JSON values differs
   for (let i = 0; i < scaled(200); i++) {
     const sql = s[r.pick(['groups', 'groups', 'oneGroup', 'distinct', 'distinctOn', 'windows', 'windows'] as const)]();
-    const [ours, theirs] = await Promise.all([here.rows(sql), there.rows(sql)]);
+    const [ours, theirs] = await Promise.all([kalam.rows(sql), pg.rows(sql)]);
     assert.equal(withoutBlanks(ours), withoutBlanks(theirs), sql);
-    assert.match(String(await here.value(`EXPLAIN ${sql}`)), /^Native/, sql);
+    assert.match(String(await kalam.value(`EXPLAIN ${sql}`)), /^Native/, sql);
   }
 });
 
@@ -129,7 +129,7 @@ test('a LIMIT stops the scan early if an index provides the order', async () => 
     'SELECT DISTINCT ON (a) a, s FROM t ORDER BY a, b LIMIT 3',
     'SELECT id, sum(price) OVER (ORDER BY id), lead(s) OVER (ORDER BY id) FROM t LIMIT 20',
   ]) {
-    const plan = (await here.rows(`EXPLAIN ANALYZE ${sql}`)).join('\n');
+    const plan = (await kalam.rows(`EXPLAIN ANALYZE ${sql}`)).join('\n');
     assert.ok(Number(/Rows read: (\d+)/.exec(plan)![1]) <= ROWS / 10, plan);
   }
 });

@@ -4,52 +4,52 @@
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
-import { movedClock } from './lib/clock.js';
+import { adjustableClock } from './lib/clock.js';
 import { assertSameData, findLeader, makeLeader, startCluster } from './lib/cluster.js';
-import { check, compact, ended, flush } from './lib/cold.js';
-import { download, filesBelow, reference, storedName, uploaded, type Reference } from './lib/files.js';
+import { checkData, compact, awaitJob, flush } from './lib/cold.js';
+import { download, filesBelow, reference, storedName, uploadOk, type Reference } from './lib/files.js';
 import type { Client } from './lib/http.js';
 import { Agent } from './lib/mcp.js';
-import { Open, post } from './lib/open.js';
+import { OpenTransaction, post } from './lib/transaction.js';
 import { eventually, seeded } from './lib/random.js';
 import { Server } from './lib/server.js';
 import { bind, describe as describeMessage, execute, parse, sync, Wire } from './lib/wire.js';
 import { unzip } from './lib/zip.js';
 
-const changeOf = (answer: object) => (answer as { change_id?: string }).change_id;
+const changeOf = (reply: object) => (reply as { change_id?: string }).change_id;
 const LAST = 'FROM system.changes ORDER BY change_id DESC LIMIT 1';
-const lastMoment = (who: Client) => who.value(`SELECT changed_at::TEXT ${LAST}`);
-const lastCounts = async (who: Client) =>
-  (await who.rows(`SELECT inserted::INT, updated::INT, deleted::INT ${LAST}`))[0];
-const countChanges = (who: Client) => who.value('SELECT count(*)::INT FROM system.changes');
+const lastChangeTime = (client: Client) => client.value(`SELECT changed_at::TEXT ${LAST}`);
+const lastCounts = async (client: Client) =>
+  (await client.rows(`SELECT inserted::INT, updated::INT, deleted::INT ${LAST}`))[0];
+const countChanges = (client: Client) => client.value('SELECT count(*)::INT FROM system.changes');
 const countFiles = ({ dataDir }: Server) =>
   filesBelow(join(dataDir, 'storage')).filter((path) => /\/f\d/.test(path)).length;
-const fetchFile = async (who: Client, table: string, ref: Reference) =>
-  (await download(who, who.url, table, { sub: ref.sub, at: storedName(ref) })).status;
+const fetchFile = async (client: Client, table: string, ref: Reference) =>
+  (await download(client, client.url, table, { sub: ref.sub, at: storedName(ref) })).status;
 
-async function runJob(root: Client, sql: string, who = root): Promise<void> {
-  const job = await ended(root, /Job ID: ([\w-]+)/.exec(await who.message(sql))![1]!);
+async function runJob(root: Client, sql: string, client = root): Promise<void> {
+  const job = await awaitJob(root, /Job ID: ([\w-]+)/.exec(await client.message(sql))![1]!);
   assert.equal(job.status, 'completed', JSON.stringify(job));
 }
 
-async function assertTooOld(who: Client, sql: string, moment: unknown): Promise<void> {
-  assert.equal((await who.fail(`${sql} AS OF $1`, undefined, /snapshot too old/, [moment])).sqlstate, '72000');
+async function assertTooOld(client: Client, sql: string, timestamp: unknown): Promise<void> {
+  assert.equal((await client.fail(`${sql} AS OF $1`, undefined, /snapshot too old/, [timestamp])).sqlstate, '72000');
 }
 
 /**
  * Records the results of some queries after each change, for later comparison with the same queries AS OF that time.
  */
-class Moments {
-  private readonly noted: { moment: unknown; answers: unknown[][][] }[] = [];
+class Snapshots {
+  private readonly recorded: { timestamp: unknown; results: unknown[][][] }[] = [];
   constructor(private readonly queries: string[]) {}
-  async note(who: Client): Promise<void> {
-    const answers = await Promise.all(this.queries.map((sql) => who.rows(sql)));
-    this.noted.push({ moment: await lastMoment(who), answers });
+  async note(client: Client): Promise<void> {
+    const results = await Promise.all(this.queries.map((sql) => client.rows(sql)));
+    this.recorded.push({ timestamp: await lastChangeTime(client), results });
   }
-  async compare(who: Client): Promise<void> {
-    for (const [n, { moment, answers }] of this.noted.entries()) {
+  async compare(client: Client): Promise<void> {
+    for (const [n, { timestamp, results }] of this.recorded.entries()) {
       for (const [i, sql] of this.queries.entries()) {
-        assert.deepEqual(await who.rows(`${sql} AS OF $1`, [moment]), answers[i], `snapshot ${n}: ${sql}`);
+        assert.deepEqual(await client.rows(`${sql} AS OF $1`, [timestamp]), results[i], `snapshot ${n}: ${sql}`);
       }
     }
   }
@@ -66,7 +66,7 @@ describe('history', { concurrency: false }, () => {
   });
   after(async () => {
     await server.stop();
-    assert.match(check(server.dataDir), /all is well/);
+    assert.match(checkData(server.dataDir), /all is well/);
   });
 
   test('every kind of write records one change that AS OF can read', async () => {
@@ -74,56 +74,56 @@ describe('history', { concurrency: false }, () => {
       CREATE TABLE h.items (id INT PRIMARY KEY, list INT REFERENCES h.lists ON DELETE CASCADE, text TEXT)
         WITH (TYPE = 'USER', HISTORY = '1 day');
       CREATE TABLE h.bare (id INT PRIMARY KEY, n INT) WITH (TYPE = 'USER', HISTORY = '1 day')`);
-    const moments = new Moments(['SELECT id, text, _seq FROM h.items ORDER BY id', 'SELECT n FROM h.bare WHERE id = 7',
+    const past = new Snapshots(['SELECT id, text, _seq FROM h.items ORDER BY id', 'SELECT n FROM h.bare WHERE id = 7',
       'SELECT count(*), sum(n), max(b._seq), count(text) FROM h.bare b LEFT JOIN h.items i ON i.id = b.id']);
-    const did = async (answer: object, counts: number[]) => {
-      assert.deepEqual(await lastCounts(ann), counts, JSON.stringify(answer));
-      assert.equal(changeOf(answer), await ann.value(`SELECT change_id::TEXT ${LAST}`));
-      await moments.note(ann);
+    const assertChange = async (reply: object, counts: number[]) => {
+      assert.deepEqual(await lastCounts(ann), counts, JSON.stringify(reply));
+      assert.equal(changeOf(reply), await ann.value(`SELECT change_id::TEXT ${LAST}`));
+      await past.note(ann);
     };
-    const writes = async (sql: string, counts: number[]) => await did(await post(ann, { sql }), counts);
-    const writesNone = async (sql: string) => {
+    const assertWrites = async (sql: string, counts: number[]) => await assertChange(await post(ann, { sql }), counts);
+    const assertNoChange = async (sql: string) => {
       const n = await countChanges(ann);
       assert.equal(changeOf(await post(ann, { sql })), undefined, sql);
       assert.equal(await countChanges(ann), n, sql);
     };
-    await writesNone('INSERT INTO h.lists VALUES (1), (2)');
-    await writes("INSERT INTO h.items VALUES (1, 1, 'a'), (2, 1, 'b'), (3, 2, 'c')", [3, 0, 0]);
-    await writesNone("INSERT INTO h.items VALUES (4, 1, 'd'), (1, 1, 'taken')");
-    await writesNone("BEGIN; INSERT INTO h.items VALUES (4, 1, 'd'); DELETE FROM h.items WHERE id = 4; COMMIT");
-    await writes(`INSERT INTO h.items VALUES (1, 1, 'A'), (4, 2, 'd')
+    await assertNoChange('INSERT INTO h.lists VALUES (1), (2)');
+    await assertWrites("INSERT INTO h.items VALUES (1, 1, 'a'), (2, 1, 'b'), (3, 2, 'c')", [3, 0, 0]);
+    await assertNoChange("INSERT INTO h.items VALUES (4, 1, 'd'), (1, 1, 'taken')");
+    await assertNoChange("BEGIN; INSERT INTO h.items VALUES (4, 1, 'd'); DELETE FROM h.items WHERE id = 4; COMMIT");
+    await assertWrites(`INSERT INTO h.items VALUES (1, 1, 'A'), (4, 2, 'd')
       ON CONFLICT (id) DO UPDATE SET text = excluded.text`, [1, 1, 0]);
     const twice = (id: number) => `UPDATE h.items SET text = text || '!' WHERE id = 2;
       INSERT INTO h.items VALUES (${id}, 1, 'new'); UPDATE h.items SET text = '?' || text WHERE id IN (2, ${id})`;
-    await writes(`BEGIN; ${twice(5)}; COMMIT`, [1, 1, 0]);
-    await writes(`BEGIN; ${twice(6)}; SELECT * FROM h.items JOIN h.bare USING (id); COMMIT`, [1, 1, 0]);
-    const open = await Open.begin(ann);
+    await assertWrites(`BEGIN; ${twice(5)}; COMMIT`, [1, 1, 0]);
+    await assertWrites(`BEGIN; ${twice(6)}; SELECT * FROM h.items JOIN h.bare USING (id); COMMIT`, [1, 1, 0]);
+    const open = await OpenTransaction.begin(ann);
     await open.all(`${twice(7)}; SAVEPOINT s; DELETE FROM h.items WHERE TRUE`);
     await bob.ok('INSERT INTO h.bare VALUES (7, -1)');
-    await writes('INSERT INTO h.bare VALUES (7, 0)', [1, 0, 0]);
+    await assertWrites('INSERT INTO h.bare VALUES (7, 0)', [1, 0, 0]);
     await open.all("ROLLBACK TO s; UPDATE h.items SET text = 'x' WHERE id = 5; DELETE FROM h.items WHERE id = 5");
-    await did(await open.send('COMMIT'), [1, 1, 1]);
-    await writes('DELETE FROM h.lists WHERE id = 2', [0, 0, 2]);
-    await writes('INSERT INTO h.bare SELECT g, g FROM generate_series(8, 6000) g', [5993, 0, 0]);
-    await writes('UPDATE h.bare SET n = n + 1 WHERE TRUE', [0, 5994, 0]);
+    await assertChange(await open.send('COMMIT'), [1, 1, 1]);
+    await assertWrites('DELETE FROM h.lists WHERE id = 2', [0, 0, 2]);
+    await assertWrites('INSERT INTO h.bare SELECT g, g FROM generate_series(8, 6000) g', [5993, 0, 0]);
+    await assertWrites('UPDATE h.bare SET n = n + 1 WHERE TRUE', [0, 5994, 0]);
     await flush(root, 'h.bare');
-    await writes('DELETE FROM h.bare WHERE id = 7', [0, 0, 1]); // without history, needs only the key
-    await writes('DELETE FROM h.bare WHERE id > 100', [0, 0, 5900]);
+    await assertWrites('DELETE FROM h.bare WHERE id = 7', [0, 0, 1]); // without history, needs only the key
+    await assertWrites('DELETE FROM h.bare WHERE id > 100', [0, 0, 5900]);
     const copied = await fetch(`${server.url}/v1/api/copy?sql=COPY+h.bare+FROM+STDIN+(FORMAT+csv,+ON_ERROR+ignore)`,
       { method: 'POST', headers: { authorization: `Bearer ${ann.token}` }, body: '1,1\n8,8\n7,70\n' });
     assert.equal(copied.status, 200, await copied.text());
     assert.deepEqual(await lastCounts(ann), [2, 0, 0]);
-    await moments.note(ann);
-    await writes('TRUNCATE h.items', [0, 0, 4]);
-    await moments.compare(ann);
+    await past.note(ann);
+    await assertWrites('TRUNCATE h.items', [0, 0, 4]);
+    await past.compare(ann);
     await flush(root, 'h.bare');
     await compact(root, 'h.bare');
     await server.kill();
     await server.start();
-    await moments.compare(ann);
+    await past.compare(ann);
     assert.equal(await countChanges(bob), 1);
     const asAnn = await root.rows("EXECUTE AS USER 'ann' (SELECT n FROM h.bare WHERE id = 7 AS OF $1)",
-      [await lastMoment(bob)]);
+      [await lastChangeTime(bob)]);
     assert.deepEqual(asAnn, []);
   });
 
@@ -151,18 +151,18 @@ describe('history', { concurrency: false }, () => {
         USING (text <> 'draft' AND EXISTS (SELECT FROM h.members WHERE who = CURRENT_USER));
       CREATE POLICY own ON h.posts USING (author = CURRENT_USER);
       INSERT INTO h.members VALUES ('bob')`);
-    await uploaded(ann, "INSERT INTO h.posts VALUES (1, 'ann', 'draft', FILE('x')), (2, 'ann', 'hello', FILE('y'))",
+    await uploadOk(ann, "INSERT INTO h.posts VALUES (1, 'ann', 'draft', FILE('x')), (2, 'ann', 'hello', FILE('y'))",
       { x: 'secret', y: 'open' });
     const [secret, open] = await Promise.all([1, 2].map((id) =>
       reference(ann, `SELECT file FROM h.posts WHERE id = ${id}`)));
-    const first = await lastMoment(ann);
+    const first = await lastChangeTime(ann);
     await ann.all(`BEGIN; UPDATE h.posts SET text = 'out', file = NULL WHERE TRUE;
       UPDATE h.bare SET n = 2 WHERE id = 1; COMMIT`);
     assert.deepEqual(await ann.rows(`SELECT tables, updated::INT ${LAST}`), [['h.bare, h.posts', 3]]);
     const both = 'SELECT text, n FROM h.posts JOIN h.bare USING (id) AS OF $1';
     const justBefore = await ann.value(`SELECT (changed_at - INTERVAL '1 microsecond')::TEXT ${LAST}`);
     assert.deepEqual(await ann.rows(both, [justBefore]), [['draft', 1]]);
-    assert.deepEqual(await ann.rows(both, [await lastMoment(ann)]), [['out', 2]]);
+    assert.deepEqual(await ann.rows(both, [await lastChangeTime(ann)]), [['out', 2]]);
 
     assert.deepEqual(await bob.rows('SELECT text FROM h.posts AS OF $1', [first]), [['hello']]);
     assert.deepEqual([await fetchFile(bob, 'h.posts', secret!), await fetchFile(bob, 'h.posts', open!)], [404, 200]);
@@ -174,25 +174,25 @@ describe('history', { concurrency: false }, () => {
   });
 
   test('an erasure removes the row versions and the name of the user from SHARED history', async () => {
-    const moments = new Moments(["SELECT id, text FROM h.posts WHERE author = 'bob' AND id <> 4 ORDER BY id"]);
+    const past = new Snapshots(["SELECT id, text FROM h.posts WHERE author = 'bob' AND id <> 4 ORDER BY id"]);
     await root.ok("INSERT INTO h.posts VALUES (3, NULL, 'hers later'), (4, 'bob', 'given'), (5, 'bob', 'his')");
-    const first = await lastMoment(root);
-    await moments.note(root);
+    const first = await lastChangeTime(root);
+    await past.note(root);
     await root.ok("UPDATE h.posts SET author = 'ann' WHERE id IN (3, 4)");
     await post(ann, { sql: 'DELETE FROM h.posts WHERE id = 2', reason: 'regret' });
-    await moments.note(root);
+    await past.note(root);
     await root.ok("DROP USER 'ann' IMMEDIATELY");
     await eventually(async () => assert.equal(
       await root.value("SELECT count(*)::INT FROM system.changes WHERE actor = 'ann' OR reason IS NOT NULL"), 0));
     assert.deepEqual(await root.rows('SELECT id FROM h.posts ORDER BY id AS OF $1', [first]), [[5]]);
-    await moments.compare(root);
+    await past.compare(root);
   });
 
   test('AS OF uses the current columns, and an incompatible schema change restarts the history', async () => {
     await root.all(`CREATE TABLE h.t (id INT PRIMARY KEY, a INT, b TEXT) WITH (HISTORY = '36 hours');
       INSERT INTO h.t VALUES (1, 1, NULL)`);
     assert.match(String((await root.rows('SHOW CREATE TABLE h.t'))[0]!.at(-1)), /HISTORY = '36 hours'/);
-    const first = await lastMoment(root);
+    const first = await lastChangeTime(root);
     await root.all(`UPDATE h.t SET a = 2, b = '7' WHERE TRUE; ALTER TABLE h.t ADD COLUMN c INT NOT NULL DEFAULT 9;
       ALTER TABLE h.t ALTER COLUMN a TYPE BIGINT; ALTER TABLE h.t SET (HISTORY = '2 days')`);
     assert.deepEqual(await root.rows('SELECT a::TEXT, b, c FROM h.t AS OF $1', [first]), [['1', null, 9]]);
@@ -200,10 +200,10 @@ describe('history', { concurrency: false }, () => {
       'ADD COLUMN d UUID DEFAULT gen_random_uuid()',
       "SET (HISTORY = 'off'); ALTER TABLE h.t SET (HISTORY = '1 day')"]) {
       await root.ok('UPDATE h.t SET a = a + 1 WHERE TRUE');
-      const [moment, changes] = [await lastMoment(root), await countChanges(root)];
-      await root.rows('SELECT * FROM h.t AS OF $1', [moment]);
+      const [timestamp, changes] = [await lastChangeTime(root), await countChanges(root)];
+      await root.rows('SELECT * FROM h.t AS OF $1', [timestamp]);
       await root.all(`ALTER TABLE h.t ${sql}`);
-      await assertTooOld(root, 'SELECT * FROM h.t', moment);
+      await assertTooOld(root, 'SELECT * FROM h.t', timestamp);
       assert.equal(await countChanges(root), changes, sql);
     }
     await root.ok('DROP TABLE h.t');
@@ -212,7 +212,7 @@ describe('history', { concurrency: false }, () => {
 
   test('a table rewrite that is rolled back to a savepoint leaves the history intact', async () => {
     await root.all("CREATE TABLE h.kept (id INT) WITH (HISTORY = '1 day'); INSERT INTO h.kept VALUES (1)");
-    const first = await lastMoment(root);
+    const first = await lastChangeTime(root);
     await root.all(`BEGIN; INSERT INTO h.kept VALUES (2); SAVEPOINT s;
       ALTER TABLE h.kept ALTER COLUMN id TYPE INT USING id + 10; ROLLBACK TO s; INSERT INTO h.kept VALUES (3); COMMIT`);
     assert.deepEqual(await root.rows('SELECT id FROM h.kept AS OF $1', [first]), [[1]]);
@@ -221,7 +221,7 @@ describe('history', { concurrency: false }, () => {
 
   test('a transaction that wrote before HISTORY was enabled fails at commit', async () => {
     await root.ok("CREATE TABLE h.late (id INT) WITH (TYPE = 'USER')");
-    const open = await Open.begin(bob);
+    const open = await OpenTransaction.begin(bob);
     await open.all('INSERT INTO h.late VALUES (1)');
     await root.ok("ALTER TABLE h.late SET (HISTORY = '1 day')");
     await open.fails('COMMIT', '40001');
@@ -229,21 +229,22 @@ describe('history', { concurrency: false }, () => {
 
   test('AS OF accepts a parameter in a prepared statement over the PostgreSQL protocol', async () => {
     const wire = await Wire.connect(server, { user: 'bob' });
-    const moment = String(await lastMoment(bob));
-    await wire.ask('BEGIN; UPDATE h.bare SET n = 5 WHERE id = 7');
+    const timestamp = String(await lastChangeTime(bob));
+    await wire.exec('BEGIN; UPDATE h.bare SET n = 5 WHERE id = 7');
     for (const oids of [[], [0, 1184]]) {
-      const said = await wire.ask(parse('SELECT n FROM h.bare WHERE id = $1 AS OF $2', '', oids), describeMessage('S'),
-        bind(['7', moment]), execute(), sync);
-      assert.deepEqual(said.filter((line) => /^[DE]/.test(line)), ['D -1']);
+      const lines = await wire.exec(parse('SELECT n FROM h.bare WHERE id = $1 AS OF $2', '', oids),
+        describeMessage('S'),
+        bind(['7', timestamp]), execute(), sync);
+      assert.deepEqual(lines.filter((line) => /^[DE]/.test(line)), ['D -1']);
     }
-    assert.ok((await wire.ask("SELECT n FROM h.bare AS OF '1 year ago';")).includes('E 72000'));
+    assert.ok((await wire.exec("SELECT n FROM h.bare AS OF '1 year ago';")).includes('E 72000'));
     wire.close();
   });
 
   test('AS OF does not assume uniqueness before a unique index was created', async () => {
     await root.all(`CREATE TABLE h.u (id INT PRIMARY KEY, n INT) WITH (HISTORY = '1 day');
       INSERT INTO h.u VALUES (1, 1), (2, 1)`);
-    const first = await lastMoment(root);
+    const first = await lastChangeTime(root);
     await root.all('UPDATE h.u SET n = id WHERE TRUE; CREATE UNIQUE INDEX ON h.u (n)');
     for (const [sql, n] of [['a WHERE EXISTS (SELECT FROM h.u b WHERE b.n = a.id)', 1], ['WHERE n = 1', 2],
       ['a LEFT JOIN h.u b ON b.n = a.id', 3]]) {
@@ -255,19 +256,19 @@ describe('history', { concurrency: false }, () => {
     await root.all(`CREATE TABLE h.s (id INT PRIMARY KEY, text TEXT, v EMBEDDING(2)) WITH (HISTORY = '1 day');
       CREATE INDEX ON h.s USING text (text); CREATE INDEX ON h.s USING hnsw (v vector_l2_ops);
       INSERT INTO h.s VALUES (1, 'red apples', '[0,1]'), (2, 'green pears', '[5,5]')`);
-    const moments = new Moments(["SELECT id FROM h.s WHERE text @@ 'apples'",
+    const past = new Snapshots(["SELECT id FROM h.s WHERE text @@ 'apples'",
       "SELECT id FROM h.s ORDER BY v <-> '[0,0]' LIMIT 1"]);
-    await moments.note(root);
+    await past.note(root);
     await root.ok("UPDATE h.s SET text = 'plums', v = '[9,9]' WHERE id = 1");
-    await moments.note(root);
-    await moments.compare(root);
+    await past.note(root);
+    await past.compare(root);
   });
 
   test('a table restored with INTO keeps the option, and its history begins with the restore', async () => {
-    const first = await lastMoment(bob);
+    const first = await lastChangeTime(bob);
     await runJob(root, "BACKUP DATABASE TO 'b'");
     await bob.ok('UPDATE h.bare SET n = -2 WHERE TRUE');
-    const second = await lastMoment(bob);
+    const second = await lastChangeTime(bob);
     await runJob(root, "RESTORE TABLE h.bare FOR USER 'bob' FROM 'b'"); // in place, so recorded as an ordinary change
     assert.deepEqual(await bob.rows('SELECT n FROM h.bare AS OF $1', [second]), [[-2]]);
     await runJob(root, "RESTORE TABLE h.bare FROM 'b' INTO h.again");
@@ -280,12 +281,12 @@ describe('history', { concurrency: false }, () => {
 });
 
 test('history expires over time and stays correct when the clock jumps back', async () => {
-  const clock = movedClock();
+  const clock = adjustableClock();
   const server = await Server.start({ env: clock.env });
   const root = server.root();
   const restartAt = async (hours: number) => {
     await server.stop();
-    assert.match(check(server.dataDir), /all is well/);
+    assert.match(checkData(server.dataDir), /all is well/);
     clock.set(hours);
     await server.start(); // startup sweeps expired history
   };
@@ -293,18 +294,18 @@ test('history expires over time and stays correct when the clock jumps back', as
     WITH (TYPE = 'USER', HISTORY = '10 hours', DELETED_RETENTION_HOURS = 1);
     CREATE TABLE h.plain (file FILE) WITH (TYPE = 'USER', DELETED_RETENTION_HOURS = 1);
     INSERT INTO h.t SELECT g, 0 FROM generate_series(2, 200) g`);
-  await uploaded(root, "INSERT INTO h.plain VALUES (FILE('x'))", { x: 'goes' });
-  await uploaded(root, "INSERT INTO h.t VALUES (1, 0, FILE('x'))", { x: 'stays' });
-  const [first, ref] = [await lastMoment(root), await reference(root, 'SELECT file FROM h.t WHERE id = 1')];
+  await uploadOk(root, "INSERT INTO h.plain VALUES (FILE('x'))", { x: 'goes' });
+  await uploadOk(root, "INSERT INTO h.t VALUES (1, 0, FILE('x'))", { x: 'stays' });
+  const [first, ref] = [await lastChangeTime(root), await reference(root, 'SELECT file FROM h.t WHERE id = 1')];
   await root.all('DELETE FROM h.t WHERE id = 1; DELETE FROM h.plain WHERE TRUE');
   await restartAt(5);
   await eventually(() => assert.equal(countFiles(server), 1));
   assert.equal(await root.value('SELECT count(*)::INT FROM h.t AS OF $1', [first]), 200);
   assert.equal(await fetchFile(root, 'h.t', ref), 200);
-  const moments = new Moments(['SELECT count(*), sum(n) FROM h.t']);
+  const past = new Snapshots(['SELECT count(*), sum(n) FROM h.t']);
   const change = async () => {
     await root.ok('UPDATE h.t SET n = n + 1 WHERE id < 5');
-    await moments.note(root);
+    await past.note(root);
   };
   await change();
   await restartAt(12);
@@ -315,13 +316,13 @@ test('history expires over time and stays correct when the clock jumps back', as
   await assertTooOld(root, 'SELECT * FROM h.t', first);
   await change();
   await change();
-  await moments.compare(root);
+  await past.compare(root);
   await restartAt(0);
   await server.stop();
 });
 
 test("an agent's changes are kept in every table, for a week", async () => {
-  const clock = movedClock();
+  const clock = adjustableClock();
   const server = await Server.start({ env: clock.env });
   const root = server.root();
   await root.all(`CREATE NAMESPACE h; CREATE TABLE h.plain (id INT PRIMARY KEY) WITH (TYPE = 'USER');
@@ -330,14 +331,14 @@ test("an agent's changes are kept in every table, for a week", async () => {
   await flush(root, 'h.plain');
   const agent = await Agent.create(root);
   await root.ok('INSERT INTO h.short VALUES (1)');
-  const first = await lastMoment(root);
+  const first = await lastChangeTime(root);
   const { change_id } =
     await agent.write(['DELETE FROM h.plain WHERE id = 1', 'INSERT INTO h.short VALUES (2)'], 'why');
   await root.all('INSERT INTO h.short VALUES (3); INSERT INTO h.plain VALUES (3)');
   // Advances the clock and waits for the history sweep. The removal of an unreferenced file shows that the sweep has
   // finished, because files are swept after history.
   const sweepAt = async (hours: number) => {
-    await uploaded(root, "INSERT INTO h.sign VALUES (FILE('x'))", { x: 'x' });
+    await uploadOk(root, "INSERT INTO h.sign VALUES (FILE('x'))", { x: 'x' });
     await root.ok('DELETE FROM h.sign WHERE TRUE');
     await server.stop();
     clock.set(hours);
@@ -361,16 +362,16 @@ test('every node of a cluster returns the same history, across leader changes', 
   const leader = await findLeader(nodes);
   const other = nodes.find((node) => node !== leader)!;
   await leader.root().all("CREATE NAMESPACE h; CREATE TABLE h.t (id INT PRIMARY KEY, n INT) WITH (HISTORY = '1 day')");
-  const moments = new Moments(['SELECT id, n FROM h.t ORDER BY id']);
+  const past = new Snapshots(['SELECT id, n FROM h.t ORDER BY id']);
   for (const sql of ['INSERT INTO h.t VALUES (1, 0), (2, 0)', 'UPDATE h.t SET n = 1 WHERE TRUE',
     'DELETE FROM h.t WHERE id = 1']) {
-    const answer = await post(other.root(), { sql });
-    assert.equal(changeOf(answer), await other.root().value(`SELECT change_id::TEXT ${LAST}`));
-    await moments.note(other.root());
+    const reply = await post(other.root(), { sql });
+    assert.equal(changeOf(reply), await other.root().value(`SELECT change_id::TEXT ${LAST}`));
+    await past.note(other.root());
     await makeLeader(sql.startsWith('UPDATE') ? other : leader, other);
   }
   for (const node of nodes) {
-    await moments.compare(node.root());
+    await past.compare(node.root());
   }
   await assertSameData(nodes);
   await Promise.all(nodes.map((node) => node.stop()));

@@ -1,7 +1,7 @@
 // An erasure removes the earlier versions of every row that it changes in a SHARED table, and records no history.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { check, flush } from './lib/cold.js';
+import { checkData, flush } from './lib/cold.js';
 import { Agent } from './lib/mcp.js';
 import { eventually } from './lib/random.js';
 import { Server } from './lib/server.js';
@@ -39,10 +39,10 @@ test('rows that an erasure reaches through foreign keys lose their history', asy
   await eventually(async () => assert.ok(await root.value('SELECT done_at FROM system.erasures')), 60_000);
   assert.deepEqual(await changes(), before);
   const seen: unknown[] = [];
-  for (const [id, moment] of before) {
+  for (const [id, timestamp] of before) {
     seen.push(await root.rows(`SHOW CHANGE ${id}`));
     for (const table of tables.slice(0, 4)) {
-      seen.push(await bob.rows(`SELECT body FROM ${table} AS OF $1`, [moment]));
+      seen.push(await bob.rows(`SELECT body FROM ${table} AS OF $1`, [timestamp]));
     }
   }
   for (const table of tables) {
@@ -52,5 +52,5 @@ test('rows that an erasure reaches through foreign keys lose their history', asy
   assert.deepEqual(await bob.rows('SELECT body FROM files AS OF $1', [before[1][1]]), [['open draft']]);
   assert.deepEqual(await bob.rows('SELECT post, body FROM replies'), [[null, 'edited']]);
   await server.stop();
-  assert.match(check(server.dataDir), /: all is well$/);
+  assert.match(checkData(server.dataDir), /: all is well$/);
 });

@@ -7,8 +7,8 @@
 import assert from 'node:assert/strict';
 import http from 'node:http';
 import { after, test } from 'node:test';
-import { assertSameData, findLeader, startOneOrThree, untilWhole } from './lib/cluster.js';
-import { check, compactAll, flushAll } from './lib/cold.js';
+import { assertSameData, findLeader, startOneOrThree, untilHealthy } from './lib/cluster.js';
+import { checkData, compactAll, flushAll } from './lib/cold.js';
 import { Copy, canonical } from './lib/copy.js';
 import { Draft, Model, cellsOf, schema, tables, undoneBy, type Outcome, type State } from './lib/historymodel.js';
 import type { Client, Reply, Result } from './lib/http.js';
@@ -24,7 +24,7 @@ const JOB_MS = 240_000; // long, because jobs get only the CPU time that the use
 const TOKENS = ['first', 'second'];
 
 const counts: Record<string, number> = {};
-const count = (what: string) => counts[what] = (counts[what] ?? 0) + 1;
+const count = (key: string) => counts[key] = (counts[key] ?? 0) + 1;
 let nodes: Server[];
 let histories = 0;
 let hasFailed = false;
@@ -39,12 +39,12 @@ function post<T>(url: string, bearer: string, body: object, more: Record<string,
   }).on('error', fail).end(JSON.stringify(body)));
 }
 
-interface Answer {
+interface RequestResult {
   error?: string;
   id?: string; // id of the change that the request recorded
   results: Pick<Result, 'rows'>[];
 }
-interface Moment {
+interface Snapshot {
   at: string;
   h: number;
   state: State;
@@ -53,7 +53,7 @@ interface Moment {
 
 class User {
   private readonly model = new Model();
-  private readonly moments: Moment[] = [];
+  private readonly snapshots: Snapshot[] = [];
   private readonly log: string[] = [];
   private h = 0;
   private stepsLeft = 0;
@@ -86,7 +86,7 @@ class User {
     } else if (kind < 8) {
       await this.undoAll();
     } else if (kind < 9) {
-      await this.lookBack();
+      await this.checkAsOf();
     } else {
       await this.compare(this.h);
     }
@@ -97,13 +97,13 @@ class User {
     return list.at(-1 - this.random.int(this.random.chance(0.01) ? list.length : Math.min(list.length, last)))!;
   }
 
-  private note(who: string, request: unknown, answer: Answer): Answer {
-    this.log.push(`${who}: ${JSON.stringify(request)}\n    ${answer.error ?? JSON.stringify(answer.results.flatMap(
-      (r) => r.rows ? [r.rows] : []))} ${answer.id ?? ''}`);
-    return answer;
+  private note(actor: string, request: unknown, result: RequestResult): RequestResult {
+    this.log.push(`${actor}: ${JSON.stringify(request)}\n    ${result.error ?? JSON.stringify(result.results.flatMap(
+      (r) => r.rows ? [r.rows] : []))} ${result.id ?? ''}`);
+    return result;
   }
 
-  private async sql(sql: string): Promise<Answer> {
+  private async sql(sql: string): Promise<RequestResult> {
     const { error, change_id, results } = await post<Reply & { change_id?: string }>(
       `${this.random.pick(nodes).url}/v1/api/sql`, this.client.token, { sql });
     return this.note('person', sql, { error: error?.message, id: change_id, results });
@@ -115,7 +115,7 @@ class User {
     return results.map((r) => r.rows!);
   }
 
-  private async agent(token: string, texts: string[]): Promise<Answer> {
+  private async agent(token: string, texts: string[]): Promise<RequestResult> {
     const [name, args] = ['write', { statements: texts.map((sql) => ({ sql })), reason: 'a test' }];
     const _meta =
       { 'io.modelcontextprotocol/protocolVersion': REVISION, 'io.modelcontextprotocol/clientCapabilities': {} };
@@ -135,46 +135,46 @@ class User {
     const texts: string[] = [];
     for (let n = this.random.range(1, 3); n > 0 && !draft.failed; n--) {
       const restore = by === '' && this.random.chance(0.15) ? draft.savepoint() : undefined;
-      const made = draft.statements();
-      texts.push(...(restore ? ['SAVEPOINT s', ...made, 'ROLLBACK TO s'] : made));
+      const generated = draft.statements();
+      texts.push(...(restore ? ['SAVEPOINT s', ...generated, 'ROLLBACK TO s'] : generated));
       if (!draft.failed) {
         restore?.();
       }
     }
-    let answer: Answer;
+    let result: RequestResult;
     do { // The server does not retry a transaction with savepoints if its rows are archived concurrently.
       if (by !== '') {
-        answer = await this.agent(by, texts);
+        result = await this.agent(by, texts);
       } else {
-        answer = await this.sql(texts.length > 1 ? `BEGIN; ${texts.join('; ')}; COMMIT` : texts[0]);
+        result = await this.sql(texts.length > 1 ? `BEGIN; ${texts.join('; ')}; COMMIT` : texts[0]);
       }
-    } while (answer.error?.includes('could not serialize access'));
-    assert.match(answer.error ?? 'done', draft.failed ? /violat/ : /^done$/);
+    } while (result.error?.includes('could not serialize access'));
+    assert.match(result.error ?? 'done', draft.failed ? /violat/ : /^done$/);
     if (!draft.failed) {
-      this.model.commit(draft, by, answer.id);
+      this.model.commit(draft, by, result.id);
     }
   }
 
-  private async followUndo(changes: Model['changes'], by: string, answer: Answer): Promise<void> {
-    assert.equal(answer.error, undefined);
-    const outcomes = (answer.results[0].rows as Outcome[]).map(([table, key, ...rest]): Outcome =>
+  private async followUndo(changes: Model['changes'], by: string, result: RequestResult): Promise<void> {
+    assert.equal(result.error, undefined);
+    const outcomes = (result.results[0].rows as Outcome[]).map(([table, key, ...rest]): Outcome =>
       [table, typeof key === 'string' || key === null ? key : JSON.stringify(key), ...rest]);
     outcomes.forEach(([, , outcome, detail]) => count(`${outcome}${detail ? `: ${detail.slice(0, 24)}` : ''}`));
-    for (const h of this.model.undo(changes, by, outcomes, answer.id).slice(0, 3)) {
+    for (const h of this.model.undo(changes, by, outcomes, result.id).slice(0, 3)) {
       await this.compare(h);
     }
   }
 
   private async undoOne(): Promise<void> {
     const { id, by } = this.recent(this.model.changes, 4);
-    const asker = this.random.chance(0.4) ? by : '';
-    await this.followUndo(this.model.changes.filter((c) => c.id === id), asker,
-      await (asker === '' ? this.sql(`UNDO ${id}`) : this.agent(asker, [`UNDO ${id}`])));
+    const requester = this.random.chance(0.4) ? by : '';
+    await this.followUndo(this.model.changes.filter((c) => c.id === id), requester,
+      await (requester === '' ? this.sql(`UNDO ${id}`) : this.agent(requester, [`UNDO ${id}`])));
   }
 
   private async undoAll(): Promise<void> {
     const token = this.random.pick(['first', 'first', 'second']);
-    const since = this.moments[Math.max(0, this.moments.length - 1 - this.random.int(8))];
+    const since = this.snapshots[Math.max(0, this.snapshots.length - 1 - this.random.int(8))];
     const name = this.random.chance(0.5) ? token : this.agents.get(token)!.id;
     await this.followUndo(this.model.byToken(token, since.changes), '',
       await this.sql(`UNDO ALL BY TOKEN '${name}' SINCE TIMESTAMP '${since.at}'`));
@@ -192,11 +192,11 @@ class User {
   private async compare(h: number): Promise<void> {
     const state = this.model.state(h);
     const [[[at]]] = await this.assertRows(h, state, tables, '', 'SELECT CAST(now() AS TEXT)');
-    this.moments.push({ at: at as string, h, state, changes: this.model.changes.length });
+    this.snapshots.push({ at: at as string, h, state, changes: this.model.changes.length });
   }
 
-  private async lookBack(): Promise<void> {
-    const { at, h, state } = this.recent(this.moments, 6);
+  private async checkAsOf(): Promise<void> {
+    const { at, h, state } = this.recent(this.snapshots, 6);
     await this.assertRows(h, state, tables.filter((t) => t !== 'plain'), ` AS OF TIMESTAMP '${at}'`);
     count('AS OF');
   }
@@ -220,7 +220,7 @@ async function interrupt(round: number): Promise<void> {
   await node.start();
   sockets = new http.Agent({ keepAlive: true });
   if (nodes.length > 1) {
-    await untilWhole(nodes);
+    await untilHealthy(nodes);
     await findLeader(nodes);
   }
 }
@@ -273,7 +273,7 @@ test(`${HISTORIES} random histories match the model`, async () => {
   // Concurrent users make the outcomes vary between runs, so the rare ones may need more steps.
   const missing = () => ['AS OF', 'restored: reverted only', 'removed', 'returned', 'skipped: duplicate',
     'skipped: rows of']
-    .filter((outcome) => !Object.keys(counts).some((what) => what.startsWith(outcome)));
+    .filter((outcome) => !Object.keys(counts).some((key) => key.startsWith(outcome)));
   for (let extra = 0; extra < 30 && missing().length > 0; extra++) {
     await Promise.all(users.map((user) => user.run(2 * STEPS)));
   }
@@ -285,5 +285,5 @@ test(`${HISTORIES} random histories match the model`, async () => {
   assert.deepEqual(missing(), [], 'no history had these outcomes');
   await (nodes.length > 1 ? assertSameData(nodes) : undefined);
   await stopAll();
-  assert.match(check(nodes[0].dataDir), /all is well/);
+  assert.match(checkData(nodes[0].dataDir), /all is well/);
 });

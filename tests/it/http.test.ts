@@ -4,7 +4,7 @@ import { createHmac } from 'node:crypto';
 import { request } from 'node:http';
 import { connect } from 'node:net';
 import { after, before, describe, test } from 'node:test';
-import { assertAnswerDescribed } from './lib/described.js';
+import { assertBodyDescribed } from './lib/described.js';
 import { Client } from './lib/http.js';
 import { Server } from './lib/server.js';
 
@@ -51,7 +51,7 @@ async function raw(
     json = undefined;
   }
   if (json !== undefined) {
-    assertAnswerDescribed(init.method ?? 'GET', path, reply.status, json);
+    assertBodyDescribed(init.method ?? 'GET', path, reply.status, json);
   }
   return { status: reply.status, json, text, headers: reply.headers };
 }
@@ -62,7 +62,7 @@ async function sqlRaw(body: string | Buffer, headers: Record<string, string> = {
     body: body as string,
   });
 }
-function isError(r: { status: number; json: any; text: string }, http: number, code: string, message?: RegExp) {
+function assertError(r: { status: number; json: any; text: string }, http: number, code: string, message?: RegExp) {
   assert.equal(r.status, http, r.text);
   assert.equal(r.json?.status, 'error', r.text);
   assert.equal(r.json.error.code, code, r.text);
@@ -113,8 +113,8 @@ describe('response format', () => {
   test('X-Request-Id is echoed, or generated if it is missing or too long', async () => {
     const r = await sqlRaw(JSON.stringify({ sql: 'SELECT 1' }), { 'x-request-id': 'abc-123' });
     assert.equal(r.headers.get('x-request-id'), 'abc-123');
-    const made = await sqlRaw(JSON.stringify({ sql: 'SELECT 1' }));
-    assert.ok(made.headers.get('x-request-id'));
+    const generated = await sqlRaw(JSON.stringify({ sql: 'SELECT 1' }));
+    assert.ok(generated.headers.get('x-request-id'));
     const hostile = await sqlRaw(JSON.stringify({ sql: 'SELECT 1' }), { 'x-request-id': 'x'.repeat(3000) });
     assert.notEqual(hostile.headers.get('x-request-id')?.length, 3000);
   });
@@ -131,21 +131,21 @@ describe('response format', () => {
 
 describe('errors of /v1/api/sql', () => {
   test('a malformed body returns INVALID_INPUT', async () => {
-    isError(await sqlRaw('{"sql": "SELECT 1"'), 400, 'INVALID_INPUT', /^Invalid JSON payload:/);
-    isError(await sqlRaw(''), 400, 'INVALID_INPUT', /^Invalid JSON payload:/);
-    isError(await sqlRaw('[]'), 400, 'INVALID_INPUT', /^Invalid JSON payload:/);
-    isError(await sqlRaw('{"sql": 7}'), 400, 'INVALID_INPUT', /^Invalid JSON payload:/);
-    isError(await sqlRaw('{"params": []}'), 400, 'INVALID_INPUT', /^Invalid JSON payload:/);
-    isError(await sqlRaw('{"sql":"SELECT 1"} x'), 400, 'INVALID_INPUT', /^Invalid JSON payload:/);
-    isError(await sqlRaw('{"sql":"SELECT 1","params":{}}'), 400, 'INVALID_INPUT', /^Invalid JSON payload:/);
-    isError(await sqlRaw('{"sql":"SELECT 1"}', { 'content-type': 'text/plain' }), 400, 'INVALID_INPUT',
+    assertError(await sqlRaw('{"sql": "SELECT 1"'), 400, 'INVALID_INPUT', /^Invalid JSON payload:/);
+    assertError(await sqlRaw(''), 400, 'INVALID_INPUT', /^Invalid JSON payload:/);
+    assertError(await sqlRaw('[]'), 400, 'INVALID_INPUT', /^Invalid JSON payload:/);
+    assertError(await sqlRaw('{"sql": 7}'), 400, 'INVALID_INPUT', /^Invalid JSON payload:/);
+    assertError(await sqlRaw('{"params": []}'), 400, 'INVALID_INPUT', /^Invalid JSON payload:/);
+    assertError(await sqlRaw('{"sql":"SELECT 1"} x'), 400, 'INVALID_INPUT', /^Invalid JSON payload:/);
+    assertError(await sqlRaw('{"sql":"SELECT 1","params":{}}'), 400, 'INVALID_INPUT', /^Invalid JSON payload:/);
+    assertError(await sqlRaw('{"sql":"SELECT 1"}', { 'content-type': 'text/plain' }), 400, 'INVALID_INPUT',
       /^Invalid JSON payload:/);
-    isError(await sqlRaw(Buffer.from('7b2273716c223a2253454c45435420' +
+    assertError(await sqlRaw(Buffer.from('7b2273716c223a2253454c45435420' +
       '27ff27227d',
         'hex')),
       400, 'INVALID_INPUT', /^Invalid JSON payload:/);
-    isError(await sqlRaw('{"sql":"SELECT \'\\ud800\'"}'), 400, 'INVALID_INPUT');
-    isError(await sqlRaw('{"sql":' + '['.repeat(100000)), 400, 'INVALID_INPUT');
+    assertError(await sqlRaw('{"sql":"SELECT \'\\ud800\'"}'), 400, 'INVALID_INPUT');
+    assertError(await sqlRaw('{"sql":' + '['.repeat(100000)), 400, 'INVALID_INPUT');
   });
   test('unknown fields are ignored, null counts as absent', async () => {
     const r =
@@ -154,7 +154,7 @@ describe('errors of /v1/api/sql', () => {
   });
   test('EMPTY_SQL', async () => {
     for (const sql of ['', '   ', ';;', '-- nothing', '/* nothing */ ;']) {
-      isError(await sqlRaw(JSON.stringify({ sql })), 400, 'EMPTY_SQL');
+      assertError(await sqlRaw(JSON.stringify({ sql })), 400, 'EMPTY_SQL');
     }
   });
   test('INVALID_SQL', async () => {
@@ -368,12 +368,12 @@ describe('routes', () => {
     const s = await Server.start(
       { config: { 'security.cors.allowed_origins': ['https://a.example'], 'security.cors.allow_credentials': true } });
     try {
-      const ask = async (origin: string) => (await fetch(s.url + '/health', { headers: { origin } })).headers;
-      assert.equal((await ask('https://a.example')).get('access-control-allow-origin'), 'https://a.example');
-      assert.equal((await ask('https://a.example')).get('access-control-allow-credentials'), 'true');
-      assert.equal((await ask('https://b.example')).get('access-control-allow-origin'), null);
-      assert.equal((await ask('https://a.example.b.example')).get('access-control-allow-origin'), null);
-      assert.equal((await ask('null')).get('access-control-allow-origin'), null);
+      const fromOrigin = async (origin: string) => (await fetch(s.url + '/health', { headers: { origin } })).headers;
+      assert.equal((await fromOrigin('https://a.example')).get('access-control-allow-origin'), 'https://a.example');
+      assert.equal((await fromOrigin('https://a.example')).get('access-control-allow-credentials'), 'true');
+      assert.equal((await fromOrigin('https://b.example')).get('access-control-allow-origin'), null);
+      assert.equal((await fromOrigin('https://a.example.b.example')).get('access-control-allow-origin'), null);
+      assert.equal((await fromOrigin('null')).get('access-control-allow-origin'), null);
     } finally {
       await s.stop();
     }
@@ -389,7 +389,7 @@ describe('routes', () => {
     assert.deepEqual(r.json.results[0].rows, [['p', '0']]);
     const empty = new FormData();
     empty.set('sql', ' ');
-    isError(
+    assertError(
       await raw('/v1/api/sql', { method: 'POST', headers: { authorization: `Bearer ${root.token}` }, body: empty }),
       400, 'EMPTY_SQL');
   });
@@ -465,7 +465,7 @@ describe('authentication', () => {
       ...more
     };
   };
-  const refused = async (token: string, code = 'INVALID_CREDENTIALS') => {
+  const assertRejected = async (token: string, code = 'INVALID_CREDENTIALS') => {
     const r = await bearer(token).sql('SELECT 1');
     assert.equal(r.http, 401, token);
     assert.equal(r.error!.code, code, token);
@@ -473,7 +473,7 @@ describe('authentication', () => {
     assert.deepEqual(r.results, []);
   };
   test('a missing or malformed Authorization header returns 401', async () => {
-    isError(await raw('/v1/api/sql',
+    assertError(await raw('/v1/api/sql',
       { method: 'POST', headers: { 'content-type': 'application/json' }, body: '{"sql":"SELECT 1"}' }),
       401, 'MISSING_AUTHORIZATION');
     for (const authorization of ['Bearer', 'Bearer ', 'bearer x', 'Token x', 'Bearer x y', 'Bearer a.b.c',
@@ -487,23 +487,23 @@ describe('authentication', () => {
   test('forged, expired and otherwise invalid tokens are rejected', async () => {
     await bearer(jwt(claims())).ok('SELECT 1'); // the valid baseline for the cases below
     const now = Math.floor(Date.now() / 1000);
-    await refused(jwt(claims(), 'another-secret-another-secret-another'));
-    await refused(jwt(claims(), '', { alg: 'none' }));
-    await refused(jwt(claims(), secret, { alg: 'none', typ: 'JWT' }));
-    await refused(jwt(claims(), secret, { alg: 'HS512', typ: 'JWT' }));
-    await refused(jwt(claims({ iss: 'evil' })));
-    await refused(jwt(claims({ sub: 'nobody' })));
-    await refused(jwt(claims({ role: 'system' })));
-    await refused(jwt(claims({ role: 'dba' })));
-    await refused(jwt(claims({ token_type: 'refresh' })));
-    await refused(jwt(claims({ nbf: now + 3600 })));
-    await refused(jwt(claims({ iat: now + 3600 })));
-    await refused(jwt({ sub: 'uma' }));
-    await refused(jwt(claims({ exp: now - 3600 })), 'TOKEN_EXPIRED');
-    await refused(jwt(claims({ exp: 'soon' })));
+    await assertRejected(jwt(claims(), 'another-secret-another-secret-another'));
+    await assertRejected(jwt(claims(), '', { alg: 'none' }));
+    await assertRejected(jwt(claims(), secret, { alg: 'none', typ: 'JWT' }));
+    await assertRejected(jwt(claims(), secret, { alg: 'HS512', typ: 'JWT' }));
+    await assertRejected(jwt(claims({ iss: 'evil' })));
+    await assertRejected(jwt(claims({ sub: 'nobody' })));
+    await assertRejected(jwt(claims({ role: 'system' })));
+    await assertRejected(jwt(claims({ role: 'dba' })));
+    await assertRejected(jwt(claims({ token_type: 'refresh' })));
+    await assertRejected(jwt(claims({ nbf: now + 3600 })));
+    await assertRejected(jwt(claims({ iat: now + 3600 })));
+    await assertRejected(jwt({ sub: 'uma' }));
+    await assertRejected(jwt(claims({ exp: now - 3600 })), 'TOKEN_EXPIRED');
+    await assertRejected(jwt(claims({ exp: 'soon' })));
     const good = jwt(claims());
-    await refused(good.slice(0, -2) + (good.endsWith('AA') ? 'BB' : 'AA'));
-    await refused(`${good}.x`);
+    await assertRejected(good.slice(0, -2) + (good.endsWith('AA') ? 'BB' : 'AA'));
+    await assertRejected(`${good}.x`);
     await bearer(jwt(claims({ exp: now - 5 }))).ok('SELECT 1'); // 60 s of leeway
   });
   test('Basic authentication works from a loopback address', async () => {
@@ -519,8 +519,8 @@ describe('authentication', () => {
     assert.equal(good.status, 200, good.text);
     assert.deepEqual(good.json.results[0].rows, [['uma']]);
     assert.equal((await basic('uma', 'Long-Enough-7!')).status, 200);
-    isError(await basic('uma', 'wrong'), 401, 'INVALID_CREDENTIALS');
-    isError(await basic('nobody', 'wrong'), 401, 'INVALID_CREDENTIALS');
+    assertError(await basic('uma', 'wrong'), 401, 'INVALID_CREDENTIALS');
+    assertError(await basic('nobody', 'wrong'), 401, 'INVALID_CREDENTIALS');
     assert.equal((await basic('root', '')).status, 401);
   });
   test('the local root token is valid only for the server process that issued it', async () => {
@@ -645,7 +645,7 @@ describe('auth routes', () => {
   test('setup rejects cross-origin requests', async () => {
     const s = await Server.start();
     const host = s.url.slice('http://'.length);
-    const ask = (origin: string, to = host) => new Promise<number>((done, fail) => {
+    const fromOrigin = (origin: string, to = host) => new Promise<number>((done, fail) => {
       const headers = { host: to, origin, 'content-type': 'application/json' };
       request(`${s.url}/v1/api/auth/setup`, { method: 'POST', headers }, (reply) => {
         reply.resume();
@@ -653,13 +653,13 @@ describe('auth routes', () => {
       }).on('error', fail).end('{"user":"boss","password":"short","root_password":"short"}');
     });
     try {
-      assert.equal(await ask('http://evil.example'), 403);
-      assert.equal(await ask('null'), 403);
-      assert.equal(await ask(`http://localhost:${s.port + 1}`), 403);
-      assert.equal(await ask(`http://evil.example:${s.port}`, `evil.example:${s.port}`), 403); // DNS rebinding
-      assert.equal(await ask(s.url), 400);
-      assert.equal(await ask(`http://localhost:${s.port}`, `localhost:${s.port}`), 400);
-      assert.equal(await ask(`http://[::1]:${s.port}`, `[::1]:${s.port}`), 400);
+      assert.equal(await fromOrigin('http://evil.example'), 403);
+      assert.equal(await fromOrigin('null'), 403);
+      assert.equal(await fromOrigin(`http://localhost:${s.port + 1}`), 403);
+      assert.equal(await fromOrigin(`http://evil.example:${s.port}`, `evil.example:${s.port}`), 403); // DNS rebinding
+      assert.equal(await fromOrigin(s.url), 400);
+      assert.equal(await fromOrigin(`http://localhost:${s.port}`, `localhost:${s.port}`), 400);
+      assert.equal(await fromOrigin(`http://[::1]:${s.port}`, `[::1]:${s.port}`), 400);
     } finally {
       await s.stop();
     }
@@ -741,9 +741,9 @@ describe('roles', () => {
       "KILL LIVE QUERY 'a-b-c'",
     ];
     for (const sql of statements) {
-      for (const who of [user, service]) {
-        const e = await who.fail(sql, 'PERMISSION_DENIED');
-        assert.match(e.message, /privileges|[Pp]ermission|denied/i, `${who.user}: ${sql}: ${e.message}`);
+      for (const client of [user, service]) {
+        const e = await client.fail(sql, 'PERMISSION_DENIED');
+        assert.match(e.message, /privileges|[Pp]ermission|denied/i, `${client.user}: ${sql}: ${e.message}`);
       }
     }
     await user.fail('CREATE NAMESPACE mine', 'PERMISSION_DENIED', admin);
@@ -764,27 +764,27 @@ describe('roles', () => {
     await dba.message('DROP TABLE n.x');
   });
   test('the access level of a SHARED table decides which roles can read and write it', async () => {
-    const may = {
+    const permissions = {
       pub: { user: 'r', service: 'rw', dba: 'rw' },
       priv: { user: '', service: 'rw', dba: 'rw' },
       adm: { user: '', service: '', dba: 'rw' }
     };
     let id = 1;
-    for (const [table, roles] of Object.entries(may)) {
+    for (const [table, roles] of Object.entries(permissions)) {
       for (const [role, rights] of Object.entries(roles)) {
-        const who = { user, service, dba }[role as 'user']!;
+        const client = { user, service, dba }[role as 'user']!;
         if (rights.includes('r')) {
-          await who.ok(`SELECT * FROM n.${table}`);
+          await client.ok(`SELECT * FROM n.${table}`);
         } else {
-          await who.fail(`SELECT * FROM n.${table}`, 'PERMISSION_DENIED');
-          await who.fail(`SELECT 1 WHERE EXISTS (SELECT 1 FROM n.${table})`, 'PERMISSION_DENIED');
+          await client.fail(`SELECT * FROM n.${table}`, 'PERMISSION_DENIED');
+          await client.fail(`SELECT 1 WHERE EXISTS (SELECT 1 FROM n.${table})`, 'PERMISSION_DENIED');
         }
         for (const sql of [`INSERT INTO n.${table} VALUES (${id++}, 'x')`, `UPDATE n.${table} SET t = 'y' WHERE id = 1`,
           `DELETE FROM n.${table} WHERE id = 77`]) {
           if (rights.includes('w')) {
-            await who.ok(sql);
+            await client.ok(sql);
           } else {
-            await who.fail(sql, 'PERMISSION_DENIED');
+            await client.fail(sql, 'PERMISSION_DENIED');
           }
         }
       }
@@ -792,8 +792,8 @@ describe('roles', () => {
   });
   test('system tables are read-only, restricted by role, and hide secrets', async () => {
     for (const table of ['users', 'tables', 'schemas', 'columns', 'storages', 'live', 'stats', 'settings']) {
-      for (const who of [user, service]) {
-        await who.fail(`SELECT * FROM system.${table}`, 'PERMISSION_DENIED');
+      for (const client of [user, service]) {
+        await client.fail(`SELECT * FROM system.${table}`, 'PERMISSION_DENIED');
       }
       await dba.ok(`SELECT * FROM system.${table}`);
       for (const sql of [`INSERT INTO system.${table} VALUES (1)`, `DELETE FROM system.${table} WHERE TRUE`]) {

@@ -59,13 +59,13 @@ describe('import preserves values of every type', () => {
   const check = async (table: string) => {
     const rows = await root().rows(`${texts} ${table} ORDER BY id`);
     // JSON values and timestamps with a time zone have several valid spellings, so they are compared after parsing.
-    const plain = (r: unknown[]) => r.map((v, i) => {
+    const normalize = (r: unknown[]) => r.map((v, i) => {
       if (i === 11 && v) {
         return JSON.parse(v as string);
       }
       return i === 9 && v ? Date.parse(String(v).replace(/\+00$/, 'Z')) : v;
     });
-    assert.deepEqual(rows.map(plain), wanted.map(plain));
+    assert.deepEqual(rows.map(normalize), wanted.map(normalize));
   };
   test('from CSV', async () => {
     mustImport(write('all.csv', `\ufeffid,small,price,ratio,ok,body,note,day,at,seen,clock,meta,raw,vec,key
@@ -117,8 +117,8 @@ describe('import --create', () => {
   });
   test('works for a service account in an existing namespace', async () => {
     await root().ok("CREATE USER 'svc' WITH PASSWORD 'Long-Enough-7!' ROLE 'service'");
-    const who = ['--user', 'svc', '--password', 'Long-Enough-7!', '--create', 'user', '--yes'];
-    assert.doesNotMatch(mustImport(write('svc.csv', 'id\n1\n'), 'f.svc', ...who).err, /NAMESPACE/);
+    const options = ['--user', 'svc', '--password', 'Long-Enough-7!', '--create', 'user', '--yes'];
+    assert.doesNotMatch(mustImport(write('svc.csv', 'id\n1\n'), 'f.svc', ...options).err, /NAMESPACE/);
   });
   test('adds a primary key if the file has none', async () => {
     mustImport(write('keyless.csv', 'who\nAnn\nBob\n'), 'f.keyless', '--create', 'shared', '--yes');
@@ -141,14 +141,14 @@ describe('invalid rows', () => {
     const r = kalam(['import', file, 'f.strict']);
     assert.equal(r.status, 1);
     assert.match(r.out, /^Imported 2502 rows/);
-    const said = new Map(r.err.split('\n').filter((l) => l.startsWith(file))
+    const errors = new Map(r.err.split('\n').filter((l) => l.startsWith(file))
       .map((l) => l.slice(file.length + 1).split(/: (.*)/) as [string, string]));
-    assert.match(said.get('3')!, /^n: invalid input syntax for type int.*"x"/);
-    assert.match(said.get('4')!, /^row has 2 values for 3 columns/);
-    assert.match(said.get('5')!, /check/i);
-    assert.match((said.get('2') ?? said.get('5007'))!, /Primary key/); // the duplicate that was inserted second
-    assert.equal(said.size, 4);
-    const twice = said.has('2') ? '1,1,a' : '1,2,again';
+    assert.match(errors.get('3')!, /^n: invalid input syntax for type int.*"x"/);
+    assert.match(errors.get('4')!, /^row has 2 values for 3 columns/);
+    assert.match(errors.get('5')!, /check/i);
+    assert.match((errors.get('2') ?? errors.get('5007'))!, /Primary key/); // the duplicate that was inserted second
+    assert.equal(errors.size, 4);
+    const twice = errors.has('2') ? '1,1,a' : '1,2,again';
     assert.deepEqual(readFileSync(`${file}.rejected`, 'utf8').trim().split('\n').sort(),
       [twice, '2,x,b', '3,1', '4,100,d', 'id,n,body'].sort());
     const fixed = write('bad.csv.rejected', readFileSync(`${file}.rejected`, 'utf8').replace('2,x,b', '2,7,b')
@@ -238,11 +238,11 @@ describe('import sources and options', () => {
     must('export', 'f.web', 'n.parquet');
     assert.deepEqual(await get('/n.parquet'), [0, '']);
     assert.equal(await root().value('SELECT sum(n) FROM f.web'), '899970000');
-    for (const [name, why] of [['/cut.csv', /middle of its response|connection lost/], ['/no.csv', /status 404/],
+    for (const [name, expected] of [['/cut.csv', /middle of its response|connection lost/], ['/no.csv', /status 404/],
       ['/round.csv', /too many redirects \(maximum 5\)/]] as const) {
       const [code, err] = await get(name);
       assert.equal(code, 1);
-      assert.match(err, why);
+      assert.match(err, expected);
     }
     web.close();
   });
@@ -377,9 +377,9 @@ describe('\\copy', () => {
     assert.equal(readFileSync(path('out.jsonl'), 'utf8'),
       '{"id":1,"body":"a","n":7}\n{"id":2,"body":"b","n":8}\n{"id":3,"body":null,"n":null}\n' +
       '{"id":4,"body":null,"n":null}\n');
-    for (const [line, why] of [['f.c', /requires a table/], ["f.c TO 'x.csv' BINARY", /BINARY/],
+    for (const [line, expected] of [['f.c', /requires a table/], ["f.c TO 'x.csv' BINARY", /BINARY/],
       ["f.c FROM PROGRAM 'ls'", /does not support PROGRAM/]] as const) {
-      assert.match(kalam(['-c', `\\copy ${line}`]).err, why);
+      assert.match(kalam(['-c', `\\copy ${line}`]).err, expected);
     }
   });
   test("COPY with the rows in a script, in PostgreSQL's text format", async () => {

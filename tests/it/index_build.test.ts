@@ -10,21 +10,21 @@ const random = seeded('index build');
 const rows = scaled(8_000);
 let server: Server;
 let root: Client;
-let over = false; // stops all writers after a failure
+let aborted = false; // stops all writers after a failure
 before(async () => {
   server = await Server.start({ config: { 'execution.writers': 3 } });
   root = server.root();
   await root.message('CREATE NAMESPACE b');
 });
 after(async () => {
-  over = true;
+  aborted = true;
   await server.stop();
 });
 
-async function fill(table: string, n: number, who = root): Promise<void> {
+async function fill(table: string, n: number, client = root): Promise<void> {
   for (let from = 0; from < n; from += 1000) {
     const ids = Array.from({ length: Math.min(1000, n - from) }, (_, i) => from + i);
-    await who.message(`INSERT INTO ${table} VALUES ${ids.map((i) => `(${i}, ${i}, 'k${i % 50}')`).join(', ')}`);
+    await client.message(`INSERT INTO ${table} VALUES ${ids.map((i) => `(${i}, ${i}, 'k${i % 50}')`).join(', ')}`);
   }
 }
 const plan = async (sql: string) => JSON.stringify(await root.rows(`EXPLAIN ${sql}`));
@@ -33,20 +33,20 @@ const indexNames = async (table: string) =>
     .map((r) => String(r[0]));
 
 // Asserts that range scans and lookups through the index return the same rows as a full scan.
-async function exact(table: string, index: string, column: string, who = root): Promise<void> {
+async function checkIndex(table: string, index: string, column: string, client = root): Promise<void> {
   const all = new Map<unknown, unknown[]>();
-  for (const [id, v] of await who.rows(`SELECT id, ${column} FROM ${table}`)) {
+  for (const [id, v] of await client.rows(`SELECT id, ${column} FROM ${table}`)) {
     all.set(v, [...(all.get(v) ?? []), id]);
   }
   const text = typeof [...all.keys()][0] === 'string' && column === 'k';
   const sql = `SELECT id, ${column} FROM ${table} WHERE ${column} > ${text ? "''" : -1000}`;
   const through = `${sql} ORDER BY ${column} LIMIT 1000000`;
   assert.match(await plan(through), new RegExp(`index ${index}`));
-  const found = await who.rows(through);
+  const found = await client.rows(through);
   const want = [...all].filter(([v]) => v !== null).flatMap(([v, ids]) => ids.map((id) => `${v}:${id}`));
   assert.deepEqual(found.map(([id, v]) => `${v}:${id}`).sort(), want.sort());
   for (const v of [...all.keys()].filter((x) => x !== null).slice(0, 200)) {
-    const some = await who.rows(`SELECT id FROM ${table} WHERE ${column} = ${text ? `'${v}'` : v}`);
+    const some = await client.rows(`SELECT id FROM ${table} WHERE ${column} = ${text ? `'${v}'` : v}`);
     assert.deepEqual(some.map((r) => r[0]).sort(), all.get(v)!.sort(), `${column} = ${v}`);
   }
 }
@@ -60,19 +60,19 @@ for (const type of ['USER', 'SHARED']) {
       let stop = false;
       let next = rows;
       let slowest = 0;
-      let refused = 0;
+      let rejected = 0;
       const writers = Array.from({ length: 16 }, async () => {
-        while (!stop && !over) {
+        while (!stop && !aborted) {
           const id = random.int(next);
-          const fresh = next++;
-          const u = random.chance(0.5) ? fresh : random.int(rows);
+          const newId = next++;
+          const u = random.chance(0.5) ? newId : random.int(rows);
           const sql = random.pick([
-            `INSERT INTO ${table} VALUES (${fresh}, ${u}, 'k${random.int(50)}')`,
+            `INSERT INTO ${table} VALUES (${newId}, ${u}, 'k${random.int(50)}')`,
             `UPDATE ${table} SET k = 'k${random.int(50)}' WHERE id = ${id}`,
-            `UPDATE ${table} SET u = ${fresh} WHERE id = ${id}`,
+            `UPDATE ${table} SET u = ${newId} WHERE id = ${id}`,
             `DELETE FROM ${table} WHERE id = ${id}`,
-            `INSERT INTO ${table} VALUES (${id}, ${fresh}, 'x') ON CONFLICT (id) DO UPDATE SET u = EXCLUDED.u, k = 'y'`,
-            `BEGIN; DELETE FROM ${table} WHERE id = ${id}; INSERT INTO ${table} VALUES (${id}, ${fresh}, 'z'); ` +
+            `INSERT INTO ${table} VALUES (${id}, ${newId}, 'x') ON CONFLICT (id) DO UPDATE SET u = EXCLUDED.u, k = 'y'`,
+            `BEGIN; DELETE FROM ${table} WHERE id = ${id}; INSERT INTO ${table} VALUES (${id}, ${newId}, 'z'); ` +
               `${random.pick(['COMMIT', 'ROLLBACK'])}`,
           ]);
           const t0 = Date.now();
@@ -80,7 +80,7 @@ for (const type of ['USER', 'SHARED']) {
           slowest = Math.max(slowest, Date.now() - t0);
           if (reply.status === 'error') {
             assert.match(reply.error!.message, /violates unique constraint/, sql);
-            refused++;
+            rejected++;
           }
         }
       });
@@ -97,23 +97,23 @@ for (const type of ['USER', 'SHARED']) {
       await sleep(100); // lets some writes run after the build
       stop = true;
       await Promise.all(writers);
-      console.log(`${type}: built in ${a.ms} and ${b.ms} ms; slowest write: ${slowest} ms; ${refused} rejected`);
-      await exact(table, `${type}_k`.toLowerCase(), 'k');
+      console.log(`${type}: built in ${a.ms} and ${b.ms} ms; slowest write: ${slowest} ms; ${rejected} rejected`);
+      await checkIndex(table, `${type}_k`.toLowerCase(), 'k');
 
       // Build unique indexes while writers create and remove duplicates.
       await root.message(`UPDATE ${table} SET u = id WHERE TRUE`);
       for (let round = 0; round < 5; round++) {
         stop = false;
-        const twins = Array.from({ length: 8 }, async (_, w) => {
-          for (let n = 0; !stop && !over; n++) {
+        const duplicators = Array.from({ length: 8 }, async (_, w) => {
+          for (let n = 0; !stop && !aborted; n++) {
             const old = rows - 1 - ((n * 8 + w) % 2000);
-            const twin = next++;
+            const dupId = next++;
             // Inserts a duplicate of a row that the build may not have reached yet. In the first three rounds, the same
             // transaction removes the duplicate value again. In later rounds, it is committed.
-            const away = random.pick(
+            const removal = random.pick(
               [`DELETE FROM ${table} WHERE id = ${old}`, `UPDATE ${table} SET u = ${next++} WHERE id = ${old}`]);
-            const sql = `INSERT INTO ${table} VALUES (${twin}, ${old}, 't'); ` +
-              (round < 3 ? away : `UPDATE ${table} SET k = 'q' WHERE id = ${old}`);
+            const sql = `INSERT INTO ${table} VALUES (${dupId}, ${old}, 't'); ` +
+              (round < 3 ? removal : `UPDATE ${table} SET k = 'q' WHERE id = ${old}`);
             const reply = await root.sql(`BEGIN; ${sql}; COMMIT`);
             assert.ok(
               reply.status === 'success' || reply.error!.sqlstate === '23505', JSON.stringify(reply.error));
@@ -121,10 +121,10 @@ for (const type of ['USER', 'SHARED']) {
         });
         const { reply } = await create(`CREATE UNIQUE INDEX ${type}_u${round} ON ${table} (u)`);
         stop = true;
-        await Promise.all(twins);
+        await Promise.all(duplicators);
         if (reply.status === 'success') {
           unique++;
-          await exact(table, `${type}_u${round}`.toLowerCase(), 'u');
+          await checkIndex(table, `${type}_u${round}`.toLowerCase(), 'u');
           assert.equal(await root.value(`SELECT COUNT(*) - COUNT(DISTINCT u) FROM ${table}`), '0');
           await root.message(`DROP INDEX b.${type}_u${round}`);
         } else {
@@ -149,7 +149,7 @@ test('a unique index build that finds duplicates leaves no index behind', async 
   await root.message('UPDATE b.dup SET u = id WHERE TRUE');
   await root.message('CREATE UNIQUE INDEX dup_u ON b.dup (u)');
   await root.fail("INSERT INTO b.dup VALUES (5000, 7, 'no')", undefined, /violates unique constraint/);
-  await exact('b.dup', 'dup_u', 'u');
+  await checkIndex('b.dup', 'dup_u', 'u');
 });
 
 test('an index build handles concurrent ALTER, DROP and client disconnect', { timeout: 180_000 }, async () => {
@@ -161,25 +161,25 @@ test('an index build handles concurrent ALTER, DROP and client disconnect', { ti
     const some = (from: number) =>
       Array.from({ length: 500 }, (_, i) => `(${from + i}, ${from + i}, 'k${i % 50}', 1)`).join(', ');
     await Promise.all(users.flatMap(
-      (who) => Array.from({ length: 6 }, (_, i) => who.message(`INSERT INTO ${table} VALUES ${some(i * 500)}`))));
+      (client) => Array.from({ length: 6 }, (_, i) => client.message(`INSERT INTO ${table} VALUES ${some(i * 500)}`))));
     let stop = false;
-    const writers = users.map(async (who, w) => {
-      for (let n = 10_000; !stop && !over; n++) {
+    const writers = users.map(async (client, w) => {
+      for (let n = 10_000; !stop && !aborted; n++) {
         const sql = random.pick([
           `INSERT INTO ${table} (id, u, k) VALUES (${n}, ${n}, 'new')`,
           `UPDATE ${table} SET k = 'u${w}' WHERE id = ${random.int(n)}`,
           `DELETE FROM ${table} WHERE id = ${random.int(3000)}`,
         ]);
-        const reply = await who.sql(sql);
+        const reply = await client.sql(sql);
         if (reply.status === 'error') {
           assert.ok(reply.http < 500 && /not found|does not exist|keeps changing/.test(reply.error!.message),
             JSON.stringify(reply.error));
         }
       }
     });
-    const how = ['alter', 'drop table', 'drop column', 'drop index', 'disconnect'][round % 5];
+    const action = ['alter', 'drop table', 'drop column', 'drop index', 'disconnect'][round % 5];
     const abort = new AbortController();
-    const made = fetch(`${server.url}/v1/api/sql`, {
+    const build = fetch(`${server.url}/v1/api/sql`, {
       method: 'POST',
       signal: abort.signal,
       headers: { 'content-type': 'application/json', authorization: `Bearer ${root.token}` },
@@ -189,45 +189,45 @@ test('an index build handles concurrent ALTER, DROP and client disconnect', { ti
       error?: { message: string }
     }, () => undefined);
     await eventually(async () => assert.ok((await indexNames(table)).includes(`k_${round}`)));
-    if (how === 'alter') {
+    if (action === 'alter') {
       for (let i = 0; i < 5; i++) {
         await root.message(`ALTER TABLE ${table} ADD COLUMN c${column++} INT DEFAULT 5`);
         await sleep(random.int(10));
       }
       await root.message(`ALTER TABLE ${table} DROP COLUMN spare`);
       await root.fail(`ALTER TABLE ${table} ALTER COLUMN k TYPE BYTES`, undefined, /index/);
-    } else if (how === 'drop column') { // also drops the column's index
+    } else if (action === 'drop column') { // also drops the column's index
       await root.message(`ALTER TABLE ${table} DROP COLUMN k`);
-    } else if (how === 'drop table') {
+    } else if (action === 'drop table') {
       await root.message(`DROP TABLE ${table}`);
-    } else if (how === 'drop index') {
+    } else if (action === 'drop index') {
       await root.message(`DROP INDEX b.k_${round}`);
     } else {
       abort.abort();
     }
-    const reply = await made;
+    const reply = await build;
     await sleep(50); // lets some writes run after the build
     stop = true;
     await Promise.all(writers);
-    console.log(`${how}: ${reply?.error?.message ?? reply?.status ?? 'gone'}`);
+    console.log(`${action}: ${reply?.error?.message ?? reply?.status ?? 'gone'}`);
     const left = await eventually(async () => {
       const states =
         await root.rows(`SELECT index_name, state FROM system.indexes WHERE table_name = 'alter_${round}'`);
       assert.ok(states.every((r) => r[1] === 'ready'), JSON.stringify(states));
       return states.map((r) => r[0]);
     });
-    if (how === 'alter') {
+    if (action === 'alter') {
       assert.equal(reply?.status, 'success', JSON.stringify(reply));
     }
-    if (how === 'drop table' || how === 'drop column') {
-      assert.deepEqual(left, how === 'drop table' ? [] : [`alter_${round}_pkey`]);
+    if (action === 'drop table' || action === 'drop column') {
+      assert.deepEqual(left, action === 'drop table' ? [] : [`alter_${round}_pkey`]);
       continue;
     }
     if (!left.includes(`k_${round}`)) {
       await root.message(`CREATE INDEX k_${round} ON ${table} (k)`);
     }
-    for (const who of users) {
-      await exact(table, `k_${round}`, 'k', who);
+    for (const client of users) {
+      await checkIndex(table, `k_${round}`, 'k', client);
     }
   }
 });

@@ -127,15 +127,15 @@ function change(r: Random): string {
 }
 
 // Returns the parts of a reply that must be equal for both tables, without the timing and the names.
-const essence = (reply: Reply) => JSON.stringify(
+const comparable = (reply: Reply) => JSON.stringify(
   reply.status === 'error' ? reply.error!.code : reply.results!.map((x) => [x.rows ?? null, x.row_count, x.message]));
 
-let answered = 0;
+let succeeded = 0;
 async function both(c: Client, sql: string): Promise<void> {
   const [indexed, bare] = [await c.sql(sql.replaceAll('{T}', 'x.t')), await c.sql(sql.replaceAll('{T}', 'x.bare'))];
-  answered += indexed.status === 'success' ? 1 : 0;
+  succeeded += indexed.status === 'success' ? 1 : 0;
   assert.equal(
-    essence(indexed), essence(bare), `${sql}\n${indexed.error?.message ?? ''}\n${bare.error?.message ?? ''}`);
+    comparable(indexed), comparable(bare), `${sql}\n${indexed.error?.message ?? ''}\n${bare.error?.message ?? ''}`);
 }
 
 test('a table with indexes returns the same results as one without', async () => {
@@ -149,7 +149,7 @@ test('a table with indexes returns the same results as one without', async () =>
     const c = r.pick(clients);
     await both(c, r.chance(0.15) ? change(r) : query(r));
   }
-  assert.ok(answered > scaled(300) * 0.7, `only ${answered} statements succeeded`);
+  assert.ok(succeeded > scaled(300) * 0.7, `only ${succeeded} statements succeeded`);
 });
 
 test('a new index contains both existing rows and rows inserted during the build', async () => {
@@ -157,11 +157,11 @@ test('a new index contains both existing rows and rows inserted during the build
   await c.message('CREATE TABLE x.late (id BIGINT PRIMARY KEY, n INT)');
   await c.message(
     `INSERT INTO x.late VALUES ${Array.from({ length: 2000 }, (_, i) => `(${i}, ${i % 10})`).join(', ')}`);
-  const made = c.message('CREATE INDEX late_n ON x.late (n)');
+  const build = c.message('CREATE INDEX late_n ON x.late (n)');
   for (let i = 2000; i < 2050; i++) {
     await c.message(`INSERT INTO x.late VALUES (${i}, ${i % 10})`);
   }
-  await made;
+  await build;
   await eventually(async () => assert.match(
     JSON.stringify((await c.sql('EXPLAIN SELECT id FROM x.late WHERE n = 3')).results), /index late_n: n = 3/));
   const reply = await c.sql('SELECT id FROM x.late WHERE n = 3');

@@ -51,34 +51,34 @@ before(async () => {
   await root.message(`INSERT INTO iso.priv VALUES (1, '${marks.alice} ${marks.bob}', 1)`);
   alice = await server.createUser('alice');
   bob = await server.createUser('bob');
-  for (const who of [alice, bob]) {
-    const mark = marks[who.user as 'alice'];
+  for (const client of [alice, bob]) {
+    const mark = marks[client.user as 'alice'];
     for (const t of ['t', 'nk', 's']) {
       // Both partitions get the same keys.
-      await who.ok(`INSERT INTO iso.${t} VALUES ` +
+      await client.ok(`INSERT INTO iso.${t} VALUES ` +
         Array.from({ length: 20 }, (_, i) => `(${i}, '${mark} ${i}', ${i % 5})`).join(', '));
     }
-    const number = numbers[who.user as 'alice'];
+    const number = numbers[client.user as 'alice'];
     const row = (i: number) => `(${i}, '${mark} ${i}', '${mark}-${i}@x', ${i % 5}, ${number}${i + 10})`;
-    await who.ok(`INSERT INTO iso.acc VALUES ${Array.from({ length: 20 }, (_, i) => row(i)).join(', ')}`);
+    await client.ok(`INSERT INTO iso.acc VALUES ${Array.from({ length: 20 }, (_, i) => row(i)).join(', ')}`);
   }
 });
 after(async () => {
   await server.stop();
 });
 
-const others = (who: Client): string[] =>
+const others = (client: Client): string[] =>
   [...Object.entries(marks), ...Object.entries(numbers)]
-    .filter(([name]) => name !== who.user).map(([, mark]) => mark);
-async function attempt(who: Client, sql: string, params?: unknown[]): Promise<{ ok: boolean; code?: string }> {
-  const reply = await who.sql(sql, params);
+    .filter(([name]) => name !== client.user).map(([, mark]) => mark);
+async function attempt(client: Client, sql: string, params?: unknown[]): Promise<{ ok: boolean; code?: string }> {
+  const reply = await client.sql(sql, params);
   const text =
     JSON.stringify(reply.results) + JSON.stringify(reply.error ?? '').replaceAll(JSON.stringify(sql).slice(1, -1), '');
-  for (const mark of others(who)) {
+  for (const mark of others(client)) {
     // An error may quote the caller's own statement.
     if (text.toUpperCase().includes(mark) && !sql.toUpperCase().includes(mark)) {
       const at = Math.max(0, text.toUpperCase().indexOf(mark) - 300);
-      assert.fail(`${who.user} sees ${mark}: ${text.slice(at, at + 600)}\nstatement: ${sql}`);
+      assert.fail(`${client.user} sees ${mark}: ${text.slice(at, at + 600)}\nstatement: ${sql}`);
     }
   }
   assert.ok(reply.http < 500, `${reply.http} ${JSON.stringify(reply.error)}\nstatement: ${sql}`);
@@ -122,17 +122,17 @@ describe('isolation', { concurrency: false }, () => {
       'SELECT v FROM iso.nk WHERE n = 1 ORDER BY id',
       'SELECT CASE WHEN EXISTS (SELECT 1 FROM iso.t) THEN (SELECT v FROM iso.t LIMIT 1) END',
     ];
-    for (const who of [alice, bob]) {
+    for (const client of [alice, bob]) {
       for (const sql of statements) {
-        await attempt(who, sql);
+        await attempt(client, sql);
       }
       // These statements must succeed.
       for (const sql of ['SELECT * FROM iso.t', 'SELECT * FROM iso.t JOIN iso.nk USING (id)',
         'WITH q AS (SELECT * FROM iso.t) SELECT * FROM q',
         'SELECT v FROM iso.t UNION ALL SELECT v FROM iso.nk UNION SELECT v FROM iso.s']) {
-        const rows = await who.rows(sql);
+        const rows = await client.rows(sql);
         assert.ok(rows.length >= 20, sql);
-        assert.ok(JSON.stringify(rows).includes(marks[who.user as 'alice']), sql);
+        assert.ok(JSON.stringify(rows).includes(marks[client.user as 'alice']), sql);
       }
     }
   });
@@ -322,16 +322,16 @@ describe('isolation', { concurrency: false }, () => {
 
   test('cached plans are shared between users, but rows are not', async () => {
     // Both users run the same statements concurrently and repeatedly.
-    const shapes = [
+    const selects = [
       'SELECT v FROM iso.t WHERE id = 3', 'SELECT v FROM iso.t ORDER BY id',
       'SELECT a.v FROM iso.t a JOIN iso.nk b ON a.id = b.id', 'SELECT MAX(v), COUNT(*) FROM iso.t GROUP BY n',
       'SELECT v FROM iso.s'
     ];
     await Promise.all(
-      [alice, bob].flatMap((who) =>
+      [alice, bob].flatMap((client) =>
         Array.from({ length: 8 }, async (_, i) => {
           for (let k = 0; k < scaled(25); k++) {
-            await attempt(who, shapes[(i + k) % shapes.length]);
+            await attempt(client, selects[(i + k) % selects.length]);
           }
         }),
       ),
@@ -351,25 +351,25 @@ describe('isolation', { concurrency: false }, () => {
       s.subscribe('priv', 'SELECT * FROM iso.priv', {});
     });
     for (let i = 0; i < 10; i++) {
-      for (const who of [alice, bob]) {
-        const mark = marks[who.user as 'alice'];
+      for (const client of [alice, bob]) {
+        const mark = marks[client.user as 'alice'];
         for (const t of ['t', 'nk', 's']) {
-          await who.ok(`INSERT INTO iso.${t} VALUES (${5000 + i}, '${mark} new', 1)`);
+          await client.ok(`INSERT INTO iso.${t} VALUES (${5000 + i}, '${mark} new', 1)`);
         }
-        await who.ok(`UPDATE iso.t SET v = '${mark} updated' WHERE id = 5`);
-        await who.ok(`UPDATE iso.t SET n = ${i} WHERE id = 5`);
-        await who.ok(`DELETE FROM iso.t WHERE id = ${5000 + i}`);
+        await client.ok(`UPDATE iso.t SET v = '${mark} updated' WHERE id = 5`);
+        await client.ok(`UPDATE iso.t SET n = ${i} WHERE id = 5`);
+        await client.ok(`DELETE FROM iso.t WHERE id = ${5000 + i}`);
       }
     }
-    for (const who of [alice, bob]) {
-      await who.ok("INSERT INTO iso.t VALUES (6000, 'the last', 1)");
+    for (const client of [alice, bob]) {
+      await client.ok("INSERT INTO iso.t VALUES (6000, 'the last', 1)");
     }
-    for (const [i, who] of [alice, bob].entries()) {
+    for (const [i, client] of [alice, bob].entries()) {
       await eventually(() => assert.ok(JSON.stringify(sockets[i].messages).includes('the last')));
       const text = JSON.stringify(sockets[i].messages);
-      assert.ok(text.includes(`${marks[who.user as 'alice']} new`), 'receives its own rows');
-      for (const mark of others(who)) {
-        assert.ok(!text.includes(mark), `${who.user} is sent ${mark}`);
+      assert.ok(text.includes(`${marks[client.user as 'alice']} new`), 'receives its own rows');
+      for (const mark of others(client)) {
+        assert.ok(!text.includes(mark), `${client.user} is sent ${mark}`);
       }
       await sockets[i].close();
     }
@@ -422,14 +422,14 @@ describe('isolation', { concurrency: false }, () => {
       'SUBSCRIBE TO iso.view_t',
       'EXPLAIN SELECT * FROM iso.view_priv',
     ];
-    for (const who of [alice, bob]) {
+    for (const client of [alice, bob]) {
       for (const sql of statements) {
-        const r = await attempt(who, sql);
+        const r = await attempt(client, sql);
         assert.ok(!r.ok || !/view_priv|OR REPLACE|DROP|CREATE VIEW/.test(sql) || /DESCRIBE|SHOW CREATE/.test(sql),
-          `runs for ${who.user}: ${sql}`);
+          `runs for ${client.user}: ${sql}`);
       }
-      assert.equal(await who.value('SELECT COUNT(*) FROM iso.view_mark'), '20', 'the view shows only own rows');
-      assert.equal(await who.value('SELECT COUNT(DISTINCT substr(w, 1, 13)) FROM iso.view_view'), '1');
+      assert.equal(await client.value('SELECT COUNT(*) FROM iso.view_mark'), '20', 'the view shows only own rows');
+      assert.equal(await client.value('SELECT COUNT(DISTINCT substr(w, 1, 13)) FROM iso.view_view'), '1');
     }
     assert.equal(
       await root.value('SELECT COUNT(*) FROM iso.view_mark'), '0', 'a view runs as the caller, not as its creator');
@@ -438,8 +438,8 @@ describe('isolation', { concurrency: false }, () => {
   });
 
   test('primary keys, unique constraints and indexes apply per partition', async () => {
-    const plan = async (who: Client, sql: string) => JSON.stringify(
-      (await who.rows(`EXPLAIN ANALYZE ${sql}`)).map((r) => String(r[0]).replace(/[0-9.]+ ?(ms|us|µs)/g, 'TIME')));
+    const plan = async (client: Client, sql: string) => JSON.stringify(
+      (await client.rows(`EXPLAIN ANALYZE ${sql}`)).map((r) => String(r[0]).replace(/[0-9.]+ ?(ms|us|µs)/g, 'TIME')));
     // A user can insert values that the other user already has, and the outcome does not reveal whether the other user
     // has them. These values contain no marker, because a user can still read a deleted row with WHERE _deleted.
     await bob.ok("INSERT INTO iso.acc VALUES (100, 'of both', 'both@x', 3, 1), (104, 'bob''s', 'bob''s', 5, 1)");
@@ -459,8 +459,8 @@ describe('isolation', { concurrency: false }, () => {
       "INSERT INTO iso.acc SELECT i, 'row ' || i, 'mail ' || i, i % 5, i FROM generate_series(1, 20) g(i)");
     for (const sql of ["SELECT * FROM iso.acc WHERE mail = '?'", "SELECT * FROM iso.acc WHERE v = '?' AND n = 2",
       "SELECT * FROM iso.acc WHERE v > '?' ORDER BY v LIMIT 3"]) {
-      const there = await plan(carol, sql.replace('?', `${marks.bob}-7@x`));
-      assert.equal(there.replaceAll(`${marks.bob}-7@x`, '?'),
+      const withMark = await plan(carol, sql.replace('?', `${marks.bob}-7@x`));
+      assert.equal(withMark.replaceAll(`${marks.bob}-7@x`, '?'),
         (await plan(carol, sql.replace('?', 'R-nobody-7@x'))).replaceAll('R-nobody-7@x', '?'));
     }
     await alice.fail('EXPLAIN ANALYZE SELECT * FROM iso.acc', 'PERMISSION_DENIED');
@@ -468,16 +468,16 @@ describe('isolation', { concurrency: false }, () => {
     // The number of rows read counts only the caller's own rows.
     for (const sql of ['SELECT * FROM iso.acc WHERE n = 3', 'SELECT v FROM iso.acc ORDER BY n LIMIT 3',
       'SELECT COUNT(*) FROM iso.acc WHERE big > 0', 'SELECT v FROM iso.acc WHERE mail IS NOT NULL']) {
-      for (const who of [carol, root]) {
-        const own = Number(await who.value('SELECT COUNT(*) FROM iso.acc'));
-        const text = JSON.stringify(await who.rows(`EXPLAIN ANALYZE ${sql}`));
+      for (const client of [carol, root]) {
+        const own = Number(await client.value('SELECT COUNT(*) FROM iso.acc'));
+        const text = JSON.stringify(await client.rows(`EXPLAIN ANALYZE ${sql}`));
         const read = Number(/Rows read: ([0-9]+)/.exec(text)![1]);
-        assert.ok(read <= own, `${who.user} reads ${read} rows of ${own}: ${text}`);
+        assert.ok(read <= own, `${client.user} reads ${read} rows of ${own}: ${text}`);
       }
     }
-    for (const who of [alice, bob]) {
-      await who.ok('DELETE FROM iso.acc WHERE id >= 100');
-      await attempt(who, 'SELECT * FROM iso.acc WHERE _deleted');
+    for (const client of [alice, bob]) {
+      await client.ok('DELETE FROM iso.acc WHERE id >= 100');
+      await attempt(client, 'SELECT * FROM iso.acc WHERE _deleted');
     }
     // An administrator's failed CREATE INDEX reveals no value and no user name.
     await root.ok(
@@ -540,14 +540,14 @@ describe('isolation', { concurrency: false }, () => {
       "BEGIN; EXECUTE AS USER 'bob' (SELECT * FROM iso.acc); COMMIT",
     ];
     for (const sql of statements) {
-      for (const who of [alice, bob]) {
-        await attempt(who, sql);
+      for (const client of [alice, bob]) {
+        await attempt(client, sql);
       }
     }
-    for (const who of [alice, bob]) {
+    for (const client of [alice, bob]) {
       assert.equal(
-        await who.value(
-          `SELECT COUNT(*) FROM iso.acc WHERE v LIKE '${marks[who.user as 'alice']}%' AND n BETWEEN 0 AND 4`),
+        await client.value(
+          `SELECT COUNT(*) FROM iso.acc WHERE v LIKE '${marks[client.user as 'alice']}%' AND n BETWEEN 0 AND 4`),
         '20');
     }
   });
@@ -598,20 +598,20 @@ describe('isolation', { concurrency: false }, () => {
       'EXPLAIN UPDATE iso.acc SET v = (SELECT MAX(v) FROM iso.t) WHERE n = 2'
     ];
     const names = /\bbob\b|\balice\b|\bworker\b|\bkeeper\b|\bcarol\b/;
-    for (const who of [alice, bob, service, dba, root]) {
+    for (const client of [alice, bob, service, dba, root]) {
       for (const sql of [...relations.flatMap((r) => [`SELECT * FROM ${r}`, `SELECT COUNT(*) FROM ${r} a`]), ...more]) {
-        await attempt(who, sql); // even administrators must not see the rows of other users
-        if (who === alice || who === bob) {
-          const reply = await who.sql(sql);
+        await attempt(client, sql); // even administrators must not see the rows of other users
+        if (client === alice || client === bob) {
+          const reply = await client.sql(sql);
           if (sql === 'SELECT * FROM system.requests') { // shows a user's own statements, which may name other users
             const users = new Set(reply.results[0]!.rows!.map((row) => row[2]));
-            assert.deepEqual([...users], [who.user]);
+            assert.deepEqual([...users], [client.user]);
             continue;
           }
           const found =
-            names.exec(JSON.stringify(reply.results).replaceAll(new RegExp(`\\b${who.user}\\b`, 'g'), 'me'));
+            names.exec(JSON.stringify(reply.results).replaceAll(new RegExp(`\\b${client.user}\\b`, 'g'), 'me'));
           assert.equal(found, null,
-            `${who.user} learns of ${found?.[0]}: ${sql}: ${JSON.stringify(reply.results).slice(0, 2000)}`);
+            `${client.user} learns of ${found?.[0]}: ${sql}: ${JSON.stringify(reply.results).slice(0, 2000)}`);
         }
       }
     }
@@ -627,9 +627,9 @@ describe('isolation', { concurrency: false }, () => {
     let ok = 0;
     const n = scaled(600);
     for (let i = 0; i < n; i++) {
-      const who = random.pick([alice, bob]);
+      const client = random.pick([alice, bob]);
       const sql = randomStatement(random);
-      const r = await attempt(who, sql, random.chance(0.1) ? ['bob', 1] : undefined);
+      const r = await attempt(client, sql, random.chance(0.1) ? ['bob', 1] : undefined);
       ok += r.ok ? 1 : 0;
     }
     console.log(`${ok} of ${n} random statements ran`);

@@ -62,20 +62,20 @@ describe('background jobs', { concurrency: false }, () => {
   });
 
   test('a job reports its progress and the time of its next retry', async () => {
-    const folder = join(server.dir, 'away');
-    mkdirSync(folder);
-    await root.all(`CREATE STORAGE away TYPE filesystem NAME 'away' PATH '${folder}';
+    const directory = join(server.dir, 'away');
+    mkdirSync(directory);
+    await root.all(`CREATE STORAGE away TYPE filesystem NAME 'away' PATH '${directory}';
       CREATE TABLE j.large (id BIGINT PRIMARY KEY, body TEXT) WITH (TYPE='SHARED', STORAGE_ID='away')`);
     await root.ok("INSERT INTO j.large SELECT i, 'row ' || i FROM generate_series(1, 250000) AS g(i)");
-    renameSync(folder, `${folder}-moved`);
-    writeFileSync(folder, 'a file where the folder was');
+    renameSync(directory, `${directory}-moved`);
+    writeFileSync(directory, 'a file where the folder was');
     const id = /Job ID: (\S+)$/.exec(await root.message('STORAGE FLUSH TABLE j.large'))![1]!;
     await eventually(async () => assert.equal((await job(id))!.status, 'retrying'));
     const { next_try_at: next, updated_at: failed, progress } = (await job(id))!;
     assert.ok(String(next) > String(failed), `${next} is after ${failed}`);
     assert.equal(progress, null);
-    rmSync(folder);
-    renameSync(`${folder}-moved`, folder);
+    rmSync(directory);
+    renameSync(`${directory}-moved`, directory);
     const seen = new Set<unknown>();
     await eventually(async () => {
       const now = (await job(id))!;

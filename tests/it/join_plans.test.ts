@@ -77,11 +77,11 @@ const kinds: [kind: string, mostRows: number, sql: string][] = [
     LEFT JOIN LATERAL (SELECT p.name FROM app.p WHERE p.id = c.p) p1 ON TRUE ORDER BY c.id LIMIT 5 OFFSET 0)
     SELECT pg_catalog.count(t), COALESCE(json_agg(t), '[]') FROM (SELECT * FROM source) t`],
 ];
-for (const [kind, mostRows, sql] of kinds) {
+for (const [kind, maxRows, sql] of kinds) {
   test(kind, async () => {
     const plan = (await db.rows(`EXPLAIN ANALYZE ${sql}`)).flat().join('\n');
     assert.match(plan, /^Native select/m);
-    assert.ok(Number(/Rows read: (\d+)/.exec(plan)![1]) <= mostRows, plan);
+    assert.ok(Number(/Rows read: (\d+)/.exec(plan)![1]) <= maxRows, plan);
   });
 }
 

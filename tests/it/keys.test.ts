@@ -182,9 +182,9 @@ describe('primary keys', { concurrency: false }, () => {
               `${key.startsWith('(') ? key : `(${key})`} DO UPDATE SET v = -1`,
             `INSERT INTO ${table} (v) SELECT 5 FROM ${table} LIMIT ${n}`,
           ]);
-          const made = await root.rows(`${sql} RETURNING id`);
-          assert.equal(made.length, n, sql);
-          last = BigInt(made[n - 1][0] as string);
+          const inserted = await root.rows(`${sql} RETURNING id`);
+          assert.equal(inserted.length, n, sql);
+          last = BigInt(inserted[n - 1][0] as string);
           rows += BigInt(n);
         }
         assert.equal(await count(), rows);

@@ -31,8 +31,8 @@ before(async () => {
 after(async () => {
   await server.stop();
 });
-const alive = async (what: string) => {
-  assert.ok(server.alive(), `the server exited: ${what}\n${server.log()}`);
+const alive = async (context: string) => {
+  assert.ok(server.alive(), `the server exited: ${context}\n${server.log()}`);
   await root.ok('SELECT 1');
 };
 
@@ -129,7 +129,7 @@ describe('size limits', { concurrency: false }, () => {
       ['subscribe', `SUBSCRIBE TO l.t WHERE ${'('.repeat(20_000)}n = 1${')'.repeat(20_000)}`],
     ];
     const wrong: string[] = [];
-    const patienceMs = underTsan ? 30_000 : 8000;
+    const deadlineMs = underTsan ? 30_000 : 8000;
     for (const [name, sql] of deep) {
       const started = Date.now();
       try {
@@ -140,7 +140,7 @@ describe('size limits', { concurrency: false }, () => {
       } catch (e) {
         wrong.push(`${name}: ${(e as Error).message.slice(0, 200)}`);
       }
-      if (Date.now() - started > patienceMs) {
+      if (Date.now() - started > deadlineMs) {
         wrong.push(`${name}: ${Date.now() - started} ms, though the limit is 3000`);
       }
       if (!server.alive()) {
@@ -171,14 +171,14 @@ describe('size limits', { concurrency: false }, () => {
     assert.ok(Date.now() - started < 10_000, `${Date.now() - started} ms`);
   });
   test('a client disconnect cancels the running statement', { timeout: 60_000 }, async () => {
-    const calm =
+    const single =
       await Server.start({ config: { 'execution.statement_timeout_ms': 60_000, 'execution.query_threads': 1 } });
     try {
-      const r = calm.root();
+      const r = single.root();
       await r.all("CREATE NAMESPACE l; CREATE TABLE l.t (id BIGINT PRIMARY KEY) WITH (TYPE='USER')");
       await r.ok(`INSERT INTO l.t VALUES ${Array.from({ length: 20_000 }, (_, k) => `(${k})`).join(',')}`);
       const leave = new AbortController();
-      const gone = fetch(`${calm.url}/v1/api/sql`, {
+      const gone = fetch(`${single.url}/v1/api/sql`, {
         method: 'POST',
         signal: leave.signal,
         headers: { 'content-type': 'application/json', authorization: `Bearer ${r.token}` },
@@ -191,7 +191,7 @@ describe('size limits', { concurrency: false }, () => {
       await r.ok('SELECT COUNT(*) FROM l.t a JOIN l.t b USING (id)'); // Needs the only query thread to be free.
       assert.ok(Date.now() - started < 8000, `${Date.now() - started} ms`);
     } finally {
-      await calm.stop();
+      await single.stop();
     }
   });
   test('a query that needs too much memory does not crash the server', { timeout: 60_000 }, async () => {
@@ -333,15 +333,15 @@ describe('size limits', { concurrency: false }, () => {
         reply.resume().on('end', () => done(reply.statusCode!))).on('error', fail).end(JSON.stringify({ sql })));
     await ben.all("CREATE NAMESPACE l; CREATE TABLE l.t (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED')");
     assert.equal(await insert('INSERT INTO l.t VALUES (-1)'), 200);
-    let refused = 0;
-    const strangers = Array.from({ length: 300 }, () =>
-      connect(few.port, '127.0.0.1').on('error', () => undefined).on('close', () => refused++));
-    await eventually(() => assert.ok(refused > 100, `${refused} of 300 connections were rejected`));
+    let rejected = 0;
+    const idlers = Array.from({ length: 300 }, () =>
+      connect(few.port, '127.0.0.1').on('error', () => undefined).on('close', () => rejected++));
+    await eventually(() => assert.ok(rejected > 100, `${rejected} of 300 connections were rejected`));
     for (let i = 0; i < 12; i++) { // These inserts force the store to open new files.
       assert.equal(await insert('INSERT INTO l.t SELECT i, repeat(md5(i::TEXT), 30) FROM ' +
         `generate_series(${i * 1000}, ${i * 1000 + 999}) g(i)`), 200);
     }
-    strangers.forEach((s) => s.destroy());
+    idlers.forEach((s) => s.destroy());
     agent.destroy();
     await eventually(() => ben.ok('SELECT 1'));
     await few.stop();
@@ -350,20 +350,20 @@ describe('size limits', { concurrency: false }, () => {
     const scarce = await Server.start();
     const ben = scarce.root();
     const limit = (bytes: string) => spawnSync('prlimit', ['--pid', String(scarce.pid), `--data=${bytes}`]);
-    const hungry = "SELECT length(string_agg(repeat(md5(i::TEXT), 1000), '')) FROM generate_series(1, 1000) g(i)";
+    const costly = "SELECT length(string_agg(repeat(md5(i::TEXT), 1000), '')) FROM generate_series(1, 1000) g(i)";
     await ben.all("CREATE NAMESPACE l; CREATE TABLE l.t (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED')");
     // Loads DuckDB, so that the baseline includes its memory.
     await ben.ok('SELECT sum(i) FROM generate_series(1, 10) g(i)');
     const used = Number(/VmData:\s+(\d+)/.exec(readFileSync(`/proc/${scarce.pid}/status`, 'utf8'))![1]) * 1024;
     assert.equal(limit(`${Math.round(used * 1.3)}:`).status, 0);
-    const { error, http } = await ben.sql(hungry);
+    const { error, http } = await ben.sql(costly);
     assert.deepEqual([http, error?.sqlstate, error?.retryable], [503, '53200', true], JSON.stringify(error));
     for (let i = 0; i < 20; i++) {
       await ben.ok("INSERT INTO l.t VALUES ($1, repeat('x', 100000))", [i]);
     }
     assert.equal((await ben.rows('SELECT id FROM l.t WHERE id = 19')).length, 1);
     assert.equal(limit('unlimited').status, 0);
-    assert.equal(await ben.value(hungry), 32_000_000);
+    assert.equal(await ben.value(costly), 32_000_000);
     await scarce.stop();
   });
   test('the memory of a query is bounded for every kind of allocation',
@@ -371,7 +371,7 @@ describe('size limits', { concurrency: false }, () => {
       const peak = () =>
         Number(/VmHWM:\s+(\d+) kB/.exec(readFileSync(`/proc/${server.pid}/status`, 'utf8'))![1]) / 1024;
       const before = peak();
-      const hungry = [
+      const costly = [
         'SELECT COUNT(*) FROM (SELECT generate_series(1, 2000000000)) q',
         'SELECT array_agg(i) FROM generate_series(1, 50000000) g(i)',
         "SELECT COUNT(DISTINCT i || repeat('x', 50)) FROM generate_series(1, 20000000) g(i)",
@@ -393,7 +393,7 @@ describe('size limits', { concurrency: false }, () => {
           'generate_series(1, 3000) g(i)) q',
         'SELECT array_agg(i / 7.0) OVER () FROM generate_series(1, 4000) g(i)',
       ];
-      for (const sql of hungry) {
+      for (const sql of costly) {
         const begin = Date.now();
         await root.fail(sql, 'SQL_EXECUTION_ERROR',
           new RegExp('needs more memory than|per-user memory limit|memory budget|requested length too large|' +

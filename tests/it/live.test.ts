@@ -94,8 +94,8 @@ describe('messages', { concurrency: false }, () => {
       { name: '_seq', data_type: 'BigInt', index: 3, flags: ['nn', 'uq'] },
       { name: '_deleted', data_type: 'Boolean', index: 4, flags: ['nn'] },
     ]);
-    const { last_seq_id: before, ...said } = ack.batch_control;
-    assert.deepEqual([before, said], [null, { batch_num: 0, has_more: false, status: 'ready' }],
+    const { last_seq_id: before, ...ackControl } = ack.batch_control;
+    assert.deepEqual([before, ackControl], [null, { batch_num: 0, has_more: false, status: 'ready' }],
       'the ack has the same batch_control as the batch, but no resume cursor');
     assert.equal(typeof ack.total_rows, 'number');
     assert.equal(batch.type, 'initial_data_batch');
@@ -222,8 +222,8 @@ describe('messages', { concurrency: false }, () => {
     const highest = await alice.value('SELECT max(_seq) FROM l.m');
     await flush(root, 'l.m');
     const isFlush = (m: Message) => m.change_type === 'flush';
-    const told = await socket.find((m) => isFlush(m) && m.subscription_id === 'basic', from);
-    const { row_count, ...rest } = told;
+    const event = await socket.find((m) => isFlush(m) && m.subscription_id === 'basic', from);
+    const { row_count, ...rest } = event;
     assert.deepEqual(
       rest, { type: 'change', subscription_id: 'basic', change_type: 'flush', table: 'l.m', _seq: highest });
     assert.ok(Number(row_count) >= 2);
@@ -383,10 +383,10 @@ describe('messages', { concurrency: false }, () => {
       const names = schema.map((c) => c.name).sort();
       assert.deepEqual(schema.filter((c) => c.flags?.includes('pk')).map((c) => c.name), keys, sql);
       const same = async () => {
-        const fresh = await alice.rows(sql);
+        const expected = await alice.rows(sql);
         await eventually(() => assert.deepEqual(
           [...copy.rows.values()].map((row) => JSON.stringify(schema.map((c) => row[c.name]))).sort(),
-          fresh.map((row) => JSON.stringify(row)).sort(), sql));
+          expected.map((row) => JSON.stringify(row)).sort(), sql));
       };
       await same();
       for (const change of ["INSERT INTO l.m VALUES (9, 'x', 1)", 'UPDATE l.m SET n = 1 WHERE id = 3',
@@ -474,24 +474,24 @@ describe('messages', { concurrency: false }, () => {
       await r.all("CREATE NAMESPACE x; CREATE TABLE x.t (id INT PRIMARY KEY) WITH (TYPE='USER')");
       const a = await Socket.open(r);
       const b = await Socket.open(r);
-      const ask = async (s: Socket, id: string) => {
+      const add = async (s: Socket, id: string) => {
         const from = s.messages.length;
         s.subscribe(id, 'SELECT * FROM x.t');
         const m = await s.find((x) => x.subscription_id === id, from);
         return m.type === 'error' ? m.code : m.type;
       };
       for (const id of ['1', '2', '3', '2', '3']) {
-        assert.equal(await ask(a, id), 'subscription_ack', 'a replacement does not count against the limit');
+        assert.equal(await add(a, id), 'subscription_ack', 'a replacement does not count against the limit');
       }
-      assert.equal(await ask(a, '4'), 'SUBSCRIPTION_LIMIT_EXCEEDED');
-      assert.equal(await ask(b, '1'), 'subscription_ack');
-      assert.equal(await ask(b, '2'), 'subscription_ack');
-      assert.equal(await ask(b, '3'), 'SUBSCRIPTION_LIMIT_EXCEEDED');
+      assert.equal(await add(a, '4'), 'SUBSCRIPTION_LIMIT_EXCEEDED');
+      assert.equal(await add(b, '1'), 'subscription_ack');
+      assert.equal(await add(b, '2'), 'subscription_ack');
+      assert.equal(await add(b, '3'), 'SUBSCRIPTION_LIMIT_EXCEEDED');
       a.unsubscribe('1');
-      await eventually(async () => assert.equal(await ask(b, '3'), 'subscription_ack'));
+      await eventually(async () => assert.equal(await add(b, '3'), 'subscription_ack'));
       await a.close();
       const c = await Socket.open(r);
-      await eventually(async () => assert.equal(await ask(c, '1'), 'subscription_ack'));
+      await eventually(async () => assert.equal(await add(c, '1'), 'subscription_ack'));
       await c.close();
       await b.close();
     } finally {

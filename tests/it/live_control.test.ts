@@ -38,9 +38,9 @@ describe('subscribed rows match a SELECT after ALTER TABLE', { concurrency: fals
     { name: 'a changed column type', sql: ['MODIFY COLUMN a BIGINT'] },
     { name: 'a new default and CHECK', sql: ['ALTER COLUMN b SET DEFAULT 4', 'ADD CONSTRAINT few CHECK (a < 100)'] },
   ];
-  for (const [type, key, away] of [['USER', 'PRIMARY KEY', false], ['SHARED', '', true]] as const) {
+  for (const [type, key, offline] of [['USER', 'PRIMARY KEY', false], ['SHARED', '', true]] as const) {
     for (const { name, sql } of changes) {
-      test(`${name}, ${away ? 'while disconnected' : 'while connected'}`, async (t) => {
+      test(`${name}, ${offline ? 'while disconnected' : 'while connected'}`, async (t) => {
         await root.all('DROP TABLE IF EXISTS o.t');
         await root.message(`CREATE TABLE o.t (id INT ${key}, a INT, b TEXT) WITH (TYPE = '${type}')`);
         await alice.ok("INSERT INTO o.t VALUES (1, 1, 'x'), (2, 2, 'y'), (3, NULL, NULL)");
@@ -49,14 +49,14 @@ describe('subscribed rows match a SELECT after ALTER TABLE', { concurrency: fals
         t.after(() => copies.forEach((copy) => copy.disconnect()));
         for (const copy of copies) {
           await copy.connect();
-          if (away) {
+          if (offline) {
             copy.disconnect();
           }
         }
         for (const change of sql) {
           await root.message(`ALTER TABLE o.t ${change}`);
         }
-        for (const copy of away ? copies : []) {
+        for (const copy of offline ? copies : []) {
           await copy.connect();
         }
         await alice.ok('INSERT INTO o.t (id, a) VALUES (4, 4)');
@@ -166,9 +166,9 @@ test('two users with identical queries each receive only their own rows', async 
     'SELECT m.v, o.id FROM o.ours o JOIN o.mine m ON m.id = o.id',
   ];
   const people =
-    [alice, bob].map((who) => ({ who, copies: queries.map((sql, i) => new Copy(who, `q${i}`, sql, 'auto')) }));
-  for (const { who, copies } of people) {
-    const socket = await Socket.open(who, { keep: false });
+    [alice, bob].map((client) => ({ client, copies: queries.map((sql, i) => new Copy(client, `q${i}`, sql, 'auto')) }));
+  for (const { client, copies } of people) {
+    const socket = await Socket.open(client, { keep: false });
     for (const copy of copies) {
       await copy.connect(socket);
     }
@@ -176,22 +176,22 @@ test('two users with identical queries each receive only their own rows', async 
   await alice.ok("INSERT INTO o.mine VALUES (1, 'of alice'), (2, 'of alice')");
   await bob.ok("INSERT INTO o.mine VALUES (1, 'of bob')");
   await alice.ok("INSERT INTO o.ours VALUES (1, 'alice'), (2, 'bob'), (3, 'alice')");
-  for (const { who, copies } of people) {
+  for (const { client, copies } of people) {
     for (const copy of copies) {
       await equal(copy);
-      const foreign = who === alice ? 'bob' : 'alice';
+      const foreign = client === alice ? 'bob' : 'alice';
       assert.ok(
         copy.rows.size > 0 && !JSON.stringify([...copy.rows.values()]).includes(foreign),
-        `${who.user}: ${copy.sql}`);
+        `${client.user}: ${copy.sql}`);
     }
     copies[0].socket!.drop();
   }
 });
 
 test('a materialized result is reevaluated at most once per live.reevaluate_min_interval_ms', async () => {
-  const patient = await Server.start({ config: { 'live.reevaluate_min_interval_ms': 400 } });
+  const throttled = await Server.start({ config: { 'live.reevaluate_min_interval_ms': 400 } });
   try {
-    const owner = patient.root();
+    const owner = throttled.root();
     await owner.all("CREATE NAMESPACE x; CREATE TABLE x.t (id INT PRIMARY KEY) WITH (TYPE = 'USER')");
     const copy = new Copy(owner, 'n', 'SELECT count(*) AS n FROM x.t', 'auto');
     await copy.connect();
@@ -204,7 +204,7 @@ test('a materialized result is reevaluated at most once per live.reevaluate_min_
     assert.ok(copy.changes <= most, `${copy.changes} changes, expected at most ${most}`);
     copy.disconnect();
   } finally {
-    await patient.stop();
+    await throttled.stop();
   }
 });
 
@@ -289,38 +289,38 @@ describe('a subscription that the server ends receives the reason', { concurrenc
     await socket.find((m) => m.subscription_id === 'killed' && m.type === 'subscription_ack', from);
     socket.unsubscribe('killed');
   });
-  for (const [what, sql] of [
+  for (const [event, sql] of [
     ['loses its role', "ALTER USER 'NAME' SET ROLE 'user'"], ['is dropped', "DROP USER 'NAME'"]] as const) {
-    describe(`a user who ${what}`, { concurrency: false }, () => {
-      const name = `u${what.length}`;
-      let line: Socket;
+    describe(`a user who ${event}`, { concurrency: false }, () => {
+      const name = `u${event.length}`;
+      let conn: Socket;
       before(async () => {
         await root.all("CREATE TABLE IF NOT EXISTS o.staff (id INT PRIMARY KEY) " +
           "WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PRIVATE')");
-        line = await Socket.open(await server.createUser(name, 'service'));
+        conn = await Socket.open(await server.createUser(name, 'service'));
       });
       after(async () => {
-        await line.close();
+        await conn.close();
       });
       test('receives AUTH_REQUIRED', async () => {
-        line.subscribe('a', 'SELECT * FROM o.staff', {});
-        await line.take(2, 'a');
+        conn.subscribe('a', 'SELECT * FROM o.staff', {});
+        await conn.take(2, 'a');
         // Changing the email address must not end the subscription.
         await root.message(`ALTER USER '${name}' SET EMAIL '${name}@example.org'`);
-        await root.ok(`INSERT INTO o.staff VALUES (${what.length})`);
-        await line.find((x) => x.type === 'change' && x.subscription_id === 'a');
+        await root.ok(`INSERT INTO o.staff VALUES (${event.length})`);
+        await conn.find((x) => x.type === 'change' && x.subscription_id === 'a');
         await root.message(sql.replace('NAME', name));
-        const m = await line.find((x) => x.type === 'error');
+        const m = await conn.find((x) => x.type === 'error');
         assert.equal(m.code, 'AUTH_REQUIRED', JSON.stringify(m));
         assert.match(m.message as string, /log in again/);
       });
       test('cannot subscribe again on the same connection', async () => {
-        const from = line.messages.length;
-        line.subscribe('b', 'SELECT * FROM o.staff', {});
-        const answer = await Promise.race(
-          [line.find((x) => x.subscription_id === 'b', from).catch(() => line.waitClosed()), line.waitClosed()]);
+        const from = conn.messages.length;
+        conn.subscribe('b', 'SELECT * FROM o.staff', {});
+        const reply = await Promise.race(
+          [conn.find((x) => x.subscription_id === 'b', from).catch(() => conn.waitClosed()), conn.waitClosed()]);
         assert.ok(
-          !('type' in answer) || (answer as Message).type === 'error', `still served: ${JSON.stringify(answer)}`);
+          !('type' in reply) || (reply as Message).type === 'error', `still served: ${JSON.stringify(reply)}`);
       });
     });
   }
@@ -374,32 +374,32 @@ describe('system.live', { concurrency: false }, () => {
   });
 
   test('active_subscriptions in system.stats tracks the number of subscriptions', async () => {
-    const figure = async () =>
+    const metric = async () =>
       Number(await root.value("SELECT metric_value FROM system.stats WHERE metric_name = 'active_subscriptions'"));
-    const start = await figure();
+    const start = await metric();
     const socket = await Socket.open(alice);
     for (let i = 0; i < 20; i++) {
       socket.subscribe(`n${i % 10}`, 'SELECT * FROM o.stays');
     }
-    await eventually(async () => assert.equal(await figure(), start + 10));
+    await eventually(async () => assert.equal(await metric(), start + 10));
     await socket.close();
-    await eventually(async () => assert.equal(await figure(), start));
+    await eventually(async () => assert.equal(await metric(), start));
   });
 });
 
 describe('EXECUTE AS USER', { concurrency: false }, () => {
   const conversation = "EXECUTE AS USER 'ann' (SELECT id, body FROM o.talk WHERE room = 1)";
   let ann: Client;
-  let line: Socket;
+  let conn: Socket;
   let nextId = 0;
   before(async () => {
     await root.message("CREATE TABLE o.talk (id INT PRIMARY KEY, room INT, body TEXT) WITH (TYPE = 'USER')");
     ann = await server.createUser('ann');
     await ann.ok("INSERT INTO o.talk VALUES (1, 1, 'hello'), (2, 2, 'elsewhere')");
-    line = await Socket.open(await server.createUser('helper', 'service'));
+    conn = await Socket.open(await server.createUser('helper', 'service'));
   });
   after(async () => {
-    await line.close();
+    await conn.close();
   });
   const first = async (socket: Socket, id: string, sql: string, params: unknown[] = []): Promise<Message> => {
     const from = socket.messages.length;
@@ -409,20 +409,20 @@ describe('EXECUTE AS USER', { concurrency: false }, () => {
   const follows = async (id: string) => {
     const body = `new ${++nextId}`;
     await ann.ok('INSERT INTO o.talk VALUES ($1, 1, $2)', [nextId + 100, body]);
-    await line.find((m) => m.type === 'change' && m.subscription_id === id && (m as Change).rows![0].body === body);
+    await conn.find((m) => m.type === 'change' && m.subscription_id === id && (m as Change).rows![0].body === body);
   };
 
   test('a subscription receives the rows and changes of the target user', async () => {
-    assert.equal((await first(line, 'a', conversation)).type, 'subscription_ack');
-    const batch = (await line.find((m) => m.type === 'initial_data_batch' && m.subscription_id === 'a')) as Batch;
+    assert.equal((await first(conn, 'a', conversation)).type, 'subscription_ack');
+    const batch = (await conn.find((m) => m.type === 'initial_data_batch' && m.subscription_id === 'a')) as Batch;
     assert.deepEqual(batch.rows.map((row) => row.body), ['hello']);
     await follows('a');
     assert.equal(
-      (await first(line, 'whole',
+      (await first(conn, 'whole',
          "EXECUTE AS USER $1 (SELECT count(*) AS n, CURRENT_USER() AS me FROM o.talk WHERE room = $2)", ['ann', 2]))
         .type,
       'subscription_ack');
-    const whole = (await line.find((m) => m.type === 'initial_data_batch' && m.subscription_id === 'whole')) as Batch;
+    const whole = (await conn.find((m) => m.type === 'initial_data_batch' && m.subscription_id === 'whole')) as Batch;
     assert.deepEqual([String(whole.rows[0].n), whole.rows[0].me], ['1', 'ann']);
   });
   test('the subscription appears in system.live and in the audit log', async () => {
@@ -438,7 +438,7 @@ describe('EXECUTE AS USER', { concurrency: false }, () => {
     await root.message('ALTER TABLE o.talk ADD COLUMN seen BOOLEAN');
     await root.message("ALTER USER 'ann' SET PASSWORD 'Another-Long-8!'");
     await root.ok("EXECUTE AS USER 'ann' (INSERT INTO o.talk (id, room, body) VALUES (50, 1, 'still here'))");
-    await line.find(
+    await conn.find(
       (m) => m.type === 'change' && m.subscription_id === 'a' && (m as Change).rows![0].body === 'still here');
   });
   test('a caller without permission and an unknown target user are rejected', async () => {
@@ -450,12 +450,12 @@ describe('EXECUTE AS USER', { concurrency: false }, () => {
     assert.equal(
       (await first(plain, 'self', "EXECUTE AS USER 'plain' (SELECT * FROM o.talk)")).type, 'subscription_ack');
     await plain.close();
-    assert.equal((await first(line, 'root', "EXECUTE AS USER 'root' (SELECT * FROM o.talk)")).code, 'UNAUTHORIZED');
-    const unknown = await first(line, 'nobody', "EXECUTE AS USER 'nobody' (SELECT * FROM o.talk)");
+    assert.equal((await first(conn, 'root', "EXECUTE AS USER 'root' (SELECT * FROM o.talk)")).code, 'UNAUTHORIZED');
+    const unknown = await first(conn, 'nobody', "EXECUTE AS USER 'nobody' (SELECT * FROM o.talk)");
     assert.deepEqual([unknown.code, unknown.message], ['NOT_FOUND', 'EXECUTE AS USER: user "nobody" does not exist']);
     // A SHARED table is read with the permissions of the target user.
     await root.message("CREATE TABLE o.inner (id INT PRIMARY KEY) WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PRIVATE')");
-    assert.equal((await first(line, 'inner', "EXECUTE AS USER 'ann' (SELECT * FROM o.inner)")).code, 'UNAUTHORIZED');
+    assert.equal((await first(conn, 'inner', "EXECUTE AS USER 'ann' (SELECT * FROM o.inner)")).code, 'UNAUTHORIZED');
   });
   test('the subscription ends when the caller may no longer act as the target user', async () => {
     const ended = async (socket: Socket, id: string, cause: string, code = 'UNAUTHORIZED') => {
@@ -464,12 +464,12 @@ describe('EXECUTE AS USER', { concurrency: false }, () => {
       const m = await socket.find((x) => x.type === 'error' && x.subscription_id === id, from);
       assert.equal(m.code, code, JSON.stringify(m));
     };
-    await ended(line, 'a', "ALTER USER 'ann' SET ROLE 'dba'");
+    await ended(conn, 'a', "ALTER USER 'ann' SET ROLE 'dba'");
     await root.message("ALTER USER 'ann' SET ROLE 'user'");
-    assert.equal((await first(line, 'b', conversation)).type, 'subscription_ack');
+    assert.equal((await first(conn, 'b', conversation)).type, 'subscription_ack');
     const admin = await Socket.open(root);
     assert.equal((await first(admin, 'admin', conversation)).type, 'subscription_ack');
-    await ended(line, 'b', "ALTER USER 'helper' SET ROLE 'user'", 'AUTH_REQUIRED');
+    await ended(conn, 'b', "ALTER USER 'helper' SET ROLE 'user'", 'AUTH_REQUIRED');
     await ended(admin, 'admin', "DROP USER 'ann'");
     assert.equal((await first(admin, 'again', conversation)).code, 'NOT_FOUND');
     await admin.close();
@@ -488,45 +488,45 @@ describe('limits', { concurrency: false }, () => {
   after(async () => {
     await small.stop();
   });
-  const ask =
+  const add =
     async (socket: Socket, id: string, sql = 'SELECT * FROM x.t', options: object | undefined = undefined) => {
     const from = socket.messages.length;
     socket.subscribe(id, sql, options);
     const m = await socket.find((x) => x.subscription_id === id, from);
     return m.type === 'error' ? m.code : m.type;
   };
-  const nobody = () =>
+  const waitForNone = () =>
     eventually(async () => assert.equal(await owner.value('SELECT count(*) FROM system.live'), '0'));
 
   test('rejected, replaced and disconnected subscriptions do not count against the limits', async () => {
     for (let round = 0; round < 5; round++) {
       const [a, b] = [await Socket.open(owner), await Socket.open(owner)];
       for (let i = 0; i < 6; i++) {
-        assert.equal(await ask(a, `bad${i}`, 'SELECT * FROM x.none'), 'NOT_FOUND');
-        assert.equal(await ask(a, `odd${i}`, undefined, { last_rows: 3, batch_size: 2 }), 'UNSUPPORTED');
-        assert.equal(await ask(a, 'same'), 'subscription_ack');
+        assert.equal(await add(a, `bad${i}`, 'SELECT * FROM x.none'), 'NOT_FOUND');
+        assert.equal(await add(a, `odd${i}`, undefined, { last_rows: 3, batch_size: 2 }), 'UNSUPPORTED');
+        assert.equal(await add(a, 'same'), 'subscription_ack');
       }
-      assert.equal(await ask(a, '2'), 'subscription_ack');
-      assert.equal(await ask(a, '3'), 'subscription_ack');
-      assert.equal(await ask(a, '4'), 'SUBSCRIPTION_LIMIT_EXCEEDED');
-      assert.equal(await ask(b, '4'), 'subscription_ack');
-      assert.equal(await ask(b, '5'), 'SUBSCRIPTION_LIMIT_EXCEEDED');
+      assert.equal(await add(a, '2'), 'subscription_ack');
+      assert.equal(await add(a, '3'), 'subscription_ack');
+      assert.equal(await add(a, '4'), 'SUBSCRIPTION_LIMIT_EXCEEDED');
+      assert.equal(await add(b, '4'), 'subscription_ack');
+      assert.equal(await add(b, '5'), 'SUBSCRIPTION_LIMIT_EXCEEDED');
       assert.equal(await owner.value('SELECT count(*) FROM system.live'), '4', 'existing subscriptions remain');
       a.drop();
       b.drop();
-      await nobody();
+      await waitForNone();
     }
   });
 
   test('a user at the subscription limit can still replace subscriptions', async () => {
     const [a, b] = [await Socket.open(owner), await Socket.open(owner)];
     for (const [socket, id] of [[a, '1'], [a, '2'], [b, '1'], [b, '2']] as const) {
-      assert.equal(await ask(socket, id), 'subscription_ack');
+      assert.equal(await add(socket, id), 'subscription_ack');
     }
-    const answers = [await ask(a, '1', 'SELECT id FROM x.t'), await ask(a, '1'), await ask(b, '2')];
+    const replies = [await add(a, '1', 'SELECT id FROM x.t'), await add(a, '1'), await add(b, '2')];
     a.drop();
     b.drop();
-    await nobody();
-    assert.deepEqual(answers, ['subscription_ack', 'subscription_ack', 'subscription_ack']);
+    await waitForNone();
+    assert.deepEqual(replies, ['subscription_ack', 'subscription_ack', 'subscription_ack']);
   });
 });

@@ -41,7 +41,7 @@ class Writer {
   readonly rows = new Map<number, number[]>();
   readonly deleted = new Set<number>();
   acked = 0;
-  private made = 0;
+  private nextId = 0;
   constructor(
     readonly index: number,
     readonly client: Client,
@@ -59,7 +59,7 @@ class Writer {
     return `'w${this.index} ${id} ${v}'`;
   }
   private async insert(): Promise<boolean> {
-    const ids = Array.from({ length: random.range(1, 4) }, () => this.index * 1_000_000 + this.made++);
+    const ids = Array.from({ length: random.range(1, 4) }, () => this.index * 1_000_000 + this.nextId++);
     const ack = await this.send(`INSERT INTO ${this.table} VALUES ` +
       ids.map((id) => `(${id}, ${this.index}, 1, ${this.payload(id, 1)})`).join(', '));
     ids.forEach((id) => this.rows.set(id, ack ? [1] : [0, 1]));
@@ -113,7 +113,7 @@ class Subscriber extends Copy {
   readonly faults: string[] = [];
   readonly payloads = new Set<string>();
   readonly versions = new Map<number, number>(); // latest version received for each row id
-  told = 0;
+  received = 0;
   unbroken = false; // true if connected since before the first write of this round
   private last = 0n;
 
@@ -121,19 +121,19 @@ class Subscriber extends Copy {
     const [id, seq] = [Number(row.id), BigInt(row._seq as string)];
     const v = change === 'delete' ? gone : (row.v as number);
     const known = this.versions.get(id) ?? 0;
-    const say = (what: string) =>
-      this.faults.push(`${this.id} (${this.sql}): ${what}: ${change} ${JSON.stringify(row)}`);
+    const report = (problem: string) =>
+      this.faults.push(`${this.id} (${this.sql}): ${problem}: ${change} ${JSON.stringify(row)}`);
     if (seq <= this.last) {
-      say(`after _seq ${this.last}`);
+      report(`after _seq ${this.last}`);
     }
     if (v !== gone && this.payloads.has(row.payload as string)) {
-      say('duplicate version');
+      report('duplicate version');
     }
     if (this.unbroken && v !== gone && v !== known + 1) {
-      say(`the previous version was ${known}`);
+      report(`the previous version was ${known}`);
     }
     this.last = seq;
-    this.told++;
+    this.received++;
     if (v !== gone ||
       known !== 0) { // After a resume, a client may receive a delete for a row that never matched its filter.
       this.payloads.add(row.payload as string);
@@ -153,11 +153,11 @@ class Subscriber extends Copy {
   check(found: Map<number, number>): string[] {
     const faults = this.faults.splice(0);
     for (const [id, v] of this.versions) {
-      const there = found.get(id) ?? gone;
-      if (there < v) {
-        faults.push(`${this.id} received version ${v} of row ${id}; the database has ${there}`);
+      const stored = found.get(id) ?? gone;
+      if (stored < v) {
+        faults.push(`${this.id} received version ${v} of row ${id}; the database has ${stored}`);
       }
-      if (there === gone) {
+      if (stored === gone) {
         this.versions.delete(id);
       }
     }
@@ -195,7 +195,7 @@ test(`50 subscribers and 8 writers lose no change in ${rounds} crashes`, { timeo
     'SELECT id, v FROM c.own ORDER BY v DESC, id LIMIT 5',
     'SELECT count(*) AS n FROM c.own x JOIN c.pool y ON y.v = x.v'
   ];
-  const wholes = badges.map((sql, i) => new Copy(users[i], `badge${i}`, sql, 'auto', {}, { keep: false }));
+  const results = badges.map((sql, i) => new Copy(users[i], `badge${i}`, sql, 'auto', {}, { keep: false }));
   const acked = () => writers.reduce((n, w) => n + w.acked, 0);
   const all = subscribers();
   const equal = async () => {
@@ -207,7 +207,7 @@ test(`50 subscribers and 8 writers lose no change in ${rounds} crashes`, { timeo
       await eventually(() => assert.deepEqual(s.snapshot(), wanted.get(key), `${s.id} of ${s.client.user}: ${s.sql}`));
       assert.equal(s.resyncs, 0, `${s.id} had to reload all rows`);
     }
-    for (const w of wholes) {
+    for (const w of results) {
       const rows = canonical(await w.client.objects(w.sql));
       await eventually(() => assert.deepEqual(w.snapshot(), rows, w.sql));
     }
@@ -215,7 +215,7 @@ test(`50 subscribers and 8 writers lose no change in ${rounds} crashes`, { timeo
   for (let round = 1; round <= rounds + 1; round++) {
     // In every other round, the writers start while the subscribers are still connecting.
     const first = round % 2 === 1 || round > rounds;
-    const connected = Promise.all([...all, ...wholes].map((s) => s.connect()));
+    const connected = Promise.all([...all, ...results].map((s) => s.connect()));
     if (first) {
       await connected;
       await equal();
@@ -232,19 +232,19 @@ test(`50 subscribers and 8 writers lose no change in ${rounds} crashes`, { timeo
     }
     await server.kill();
     await work;
-    [...all, ...wholes].forEach((s) => s.disconnect());
+    [...all, ...results].forEach((s) => s.disconnect());
     all.forEach((s) => (s.unbroken = false));
     await server.start();
     const pool = await read(users[0], 'c.pool');
     const own = await Promise.all(users.map((u) => read(u, 'c.own')));
-    const found = (who: Writer | Subscriber, table: string) =>
-      (table.includes('c.pool') ? pool : own[users.indexOf(who.client)]);
+    const found = (actor: Writer | Subscriber, table: string) =>
+      (table.includes('c.pool') ? pool : own[users.indexOf(actor.client)]);
     const faults =
       [...writers.flatMap((w) => w.check(found(w, w.table))), ...all.flatMap((s) => s.check(found(s, s.sql)))];
     assert.deepEqual(faults.slice(0, 10), [], `round ${round}: ${faults.length} faults`);
   }
-  const told = all.reduce((n, s) => n + s.told, 0);
-  [...all, ...wholes].forEach((s) => s.disconnect());
-  console.log(`${acked()} statements acknowledged, ${told} changes received in ${rounds} rounds`);
-  assert.ok(acked() > rounds * 10 && told > acked(), 'too few writes or changes for a meaningful test');
+  const received = all.reduce((n, s) => n + s.received, 0);
+  [...all, ...results].forEach((s) => s.disconnect());
+  console.log(`${acked()} statements acknowledged, ${received} changes received in ${rounds} rounds`);
+  assert.ok(acked() > rounds * 10 && received > acked(), 'too few writes or changes for a meaningful test');
 });

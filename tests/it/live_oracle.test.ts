@@ -8,15 +8,15 @@ import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Copy } from './lib/copy.js';
 import type { Client, Reply, Result } from './lib/http.js';
-import { Generator, wholes, type Query } from './lib/liverandom.js';
+import { Generator, materializedKinds, type Query } from './lib/liverandom.js';
 import { scaled, seeded, sleep, type Random } from './lib/random.js';
 import { Server } from './lib/server.js';
 import { Socket, type Message, type SubscribeOptions } from './lib/ws.js';
 
 const steps = scaled(3000);
-const stepsOfWorld = 5000; // steps before a new schema is generated
-const stepsOfRound = 400; // steps between two comparisons
-const copiesOfLine = 8;
+const stepsPerWorld = 5000; // steps before a new schema is generated
+const stepsPerRound = 400; // steps between two comparisons
+const copiesPerConnection = 8;
 
 let server: Server;
 let root: Client;
@@ -42,28 +42,28 @@ interface Event {
   text: string;
 }
 const statements: (Event & { user: string })[] = [];
-function note(user: string, request: string[], answer = ''): void {
+function note(user: string, request: string[], suffix = ''): void {
   const at = performance.now();
-  statements.push(...request.map((text, i) => ({ at, user, text: i === request.length - 1 ? text + answer : text })));
+  statements.push(...request.map((text, i) => ({ at, user, text: i === request.length - 1 ? text + suffix : text })));
 }
 
 class Watched extends Copy {
-  told: Event[] = [];
+  log: Event[] = [];
   constructor(
-    readonly line: Line,
+    readonly conn: Connection,
     id: string,
     readonly query: Query,
     options: SubscribeOptions | null,
   ) {
-    super(line.client, id, query.sql, query.mode, options);
+    super(conn.client, id, query.sql, query.mode, options);
     this.stream = query.over.some((t) => t.kind === 'STREAM');
   }
   override take(m: Message): void {
-    this.told.push({ at: performance.now(), text: JSON.stringify(m) });
+    this.log.push({ at: performance.now(), text: JSON.stringify(m) });
     super.take(m);
   }
   override subscribe(): void {
-    this.told.push(
+    this.log.push(
       { at: performance.now(), text: `subscribes with ${JSON.stringify(this.options)} from ${this.cursor}` });
     super.subscribe();
   }
@@ -71,13 +71,13 @@ class Watched extends Copy {
 
 // Returns a short timeline for a failure report: the messages about the incorrect rows, the points at which the client
 // disconnected, and the statements that may have changed those rows.
-function story(copy: Watched, wrong: string[]): string {
+function timeline(copy: Watched, wrong: string[]): string {
   const found = (pattern: RegExp) =>
     wrong.map((text) => pattern.exec(text)?.[1]).filter((x) => x !== undefined) as string[];
   const ids = found(/"id":"(\d+)"/);
   const marks = [...ids, ...found(/"_seq":"(\d+)"/)].map((mark) => `"${mark}"`);
-  const messages = copy.told.filter((e, i) => {
-    const broken = copy.told[i + 1]?.text.startsWith('subscribes');
+  const messages = copy.log.filter((e, i) => {
+    const broken = copy.log[i + 1]?.text.startsWith('subscribes');
     return broken || !/^{"type":"(change|initial)/.test(e.text) || marks.length === 0 ||
       marks.some((mark) => e.text.includes(mark));
   });
@@ -101,7 +101,7 @@ function story(copy: Watched, wrong: string[]): string {
 
 // ---- a connection with its subscriptions ----
 
-class Line {
+class Connection {
   socket!: Socket;
   copies: Watched[] = [];
   cutAfter = Infinity; // number of messages after which the connection is dropped
@@ -137,7 +137,7 @@ class Line {
   add(id = `s${this.names++}`): void {
     const query = this.world.query();
     const copy = new Watched(this, id, query, this.options(query));
-    copy.resumed = this.slow || !this.world.calm;
+    copy.resumed = this.slow || !this.world.steady;
     this.copies.push(copy);
     copy.attach(this.socket);
   }
@@ -171,17 +171,17 @@ class Line {
   }
 }
 
-const total = { steps: 0, statements: 0, refused: 0, messages: 0, resumes: 0, resyncs: 0, comparisons: 0 };
+const total = { steps: 0, statements: 0, failed: 0, messages: 0, resumes: 0, resyncs: 0, comparisons: 0 };
 
 // ---- a schema with its writers and subscribers ----
 
 class World {
   readonly faults: string[] = [];
   readonly generator: Generator;
-  private readonly lines: Line[] = [];
+  private readonly conns: Connection[] = [];
   // True while no subscriber is expected to fall behind. A subscriber that falls behind receives merged changes, as it
   // does after a resume.
-  calm = true;
+  steady = true;
   private writing = 0;
   constructor(
     readonly random: Random,
@@ -192,11 +192,11 @@ class World {
   // Returns a query for a new subscription. It often repeats an existing query, possibly of another user, to check that
   // the server shares state only between equivalent subscriptions.
   query(): Query {
-    const others = this.lines.flatMap((line) => line.copies);
+    const others = this.conns.flatMap((conn) => conn.copies);
     if (others.length > 0 && this.random.chance(0.3)) {
       return this.random.pick(others).query;
     }
-    return this.generator.query(this.random.chance(0.6) ? 'plain' : this.random.pick(wholes));
+    return this.generator.query(this.random.chance(0.6) ? 'plain' : this.random.pick(materializedKinds));
   }
 
   async open(): Promise<void> {
@@ -205,16 +205,16 @@ class World {
       await root.message(sql);
     }
     for (const [i, user] of [...users, ...users].entries()) {
-      const line = new Line(this, user, i >= users.length, i % 3 === 1);
-      this.lines.push(line);
-      await line.open();
-      for (let n = 0; n < copiesOfLine; n++) {
-        line.add();
+      const conn = new Connection(this, user, i >= users.length, i % 3 === 1);
+      this.conns.push(conn);
+      await conn.open();
+      for (let n = 0; n < copiesPerConnection; n++) {
+        conn.add();
       }
     }
   }
   async close(): Promise<void> {
-    this.lines.forEach((line) => line.socket.drop());
+    this.conns.forEach((conn) => conn.socket.drop());
     await root.message(`DROP NAMESPACE ${this.namespace} CASCADE`);
   }
 
@@ -225,7 +225,7 @@ class World {
     while (n > 0) {
       const request = this.generator.request(Math.min(n, this.random.pick([1, 3, 12, 30])));
       const reply = await user.sql(request.join(';\n'));
-      const ran = reply.status === 'success' ? request.length : this.refused(reply, request.length);
+      const ran = reply.status === 'success' ? request.length : this.failed(reply, request.length);
       note(user.user, request.slice(0, ran), reply.error ? ` -> ${reply.error.message}` : '');
       const done = request.slice(0, ran).filter((sql) => !/^(BEGIN|COMMIT|ROLLBACK)$/.test(sql)).length;
       n -= done;
@@ -234,30 +234,30 @@ class World {
     }
     this.writing--;
   }
-  private excite(): void {
-    this.calm = false;
-    this.lines.forEach((line) => line.copies.forEach((copy) => (copy.resumed = true)));
+  private allowCatchUp(): void {
+    this.steady = false;
+    this.conns.forEach((conn) => conn.copies.forEach((copy) => (copy.resumed = true)));
   }
   // Pauses the slow connections and writes many rows, so that their subscribers have to catch up from storage.
   private async flood(): Promise<void> {
-    this.excite();
-    const slow = this.lines.filter((line) => line.slow);
-    slow.forEach((line) => line.socket.ws.pause());
-    const line = this.random.pick(slow);
-    const tables = line.copies.flatMap((c) => c.query.over).filter((t) => t.kind !== 'STREAM');
+    this.allowCatchUp();
+    const slow = this.conns.filter((conn) => conn.slow);
+    slow.forEach((conn) => conn.socket.ws.pause());
+    const conn = this.random.pick(slow);
+    const tables = conn.copies.flatMap((c) => c.query.over).filter((t) => t.kind !== 'STREAM');
     if (tables.length > 0) {
       const sql = this.generator.flood(this.random.pick(tables));
-      await line.client.all(sql.join(';\n'));
-      note(line.client.user, sql);
+      await conn.client.all(sql.join(';\n'));
+      note(conn.client.user, sql);
       total.steps += sql.length;
       total.statements += sql.length;
     }
   }
   // Returns the number of statements that a failed request attempted. Records a fault unless the error is a duplicate
   // key.
-  private refused(reply: Reply, most: number): number {
+  private failed(reply: Reply, most: number): number {
     const { message, details } = reply.error!;
-    total.refused++;
+    total.failed++;
     if (reply.http >= 500 || !/already exists/.test(message)) {
       this.faults.push(`${reply.http} ${message}: ${details}`);
     }
@@ -266,28 +266,28 @@ class World {
 
   // ---- clients ----
 
-  private async act(line: Line): Promise<void> {
+  private async act(conn: Connection): Promise<void> {
     const r = this.random;
     const dice = r.next();
-    const copy = line.copies.length > 0 ? r.pick(line.copies) : undefined;
+    const copy = conn.copies.length > 0 ? r.pick(conn.copies) : undefined;
     if (dice < 0.25 || copy === undefined) {
-      line.cutAfter = r.int(25); // Drops the connection at an arbitrary message.
+      conn.cutAfter = r.int(25); // Drops the connection at an arbitrary message.
     } else if (dice < 0.35) {
-      await line.reopen();
-    } else if (dice < 0.5 && !copy.asked) {
+      await conn.reopen();
+    } else if (dice < 0.5 && !copy.awaitingAck) {
       copy.subscribe(); // Reusing the id replaces the subscription, which resumes from its cursor.
-    } else if (dice < 0.6 && !copy.asked && this.calm) {
-      line.remove(copy);
+    } else if (dice < 0.6 && !copy.awaitingAck && this.steady) {
+      conn.remove(copy);
       // Reuses the id for another query. This is unsafe while an ALTER TABLE may still acknowledge the old query again.
-      line.add(
+      conn.add(
         copy.id);
     } else if (dice < 0.85) {
-      line.socket.unsubscribe(copy.id);
-      line.remove(copy);
-      line.add();
+      conn.socket.unsubscribe(copy.id);
+      conn.remove(copy);
+      conn.add();
     } else if (dice < 0.98 || copy.query.kind !== 'plain') {
-      if (line.slow) {
-        line.socket.ws.pause();
+      if (conn.slow) {
+        conn.socket.ws.pause();
       }
     } else {
       await this.alter(copy);
@@ -295,17 +295,17 @@ class World {
   }
   private async alter(copy: Watched): Promise<void> {
     const sql = this.generator.alter(copy.query.over[0]);
-    this.excite(); // Subscribers that are still loading receive their remaining rows as in a resume.
+    this.allowCatchUp(); // Subscribers that are still loading receive their remaining rows as in a resume.
     await root.message(sql);
     note(root.user, [sql]);
   }
   private async disturb(): Promise<void> {
     while (this.writing > 0) {
-      const line = this.random.pick(this.calm ? this.lines : this.lines.filter((l) => !l.slow));
-      if (line.socket.closed || line.cutAfter < 0) {
-        await line.reopen();
+      const conn = this.random.pick(this.steady ? this.conns : this.conns.filter((l) => !l.slow));
+      if (conn.socket.closed || conn.cutAfter < 0) {
+        await conn.reopen();
       }
-      await this.act(line);
+      await this.act(conn);
       total.steps++;
       await sleep(this.random.int(5));
     }
@@ -314,26 +314,26 @@ class World {
   async round(n: number, flood: boolean): Promise<void> {
     const work = users.flatMap((user) => [0, 1].map(() => this.write(user, Math.ceil(n / users.length / 2))));
     await Promise.all([...work, this.disturb(), flood ? this.flood() : undefined]);
-    for (const line of this.lines) {
-      line.socket.ws.resume();
-      if (line.socket.closed || line.cutAfter !== Infinity) {
-        await line.reopen();
+    for (const conn of this.conns) {
+      conn.socket.ws.resume();
+      if (conn.socket.closed || conn.cutAfter !== Infinity) {
+        await conn.reopen();
       }
     }
     for (const user of users) {
-      await this.compare(this.lines.filter((line) => line.client === user), user);
+      await this.compare(this.conns.filter((conn) => conn.client === user), user);
     }
-    this.calm = true;
+    this.steady = true;
     statements.length = 0;
     assert.deepEqual(this.faults.slice(0, 5), []);
   }
 
   // ---- comparison with SELECT results ----
 
-  private async compare(lines: Line[], user: Client): Promise<void> {
-    const copies = lines.flatMap((line) => line.copies);
+  private async compare(conns: Connection[], user: Client): Promise<void> {
+    const copies = conns.flatMap((conn) => conn.copies);
     const results = copies.length > 0 ? await user.all(copies.map((c) => c.query.check).join(';\n')) : [];
-    await Promise.all(lines.map((line) => line.sync()));
+    await Promise.all(conns.map((conn) => conn.sync()));
     for (const [i, copy] of copies.entries()) {
       const rows = copy.snapshot();
       const wanted = rowsOf(results[i], copy);
@@ -343,7 +343,7 @@ class World {
       total.comparisons++;
       total.resyncs += copy.resyncs;
       copy.resyncs = 0;
-      copy.told = [];
+      copy.log = [];
     }
   }
   private fail(copy: Watched, rows: string[], wanted: string[]): never {
@@ -363,7 +363,7 @@ class World {
       [
         `${copy.client.user} ${copy.id}: ${copy.sql}`,
         `options ${JSON.stringify(copy.options)}, rows above ${copy.floor}, ready: ${copy.ready}, slow: ` +
-          `${copy.line.slow}, error: ${JSON.stringify(copy.error)}`,
+          `${copy.conn.slow}, error: ${JSON.stringify(copy.error)}`,
         ...new Set(tables),
         ...copy.anomalies.slice(0, 3),
         `${missing.length} rows missing:`,
@@ -371,7 +371,7 @@ class World {
         `${extra.length} rows extra or different:`,
         ...extra.slice(0, 5),
         'events since the rows were last correct:',
-        story(copy, [...missing.slice(0, 5), ...extra.slice(0, 5)]),
+        timeline(copy, [...missing.slice(0, 5), ...extra.slice(0, 5)]),
       ].join('\n'),
     );
   }
@@ -397,10 +397,10 @@ test(`subscribed rows match SELECT results over ${steps} random steps`, { timeou
     const more = () => total.steps < steps;
     for (let n = 0; more(); n++) {
       const world = new World(random, `w${n}`);
-      const end = Math.min(steps, total.steps + stepsOfWorld);
+      const end = Math.min(steps, total.steps + stepsPerWorld);
       await world.open();
       for (let round = 0; total.steps < end && more(); round++) {
-        await world.round(Math.min(stepsOfRound, end - total.steps), round % 10 === 5);
+        await world.round(Math.min(stepsPerRound, end - total.steps), round % 10 === 5);
       }
       await world.close();
     }

@@ -39,7 +39,7 @@ function sort(rows: Row[], order: Order): Row[] {
 }
 
 // Each case is a query and the sort columns that its ack must report. `-x` means descending, and `(x)` a hidden column.
-const told: [string, string][] = [
+const cases: [string, string][] = [
   // Queries that are maintained incrementally, row by row.
   ['SELECT id, name FROM o.t ORDER BY name', 'name'],
   ['SELECT id, name FROM o.t ORDER BY name DESC', '-name'],
@@ -72,7 +72,7 @@ const told: [string, string][] = [
 
 test('sorting by the order in the ack gives the row order of the query', async () => {
   const socket = await Socket.open(root);
-  for (const [i, [sql, expected]] of told.entries()) {
+  for (const [i, [sql, expected]] of cases.entries()) {
     socket.subscribe(`q${i}`, sql, {});
     const [ack, batch] = (await socket.take(2, `q${i}`)) as [Ack, Batch];
     const order = ack.order ?? [];
@@ -85,8 +85,8 @@ test('sorting by the order in the ack gives the row order of the query', async (
       const names = result.schema!.map((c) => c.name);
       const seen = ack.schema.map((c) => c.name).filter((name) => !hidden.includes(name) && names.includes(name));
       const values = (rows: Row[]) => rows.map((row) => seen.map((name) => row[name]));
-      const fresh = result.rows!.map((row) => Object.fromEntries(row.map((v, at) => [names[at], v])));
-      assert.deepEqual(values(sort(batch.rows, order)), values(fresh), sql);
+      const selected = result.rows!.map((row) => Object.fromEntries(row.map((v, at) => [names[at], v])));
+      assert.deepEqual(values(sort(batch.rows, order)), values(selected), sql);
     }
     socket.unsubscribe(`q${i}`);
   }
@@ -106,7 +106,7 @@ test('an update sends the new value of a hidden sort column', async () => {
 test('an ORDER BY position outside the select list is rejected', async () => {
   const socket = await Socket.open(root);
   socket.subscribe('s', 'SELECT id, name FROM o.t ORDER BY 3', {});
-  const refusal = await socket.find((m) => m.type === 'error');
-  assert.match(String(refusal.message), /ORDER BY position 3 is not in select list/);
+  const error = await socket.find((m) => m.type === 'error');
+  assert.match(String(error.message), /ORDER BY position 3 is not in select list/);
   await socket.close();
 });

@@ -26,7 +26,7 @@ after(() => server.stop());
 
 // Recreates the test tables. Amy can read every row of `messages`, and the rows of `secrets` in rooms of which she is a
 // member.
-async function makeTables(admin: Client): Promise<void> {
+async function createTables(admin: Client): Promise<void> {
   const columns = 'id INT PRIMARY KEY, room INT, at INT, price DECIMAL(8, 2), body TEXT';
   await admin.all('DROP NAMESPACE IF EXISTS t CASCADE');
   await admin.all(`CREATE NAMESPACE t;
@@ -67,9 +67,9 @@ class Watcher {
     const results = await this.copies[0].client.all(this.copies.map((copy) => copy.sql).join(';\n'));
     for (const [i, copy] of this.copies.entries()) {
       const { schema, rows = [] } = results[i];
-      const fresh = rows.map((row) => Object.fromEntries(schema!.map((column, k) => [column.name, row[k]])));
+      const expected = rows.map((row) => Object.fromEntries(schema!.map((column, k) => [column.name, row[k]])));
       assert.equal(copy.error, undefined, copy.sql);
-      assert.deepEqual(copy.snapshot(), canonical(fresh), `${copy.sql}\nafter ${since}`);
+      assert.deepEqual(copy.snapshot(), canonical(expected), `${copy.sql}\nafter ${since}`);
     }
   }
 }
@@ -103,7 +103,7 @@ async function expectRuns(sql: string, statements: string[]): Promise<void> {
 }
 
 async function fillTables(): Promise<void> {
-  await makeTables(root);
+  await createTables(root);
   await root.all(`${rows('messages')}; ${rows('secrets')};
     INSERT INTO t.rooms SELECT i, i / 3 FROM generate_series(0, 9) AS g(i);
     INSERT INTO t.members VALUES ('amy', 1), ('amy', 2), ('ben', 3)`);
@@ -195,7 +195,7 @@ test("a query under a policy reruns only for the user's rooms and memberships", 
 });
 
 test('a NOW() bound in the read set does not hide a row that is committed later', async () => {
-  await makeTables(root);
+  await createTables(root);
   const watcher = await Watcher.open(amy, ['SELECT count(*) AS n FROM t.events WHERE made <= NOW()']);
   for (let id = 0; id < 3; id++) {
     await amy.ok(`INSERT INTO t.events (id) VALUES (${id})`);
@@ -282,7 +282,7 @@ async function playRounds(r: Random, admin: Client, user: Client, rounds: number
     const reply = await writerOf(sql, user, admin).sql(sql);
     assert.ok(!reply.error || reply.error.retryable, JSON.stringify(reply));
   };
-  await makeTables(admin);
+  await createTables(admin);
   // Inserts enough rows for the partition to be served from the partition cache.
   await user.ok("INSERT INTO t.notes SELECT i, 6 + i % 2, 10, 5, 'm5' FROM generate_series(100, 300) AS g(i)");
   for (let i = 0; i < 150; i++) {

@@ -56,7 +56,7 @@ const later = [
 
 interface Point {
   copy: Copy;
-  told: string[]; // messages that the client received before it disconnected
+  log: string[]; // messages that the client received before it disconnected
 }
 
 class Points {
@@ -66,17 +66,17 @@ class Points {
     private readonly prefix: string,
   ) {}
   // Records a clone of the copy's state after each message that it receives.
-  watch(copy: Copy, told: string[]): void {
+  watch(copy: Copy, log: string[]): void {
     const take = copy.take.bind(copy);
     copy.take = (m: Message) => {
       take(m);
-      told = [...told, JSON.stringify(m).replace(/"schema":.*]/, '"schema":…')];
-      this.all.push({ copy: copy.clone(`${this.prefix}${this.all.length}`), told });
+      log = [...log, JSON.stringify(m).replace(/"schema":.*]/, '"schema":…')];
+      this.all.push({ copy: copy.clone(`${this.prefix}${this.all.length}`), log });
     };
   }
   async resume(watcher?: Points): Promise<void> {
     for (const p of this.all) {
-      watcher?.watch(p.copy, [...p.told, `disconnected, resumed from ${p.copy.cursor}`]);
+      watcher?.watch(p.copy, [...p.log, `disconnected, resumed from ${p.copy.cursor}`]);
       await p.copy.connect(this.socket);
     }
   }
@@ -93,13 +93,13 @@ async function resumeFromEveryMessage(client: Client, c: Case): Promise<string[]
   try {
     const [once, twice] = [new Points(socket, 'a'), new Points(socket, 'b')];
     const live = new Copy(client, 'live', c.query, c.mode, c.options === undefined ? {} : c.options);
-    live.rounds = c.rounds ?? false;
+    live.roundsCursor = c.rounds ?? false;
     once.watch(live, []);
     await live.connect(socket);
     for (const sql of later) {
       await client.ok(sql);
     }
-    await check(client, c, [{ copy: live, told: [] }]);
+    await check(client, c, [{ copy: live, log: [] }]);
     await once.resume(twice);
     await twice.resume();
     return await check(client, c, [...once.all, ...twice.all]);
@@ -110,10 +110,10 @@ async function resumeFromEveryMessage(client: Client, c: Case): Promise<string[]
 
 async function check(client: Client, c: Case, points: Point[]): Promise<string[]> {
   const plain = c.mode === 'pk' || c.mode === '_seq';
-  const fresh = canonical(
+  const selected = canonical(
     await client.objects(plain && !c.query.includes('*') ? c.query.replace(' FROM', ', _seq FROM') : c.query));
   const wanted = (copy: Copy) =>
-    fresh.filter((text) => copy.floor === 0n || BigInt(JSON.parse(text)._seq) > copy.floor);
+    selected.filter((text) => copy.floor === 0n || BigInt(JSON.parse(text)._seq) > copy.floor);
   const wrong = () =>
     points.filter((p) => p.copy.anomalies.length > 0 || p.copy.snapshot().join() !== wanted(p.copy).join());
   // The final messages may still be in transit, so a copy counts as incorrect only if it still differs after one
@@ -124,7 +124,7 @@ async function check(client: Client, c: Case, points: Point[]): Promise<string[]
     }
   }, 1000).catch(() => undefined);
   return wrong().map((p) => [`one of ${points.length} clients has ${p.copy.snapshot().join(' ')}`,
-    `not ${wanted(p.copy).join(' ')}`, ...p.copy.anomalies, 'received:', ...p.told]
+    `not ${wanted(p.copy).join(' ')}`, ...p.copy.anomalies, 'received:', ...p.log]
       .join('\n'));
 }
 

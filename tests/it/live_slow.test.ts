@@ -18,7 +18,7 @@ import { Socket, type Change } from './lib/ws.js';
 
 const changes = scaled(10_000);
 const rows = 1000;
-const atOnce = 100;
+const batchSize = 100;
 const MiB = 1 << 20;
 
 let server: Server;
@@ -44,7 +44,7 @@ after(async () => {
 function memory(): number {
   return Number(/VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${server.pid}/status`, 'utf8'))![1]) * 1024;
 }
-function figures(ms: number[]): { p50: number; p99: number; n: number } {
+function percentiles(ms: number[]): { p50: number; p99: number; n: number } {
   const sorted = [...ms].sort((a, b) => a - b);
   const at = (q: number) => Number(sorted[Math.floor((sorted.length - 1) * q)].toFixed(1));
   return { p50: at(0.5), p99: at(0.99), n: sorted.length };
@@ -91,12 +91,12 @@ class Watchers {
     this.sent.set(++this.n, performance.now());
     await root.ok(`UPDATE ${this.table} SET v = ${this.n} WHERE id = -1`);
   }
-  async close(): Promise<ReturnType<typeof figures>> {
+  async close(): Promise<ReturnType<typeof percentiles>> {
     await eventually(
       () => assert.equal(this.ms.length, this.n * this.sockets.length, 'every watcher saw every change'));
     assert.ok(this.ordered, 'each change once, in order');
     await Promise.all(this.sockets.map((socket) => socket.close()));
-    return figures(this.ms);
+    return percentiles(this.ms);
   }
 }
 
@@ -105,9 +105,9 @@ class Watchers {
 async function write(table: string, watchers: Watchers, n: number): Promise<number> {
   const start = memory();
   let peak = start;
-  for (let done = 0; done < n; done += atOnce) {
+  for (let done = 0; done < n; done += batchSize) {
     const from = done % rows;
-    await root.ok(`UPDATE ${table} SET v = v + 1 WHERE id BETWEEN ${from} AND ${from + atOnce - 1}`);
+    await root.ok(`UPDATE ${table} SET v = v + 1 WHERE id BETWEEN ${from} AND ${from + batchSize - 1}`);
     await watchers.write();
     peak = Math.max(peak, memory());
   }
@@ -132,8 +132,8 @@ test(`a 1 KB/s reader does not delay others during ${changes} changes`, { timeou
     throttle.bytesPerSecond = Infinity;
     if (slow) {
       assert.ok(read < changes / 10, `the slow reader already received ${read} changes`);
-      const fresh = canonical(await root.objects('SELECT * FROM s.t'));
-      await eventually(() => assert.deepEqual(copy.snapshot(), fresh), 60_000);
+      const expected = canonical(await root.objects('SELECT * FROM s.t'));
+      await eventually(() => assert.deepEqual(copy.snapshot(), expected), 60_000);
       assert.equal(copy.socket!.closed, undefined);
     }
     clearInterval(alive);
@@ -160,9 +160,9 @@ test('a connection with 1,000 busy subscriptions does not delay others', { timeo
     }
     await socket.take(flooded);
     // From here on, the socket is drained without parsing, so that the test process spends no time on the messages.
-    const line = (socket.ws as unknown as { _socket: NodeSocket })._socket;
+    const tcp = (socket.ws as unknown as { _socket: NodeSocket })._socket;
     let bytes = 0;
-    line.removeAllListeners('data').on('data', (chunk: Buffer) => (bytes += chunk.length));
+    tcp.removeAllListeners('data').on('data', (chunk: Buffer) => (bytes += chunk.length));
     const alive = setInterval(() => socket.send({ type: 'ping' }), 1000);
     const watchers = await Watchers.open('s.f', 8);
     for (let i = 0; i < scaled(50); i++) {
@@ -189,15 +189,15 @@ longTest('stalled readers are disconnected, and their memory is released', { tim
   // A STREAM table evicts old rows, so any lasting memory growth is caused by the readers.
   await root.message(
     "CREATE TABLE s.n (id INT, text TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 600, MAX_BUFFER = 100)");
-  const deaf = 30;
+  const readers = 30;
   const live = async () =>
     Number(await root.value("SELECT count(*) FROM system.live WHERE namespace_id = 's' AND table_name = 'n'"));
   const cycle = async () => {
     const sockets = await Promise.all(
-      Array.from({ length: deaf }, () => Socket.open(root, { keep: false, path: '/v1/ws?compress=false' })));
+      Array.from({ length: readers }, () => Socket.open(root, { keep: false, path: '/v1/ws?compress=false' })));
     sockets.forEach((socket, i) => socket.subscribe(
       `deaf${i}`, 'SELECT * FROM s.n')); // Distinct ids prevent sharing of encoded messages.
-    await eventually(async () => assert.equal(await live(), deaf));
+    await eventually(async () => assert.equal(await live(), readers));
     const start = memory();
     sockets.forEach((socket) => socket.ws.pause());
     let peak = start;
@@ -211,10 +211,10 @@ longTest('stalled readers are disconnected, and their memory is released', { tim
   };
   const cycles = [await cycle(), await cycle(), await cycle(), await cycle()];
   const shown = cycles.map((c) => [c.start, c.peak].map((n) => (n / MiB).toFixed(0)).join(' to '));
-  console.log(`${deaf} stalled readers, 8 MiB each: server memory rose from ${shown.join(', then ')} MiB`);
+  console.log(`${readers} stalled readers, 8 MiB each: server memory rose from ${shown.join(', then ')} MiB`);
   if (underTsan) {
     return; // The remaining assertions measure memory.
   }
-  assert.ok(cycles[0].peak - cycles[0].start < deaf * 3 * MiB, 'a stalled reader uses far more than 1 MiB');
+  assert.ok(cycles[0].peak - cycles[0].start < readers * 3 * MiB, 'a stalled reader uses far more than 1 MiB');
   assert.ok(cycles[3].peak - cycles[0].peak < 16 * MiB, 'later readers do not reuse the released memory');
 });

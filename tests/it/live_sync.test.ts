@@ -70,7 +70,7 @@ test('sync is rejected without authentication, without an id, or if too many are
 // Alternates SELECT and sync until `until` returns true, and returns the number of rounds. Values only increase, so a
 // copy is correct if none of its rows is lower than in the preceding SELECT. The SELECT sees committed rows that may
 // not have been delivered to any subscriber yet.
-async function check(copies: Copy[], socket: Socket, answers: Map<number, () => void>, until: () => boolean) {
+async function check(copies: Copy[], socket: Socket, pending: Map<number, () => void>, until: () => boolean) {
   let rounds = 0;
   while (!until()) {
     const seen = await root.rows('SELECT id, v FROM s.t');
@@ -78,7 +78,7 @@ async function check(copies: Copy[], socket: Socket, answers: Map<number, () => 
     const id = ++rounds;
     // The rows are captured inside the handler, because the next message may start a resync, which empties a copy.
     const held = await new Promise<Row[][]>((done) => {
-      answers.set(id, () => done(copies.map((copy) => [...copy.rows.values()])));
+      pending.set(id, () => done(copies.map((copy) => [...copy.rows.values()])));
       socket.send({ type: 'sync', id });
     });
     for (const [i, copy] of copies.entries()) {
@@ -110,15 +110,15 @@ test('sync holds under load, including for readers that fall behind', { timeout:
   const throttle = await Throttle.start(root, 2 << 20); // slower than the write rate
   const readers = [root, throttle.client(root)].map(async (client) => {
     const socket = await Socket.open(client, { keep: false, path: '/v1/ws?compress=false' });
-    const answers = new Map<number, () => void>();
-    socket.onMessage = (m) => (m.type === 'synced' ? answers.get(m.id as number)?.() : undefined);
+    const pending = new Map<number, () => void>();
+    socket.onMessage = (m) => (m.type === 'synced' ? pending.get(m.id as number)?.() : undefined);
     const copies = [
       new Copy(client, 'rows', 'SELECT id, v, text FROM s.t', 'pk'),
       new Copy(client, 'sum', 'SELECT sum(v) AS n FROM s.t', 'row'),
       new Copy(client, 'top', 'SELECT id, v FROM s.t ORDER BY v DESC LIMIT 200', 'pk'),
     ];
     copies.forEach((copy) => copy.attach(socket)); // The first sync requests arrive during the initial load.
-    const rounds = await check(copies, socket, answers, over);
+    const rounds = await check(copies, socket, pending, over);
     socket.drop();
     return rounds;
   });
@@ -156,13 +156,13 @@ test('a subscription can resume from the highest _seq of a SELECT result', { tim
   }
   writing = false;
   await Promise.all(writers);
-  const fresh = canonical(await root.objects('SELECT id, v, _seq FROM s.w WHERE v % 3 > 0'));
+  const expected = canonical(await root.objects('SELECT id, v, _seq FROM s.w WHERE v % 3 > 0'));
   await new Promise<void>((done) => {
     socket.handlers.set('', () => done());
     socket.send({ type: 'sync', id: 1 });
   });
   for (const copy of copies) {
-    assert.deepEqual(copy.snapshot(), fresh, copy.id);
+    assert.deepEqual(copy.snapshot(), expected, copy.id);
     assert.equal(copy.resyncs, 0);
   }
   socket.drop();

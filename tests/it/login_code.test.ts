@@ -13,9 +13,9 @@ let server: Server;
 before(async () => void (server = await Server.start()));
 after(async () => await server.stop());
 
-const makeCode = (headers = {}, who = server.root()) => who.post('/v1/api/auth/code', '{}', headers);
+const createCode = (headers = {}, client = server.root()) => client.post('/v1/api/auth/code', '{}', headers);
 async function code(): Promise<string> {
-  return ((await (await makeCode()).json()) as { code: string }).code;
+  return ((await (await createCode()).json()) as { code: string }).code;
 }
 async function logIn(body: object, headers: Record<string, string> = {}): Promise<[number, any]> {
   const reply = await fetch(`${server.url}/v1/api/auth/login`,
@@ -25,14 +25,14 @@ async function logIn(body: object, headers: Record<string, string> = {}): Promis
 
 describe('a login code', () => {
   test('logs in as root once, and is recorded in the audit log', async () => {
-    const made = await makeCode();
-    assert.equal(made.headers.get('cache-control'), 'no-store');
-    const { code: text, expires_in_seconds: seconds } = (await made.json()) as Record<string, unknown>;
+    const created = await createCode();
+    assert.equal(created.headers.get('cache-control'), 'no-store');
+    const { code: text, expires_in_seconds: seconds } = (await created.json()) as Record<string, unknown>;
     assert.match(String(text), /^[0-9a-f]{32}$/);
     assert.equal(seconds, 60);
-    const [status, answer] = await logIn({ code: text });
-    assert.deepEqual([status, answer.user.id, answer.user.role], [200, 'root', 'system']);
-    const headers = { authorization: `Bearer ${answer.access_token}` };
+    const [status, result] = await logIn({ code: text });
+    assert.deepEqual([status, result.user.id, result.user.role], [200, 'root', 'system']);
+    const headers = { authorization: `Bearer ${result.access_token}` };
     assert.equal((await fetch(`${server.url}/v1/api/auth/me`, { headers })).status, 200);
     assert.equal((await logIn({ code: text }))[0], 401);
     assert.deepEqual(await server.root().rows(
@@ -47,10 +47,10 @@ describe('a login code', () => {
   test('can be created only with the local root token', async () => {
     const dba = await server.createUser('dora', 'dba');
     const [, root] = await logIn({ code: await code() });
-    assert.equal((await makeCode({}, dba)).status, 401);
-    assert.equal((await makeCode({ authorization: `Bearer ${root.access_token}` })).status, 401);
-    assert.equal((await makeCode({ authorization: '' })).status, 401);
-    assert.equal((await makeCode({ 'x-forwarded-for': '203.0.113.9' })).status, 401);
+    assert.equal((await createCode({}, dba)).status, 401);
+    assert.equal((await createCode({ authorization: `Bearer ${root.access_token}` })).status, 401);
+    assert.equal((await createCode({ authorization: '' })).status, 401);
+    assert.equal((await createCode({ 'x-forwarded-for': '203.0.113.9' })).status, 401);
   });
   test('works only from the local machine, and remains valid after a rejected login', async () => {
     const text = await code();
@@ -106,8 +106,8 @@ describe('kalam ui', () => {
       const { stdout } = spawnSync('curl', args, { uid: 65534, cwd: '/', encoding: 'utf8' });
       assert.equal(stdout.trim(), '403');
     }
-    const answer = await fetch(address, { redirect: 'manual' });
-    assert.deepEqual([answer.status, answer.headers.get('location')], [302, out()]);
+    const result = await fetch(address, { redirect: 'manual' });
+    assert.deepEqual([result.status, result.headers.get('location')], [302, out()]);
     assert.deepEqual(await ended, [0, null]);
     await assert.rejects(fetch(address));
   });

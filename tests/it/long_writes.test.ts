@@ -41,11 +41,11 @@ test('concurrent writers and subscribers lose no change during a long write', as
   }
   await Promise.all([...large, ...short]);
   await root.ok('UPDATE w.t SET v = id WHERE id > 0');
-  const fresh = canonical(await root.objects('SELECT * FROM w.t'));
-  assert.equal(fresh.length, 2 * rows + 20);
+  const expected = canonical(await root.objects('SELECT * FROM w.t'));
+  assert.equal(expected.length, 2 * rows + 20);
   for (const copy of [early, ...late]) {
     const isUpdated = () => [...copy.rows.values()].every(({ id, v }) => Number(id) < 0 || Number(id) === v);
-    await eventually(() => assert.ok(isUpdated() && isDeepStrictEqual(copy.snapshot(), fresh), 'the copy differs'),
+    await eventually(() => assert.ok(isUpdated() && isDeepStrictEqual(copy.snapshot(), expected), 'the copy differs'),
       30_000);
     copy.disconnect();
   }
@@ -144,7 +144,7 @@ test('a large transaction becomes visible atomically to key lookups and scans', 
 const slow = "TEXT CHECK (repeat(v, 1000) !~ '(a|b)*c')";
 const fillSlowly = (table: string, n = 5000) =>
   `INSERT INTO w.${table} SELECT g, 'ab' FROM generate_series(1, ${n}) AS a(g)`;
-async function begun(root: Client, table: string): Promise<void> {
+async function waitUntilRunning(root: Client, table: string): Promise<void> {
   await eventually(async () => assert.notEqual(
     await root.value(`SELECT COUNT(*) FROM system.queries WHERE sql LIKE '%INTO w.${table} %'`), '0'));
   await sleep(400); // waits for the unobservable move to the query pool; too short a wait only weakens the test
@@ -190,7 +190,7 @@ test('a write in progress for an erased user does not reach a new user with the 
   const lost = [
     old.fail(fillSlowly('own')), root.fail(`EXECUTE AS USER 'heir' (${fillSlowly('given')})`, undefined, /was dropped/)
   ];
-  await begun(root, 'given');
+  await waitUntilRunning(root, 'given');
   await root.message('DROP USER heir IMMEDIATELY');
   await eventually(
     async () => assert.ok((await root.objects("SELECT * FROM system.erasures WHERE user_id = 'heir'")).at(-1)?.done_at),
@@ -233,7 +233,7 @@ test("one user's long write does not block other users", async () => {
   const others = await Promise.all(['a', 'b', 'c', 'd', 'e'].map((user) => server.createUser(user)));
   let ended = false;
   const long = root.sql(fillSlowly('slow', 100_000)).finally(() => (ended = true));
-  await begun(root, 'slow');
+  await waitUntilRunning(root, 'slow');
   await Promise.all(
     others.map((user) => user.ok('INSERT INTO w.plain SELECT i FROM generate_series(1, 3000) AS g(i)')));
   assert.ok(!ended);
@@ -247,7 +247,7 @@ test('a transaction that spans several writer threads waits for a long write to 
   const root = server.root();
   await root.all(`CREATE TABLE w.mine (id BIGINT PRIMARY KEY, v ${slow}) WITH (TYPE = 'USER')`);
   const long = root.ok(fillSlowly('mine', 2000));
-  await begun(root, 'mine');
+  await waitUntilRunning(root, 'mine');
   const others =
     ['a', 'b', 'c', 'd', 'e'].map((user) => `EXECUTE AS USER '${user}' (INSERT INTO w.mine VALUES (-1, 'b'))`);
   await root.all(`BEGIN; INSERT INTO w.mine VALUES (-1, 'b'); ${others.join('; ')}; COMMIT`);

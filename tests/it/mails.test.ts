@@ -10,7 +10,7 @@ import { test } from 'node:test';
 import { createServer } from 'node:tls';
 import { eventually } from './lib/random.js';
 import { Server, cleanEnv } from './lib/server.js';
-import { granted } from './lib/signup.js';
+import { authOk } from './lib/signup.js';
 
 const root = resolve(import.meta.dirname, '../..');
 const password = 'Long-Enough-7!';
@@ -23,7 +23,7 @@ let connections = 0;
  */
 function serveSmtp(socket: Socket): void {
   const reply = (text: string) => void socket.write(`${text}\r\n`);
-  let [to, isKnown] = ['', false];
+  let [to, loggedIn] = ['', false];
   let data: string[] | undefined;
   reply(++connections === 1 ? '421 busy' : '220 ready');
   createInterface({ input: socket }).on('error', () => undefined).on('line', (line) => {
@@ -37,11 +37,11 @@ function serveSmtp(socket: Socket): void {
     } else if (line.startsWith('EHLO')) {
       reply('250-hello\r\n250 AUTH PLAIN');
     } else if (line.startsWith('AUTH')) {
-      isKnown = line === `AUTH PLAIN ${Buffer.from('\0app\0p@ss').toString('base64')}`;
-      reply(isKnown ? '235 welcome' : '535 wrong');
+      loggedIn = line === `AUTH PLAIN ${Buffer.from('\0app\0p@ss').toString('base64')}`;
+      reply(loggedIn ? '235 welcome' : '535 wrong');
     } else if (line.startsWith('RCPT')) {
       to = /<(.*)>/.exec(line)![1];
-      if (!isKnown) {
+      if (!loggedIn) {
         reply('530 log in first');
       } else {
         reply(to.endsWith('@nowhere.example') ? '550 no such user' : '250 ok');
@@ -69,8 +69,8 @@ test('the links in emails confirm an address and reset a password', async (t) =>
   await once(smtp, 'listening');
 
   const email = 'ann@example.org';
-  await granted(server, 'signup', { email: 'nobody@nowhere.example', password });
-  await granted(server, 'signup', { email, password });
+  await authOk(server, 'signup', { email: 'nobody@nowhere.example', password });
+  await authOk(server, 'signup', { email, password });
   const env = cleanEnv(server.dir, {
     KALAMDB_URL: server.url, KALAMDB_PASSWORD: password, NODE_EXTRA_CA_CERTS: cert, MAIL_FROM: 'app@example.org',
     SMTP_URL: `smtps://app:p%40ss@localhost:${(smtp.address() as AddressInfo).port}`, APP_URL: 'https://example.org/',
@@ -81,12 +81,12 @@ test('the links in emails confirm an address and reset a password', async (t) =>
   const tokenOf = (mail: number, kind: string) => eventually(() =>
     new RegExp(`^https://example.org/#${kind}=(\\w+)\r$`, 'm').exec(received[mail].text)![1], 30_000);
 
-  await granted(server, 'confirm', { token: await tokenOf(0, 'confirm'), password });
+  await authOk(server, 'confirm', { token: await tokenOf(0, 'confirm'), password });
   assert.match(received[0].head, /^From: app@example.org\nTo: ann@example.org\nSubject: /);
-  await granted(server, 'recover', { email });
-  await granted(server, 'reset', { token: await tokenOf(1, 'reset'), password: 'Another-One-8!' });
-  await granted(server, 'signup', { email, password });
-  await granted(server, 'reset', { token: await tokenOf(2, 'reset'), password });
+  await authOk(server, 'recover', { email });
+  await authOk(server, 'reset', { token: await tokenOf(1, 'reset'), password: 'Another-One-8!' });
+  await authOk(server, 'signup', { email, password });
+  await authOk(server, 'reset', { token: await tokenOf(2, 'reset'), password });
   assert.match(received[2].text, /have an account there/);
   assert.deepEqual(received.map(({ to }) => to), [email, email, email]);
   assert.equal(connections, 5); // three delivered emails, one busy response and one rejected recipient

@@ -31,24 +31,24 @@ before(async () => {
 after(async () => await server.stop());
 
 const message = (method: string, params: unknown = {}) => ({ jsonrpc: '2.0', id: 1, method, params });
-async function refusal(reply: HttpResponse): Promise<[number, unknown]> {
+async function errorOf(reply: HttpResponse): Promise<[number, unknown]> {
   return [reply.status, ((await reply.json()) as { error?: { code: unknown } }).error?.code];
 }
 const toolsOf = async (a: Agent) =>
   (await a.result<{ tools: { name: string }[] }>('tools/list')).tools.map((t) => t.name);
 
 test('earlier protocol revisions: initialize returns no session id, and requests do not need one', async () => {
-  for (const [asked, given] of [['2025-03-26'], ['2025-06-18'], ['2025-11-25'], ['2024-11-05', '2025-11-25']]) {
-    const reply = await agent.post(message('initialize', { protocolVersion: asked, capabilities: {} }));
+  for (const [requested, agreed] of [['2025-03-26'], ['2025-06-18'], ['2025-11-25'], ['2024-11-05', '2025-11-25']]) {
+    const reply = await agent.post(message('initialize', { protocolVersion: requested, capabilities: {} }));
     assert.equal(reply.headers.get('mcp-session-id'), null);
-    assert.equal((await reply.json()).result.protocolVersion, given ?? asked);
+    assert.equal((await reply.json()).result.protocolVersion, agreed ?? requested);
   }
   assert.equal((await agent.post({ jsonrpc: '2.0', method: 'notifications/initialized' })).status, 202);
   assert.deepEqual(await (await agent.post(message('ping'))).json(), { jsonrpc: '2.0', id: 1, result: {} });
   const call = message('tools/call', { name: 'query', arguments: { sql: 'SELECT 1' } });
   const { result } = await (await agent.post(call, { 'mcp-protocol-version': '2025-06-18' })).json();
   assert.deepEqual(Object.keys(result), ['content', 'structuredContent']);
-  assert.deepEqual(await refusal(await agent.post(message('prompts/list'))), [200, -32601]);
+  assert.deepEqual(await errorOf(await agent.post(message('prompts/list'))), [200, -32601]);
 });
 
 test('revision 2026-07-28: headers must match the body', async () => {
@@ -62,22 +62,22 @@ test('revision 2026-07-28: headers must match the body', async () => {
   assert.equal((await agent.post(call, { ...headers, 'mcp-name': `=?base64?${btoa('schema')}?=` })).status, 200);
   for (const name of Object.keys(headers)) {
     const without = Object.fromEntries(Object.entries(headers).filter(([key]) => key !== name));
-    assert.deepEqual(await refusal(await agent.post(call, without)), [400, -32020], name);
-    assert.deepEqual(await refusal(await agent.post(call, { ...headers, [name]: 'query' })), [400, -32020], name);
+    assert.deepEqual(await errorOf(await agent.post(call, without)), [400, -32020], name);
+    assert.deepEqual(await errorOf(await agent.post(call, { ...headers, [name]: 'query' })), [400, -32020], name);
   }
-  assert.deepEqual(await refusal(await agent.post(message('tools/call', { name: 'schema' }), headers)), [400, -32602]);
+  assert.deepEqual(await errorOf(await agent.post(message('tools/call', { name: 'schema' }), headers)), [400, -32602]);
   const later =
     await agent.post(message('tools/list', { _meta: meta('2027-03-01') }), { 'mcp-protocol-version': '2027-03-01' });
   const { error } = await later.json();
   assert.deepEqual([later.status, error.code, error.data],
     [400, -32022, { supported: found.supportedVersions, requested: '2027-03-01' }]);
-  assert.deepEqual(await refusal(await agent.request('initialize')), [404, -32601]);
+  assert.deepEqual(await errorOf(await agent.request('initialize')), [404, -32601]);
 });
 
 test('invalid messages, foreign origins, query parameters and non-agent tokens are rejected', async () => {
-  assert.deepEqual(await refusal(await agent.post('{"jsonrpc":')), [400, -32700]);
+  assert.deepEqual(await errorOf(await agent.post('{"jsonrpc":')), [400, -32700]);
   for (const body of [[message('ping')], { ...message('ping'), id: null }, { jsonrpc: '2.0', method: 'tools/call' }]) {
-    assert.deepEqual(await refusal(await agent.post(body)), [400, -32600]);
+    assert.deepEqual(await errorOf(await agent.post(body)), [400, -32600]);
   }
   const origins = { 'https://app.example': 200, 'http://localhost:6274': 200, 'https://evil.example': 403,
     'http://localhost.evil.example': 403, 'http://127.0.0.1.evil.example': 403, null: 403 };
@@ -100,9 +100,9 @@ test("a token's scopes determine its tools", async () => {
   assert.deepEqual(await toolsOf(agent), ['schema', 'query', 'search', 'write', 'undo', 'watch']);
   const reader = await Agent.create(alice, 'reader', "SCOPE = 'read'");
   assert.deepEqual(await toolsOf(reader), ['schema', 'query', 'search', 'watch']);
-  const refused = await reader.call('write', { statements: [{ sql: 'TRUNCATE app.notes' }], reason: 'x' });
-  assert.equal(refused.http, 403);
-  assert.match(refused.text, /lacks the scope "write"/);
+  const denied = await reader.call('write', { statements: [{ sql: 'TRUNCATE app.notes' }], reason: 'x' });
+  assert.equal(denied.http, 403);
+  assert.match(denied.text, /lacks the scope "write"/);
   assert.match(await reader.fails('shell'), /unknown tool "shell"/);
   assert.match(await reader.fails('query'), /sql is missing/);
   const calls = await alice.rows(
@@ -196,7 +196,7 @@ test('a response has at most 100 rows and 20 KB, and explains how to fetch the r
       { sql: `INSERT INTO pages SELECT i, $1 FROM generate_series(1, ${count}) i RETURNING *`, params: [body] };
     const written = await agent.call('write', { statements: [fill], reason: 'r'.repeat(500) });
     assert.deepEqual([written.structured.rows, written.structured.more], [count, true], written.text);
-    const answers = [written, await agent.call('schema', { table: 'pages' }),
+    const replies = [written, await agent.call('schema', { table: 'pages' }),
       await agent.call('watch', { sql: 'SELECT * FROM pages', since: '0' })];
     const ids: unknown[] = [];
     for (let more = true; more;) {
@@ -207,10 +207,10 @@ test('a response has at most 100 rows and 20 KB, and explains how to fetch the r
       assert.equal(page.text.includes(`raise OFFSET by ${rows.length}`), more);
       assert.ok(rows[0][1] === body || (/more characters]$/.test(String(rows[0][1])) && /substr/.test(page.text)));
       ids.push(...rows.map((row) => row[0]));
-      answers.push(page);
+      replies.push(page);
     }
     assert.deepEqual(ids, Array.from({ length: count }, (_, i) => i + 1));
-    assert.deepEqual(answers.filter((a) => a.isError || a.bytes > 20_000), []);
+    assert.deepEqual(replies.filter((a) => a.isError || a.bytes > 20_000), []);
   }
   assert.match(await agent.fails('query', { sql: `SELECT ${Array(201).fill(1)}` }), /select only the columns you need/);
 });

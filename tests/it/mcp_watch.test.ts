@@ -31,12 +31,12 @@ async function waiting(user: Client, n: number): Promise<void> {
 }
 /** Starts a watch, executes `change` once the watch is waiting, and returns the result of the watch. */
 async function during(user: Client, agent: Agent, args: Row, change: string): Promise<Structured> {
-  const answer = agent.ok('watch', args);
+  const response = agent.ok('watch', args);
   await waiting(user, 1);
   await user.all(change);
-  return await answer;
+  return await response;
 }
-const rowsOf = (answer: Structured) => answer.rows as unknown[][];
+const rowsOf = (response: Structured) => response.rows as unknown[][];
 
 test('watch waits for a change to its result, and resumes from its cursor', async () => {
   const [user, agent] = await newUser();
@@ -137,11 +137,11 @@ test('a copy built from paged watch results equals the table despite concurrent 
   const copy = new Map<unknown, unknown>();
   for (let ended = false; !ended;) {
     const wasWriting = writes;
-    const answer = await agent.ok('watch', { sql, since: cursor, seconds: 0 });
-    assert.equal(answer.reset, undefined);
-    rowsOf(answer).forEach(([change, id, title]) => change === 'put' ? copy.set(id, title) : copy.delete(id));
-    cursor = answer.cursor;
-    ended = !wasWriting && !answer.more;
+    const response = await agent.ok('watch', { sql, since: cursor, seconds: 0 });
+    assert.equal(response.reset, undefined);
+    rowsOf(response).forEach(([change, id, title]) => change === 'put' ? copy.set(id, title) : copy.delete(id));
+    cursor = response.cursor;
+    ended = !wasWriting && !response.more;
   }
   await writer;
   const rows = await user.rows(sql, undefined, 'app');
@@ -206,14 +206,14 @@ test('tables and views are resources that clients can read and subscribe to', as
   const empty = await read(tasks);
   for (const uri of [`${tasks}_not`, 'file:///etc/passwd', `${tasks}?user=root`, 'kalam://live/system.users']) {
     assert.equal((await (await agent.request('resources/read', { uri })).json()).error.code, -32602, uri);
-    const refused =
+    const rejected =
       await agent.request('subscriptions/listen', { notifications: { resourceSubscriptions: [tasks, uri] } });
-    assert.equal((await refused.json()).error.code, -32602, uri);
+    assert.equal((await rejected.json()).error.code, -32602, uri);
   }
 
   const notifications = { resourceSubscriptions: [tasks, open] };
-  const asked = { ...notifications, toolsListChanged: true };
-  const next = eventsOf(await agent.listen(asked));
+  const requested = { ...notifications, toolsListChanged: true };
+  const next = eventsOf(await agent.listen(requested));
   const acknowledged = (await next())!;
   const { _meta } = acknowledged.params as Row;
   assert.deepEqual(acknowledged,

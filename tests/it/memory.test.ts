@@ -3,13 +3,13 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { after, before, test } from 'node:test';
-import { uploaded } from './lib/files.js';
+import { uploadOk } from './lib/files.js';
 import { encode, op, Raw } from './lib/frames.js';
 import type { Client } from './lib/http.js';
 import { longTest } from './lib/long.js';
 import { eventually } from './lib/random.js';
 import { isSanitized, Server } from './lib/server.js';
-import { announce, askWithoutReading, getWithoutReading } from './lib/unread.js';
+import { announce, postWithoutReading, getWithoutReading } from './lib/unread.js';
 import { Socket } from './lib/ws.js';
 
 let server: Server;
@@ -27,19 +27,19 @@ after(async () => {
 const LARGE = "SELECT repeat('x', 500000) FROM generate_series(1, 40)";
 
 test("unread responses are buffered up to the user's memory limit", { timeout: 60_000 }, async () => {
-  const asked = [];
+  const pending = [];
   for (let i = 0; i < 6; i++) {
-    asked.push(await askWithoutReading(ana, LARGE));
+    pending.push(await postWithoutReading(ana, LARGE));
   }
-  const statuses = asked.map((a) => a.status);
+  const statuses = pending.map((a) => a.status);
   assert.deepEqual(new Set(statuses), new Set([200, 503]), `${statuses}`);
-  const refused = await ana.sql(LARGE);
-  assert.equal(refused.http, 503);
-  assert.equal(refused.headers.get('retry-after'), '1');
-  assert.match(refused.error!.message, /limits\.user_memory_bytes/);
+  const rejected = await ana.sql(LARGE);
+  assert.equal(rejected.http, 503);
+  assert.equal(rejected.headers.get('retry-after'), '1');
+  assert.match(rejected.error!.message, /limits\.user_memory_bytes/);
   await ana.ok('SELECT 1');
   assert.equal((await bob.rows(LARGE)).length, 40, 'other users are not affected');
-  asked.forEach((a) => a.socket.destroy());
+  pending.forEach((a) => a.socket.destroy());
   while ((await ana.sql(LARGE)).http !== 200) {
     /* Retries until the server has noticed the closed sockets. */
   }
@@ -47,27 +47,27 @@ test("unread responses are buffered up to the user's memory limit", { timeout: 6
 
 test('a large request body needs a login, and counts against the memory limit', { timeout: 10_000 }, async () => {
   assert.equal(await announce(server.url, 9 << 20).status, 401);
-  const coming = Array.from({ length: 9 }, () => announce(server.url, 9 << 20, ana.token));
-  assert.equal(await Promise.race(coming.map((c) => c.status)), 503);
+  const uploads = Array.from({ length: 9 }, () => announce(server.url, 9 << 20, ana.token));
+  assert.equal(await Promise.race(uploads.map((c) => c.status)), 503);
   await bob.ok(LARGE);
-  coming.forEach((c) => c.socket.destroy());
+  uploads.forEach((c) => c.socket.destroy());
   await eventually(() => ana.ok(LARGE));
 });
 
 test('incomplete WebSocket messages count against the memory limit', { timeout: 20_000 }, async () => {
-  const begun = await Promise.all(Array.from({ length: 80 }, () => Raw.signedIn(server.port, ana.token)));
-  const most = encode(op.text, 'x'.repeat(900_000), { length: 1_000_000 });
-  begun.forEach((raw) => raw.write(most));
+  const sockets = await Promise.all(Array.from({ length: 80 }, () => Raw.signedIn(server.port, ana.token)));
+  const partial = encode(op.text, 'x'.repeat(900_000), { length: 1_000_000 });
+  sockets.forEach((raw) => raw.write(partial));
   await eventually(async () => assert.equal((await ana.sql(LARGE)).http, 503));
   await bob.ok(LARGE);
-  begun.forEach((raw) => raw.end());
+  sockets.forEach((raw) => raw.end());
   await eventually(() => ana.ok(LARGE));
 });
 
 longTest('unread downloads use bounded memory, and only slow down the next one', { timeout: 60_000 }, async () => {
   await server.root().all(`CREATE NAMESPACE files;
     CREATE TABLE files.f (id INT PRIMARY KEY, file FILE) WITH (TYPE = 'USER')`);
-  await uploaded(ana, "INSERT INTO files.f VALUES (1, FILE('a'))", { a: Buffer.alloc(12 << 20, 'x') });
+  await uploadOk(ana, "INSERT INTO files.f VALUES (1, FILE('a'))", { a: Buffer.alloc(12 << 20, 'x') });
   const url = String(await ana.value('SELECT FILE_URL(file, 600) FROM files.f')); // This signed URL needs no login.
   const rss = () => Number(/VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${server.pid}/status`, 'utf8'))![1]) / 1024;
   const before = rss();
@@ -81,10 +81,10 @@ longTest('unread downloads use bounded memory, and only slow down the next one',
 
 test('a text search on a long string retains little memory', async () => {
   const rss = () => Number(/VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${server.pid}/status`, 'utf8'))![1]) / 1024;
-  const starts = Array.from({ length: 20 }, (_, i) => `${'a'.repeat(i + 1)}:*`).join(' & ');
+  const prefixes = Array.from({ length: 20 }, (_, i) => `${'a'.repeat(i + 1)}:*`).join(' & ');
   const before = rss();
   for (let i = 0; i < 10; i++) {
-    await ana.ok(`SELECT repeat('${'a'.repeat(20)} ', 100000) @@ to_tsquery('simple', '!b${i} & ${starts}')`);
+    await ana.ok(`SELECT repeat('${'a'.repeat(20)} ', 100000) @@ to_tsquery('simple', '!b${i} & ${prefixes}')`);
   }
   assert.ok(isSanitized || rss() - before < 40, `${rss() - before} MB more`);
 });
@@ -102,8 +102,8 @@ test("materialized live results count against the user's memory limit", { timeou
   for (let i = 0; i < 25; i++) {
     socket.subscribe(`s${i}`, `SELECT * FROM k.m ORDER BY id LIMIT ${3000 + i}`);
   }
-  const refused = await socket.find((m) => m.type === 'error');
-  assert.match(String(refused.message), /limits\.user_memory_bytes/);
+  const rejected = await socket.find((m) => m.type === 'error');
+  assert.match(String(rejected.message), /limits\.user_memory_bytes/);
   await bob.ok(LARGE);
   await socket.close();
 });
@@ -113,13 +113,13 @@ test('the write timeout closes a stalled client, but not a slow one', { timeout:
   try {
     const held = async () =>
       Number(/^kalamdb_users_memory_bytes (\d+)$/m.exec(await (await fetch(`${strict.url}/metrics`)).text())![1]);
-    const slow = await askWithoutReading(strict.root(), LARGE);
+    const slow = await postWithoutReading(strict.root(), LARGE);
     let read = 0;
     let closed = false;
     slow.socket.on('data', (bytes: Buffer) => (read += bytes.length)).on('close', () => (closed = true));
     slow.socket.pause();
     const reading = setInterval(() => slow.socket.read(1 << 20) ?? slow.socket.resume(), 100);
-    const idle = await askWithoutReading(strict.root(), LARGE);
+    const idle = await postWithoutReading(strict.root(), LARGE);
     await eventually(async () => assert.equal(await held(), 0), 50_000);
     clearInterval(reading);
     assert.ok(!closed && read > 19e6, `the slow client read ${read} bytes`);

@@ -40,7 +40,7 @@ async function busy(): Promise<void> {
 }
 
 // Returns the amount by which each named metric increased while `run` executed.
-async function moved(names: string[], run: () => Promise<unknown>): Promise<Record<string, number>> {
+async function increases(names: string[], run: () => Promise<unknown>): Promise<Record<string, number>> {
   const from = await scrape(server.url);
   await run();
   const to = await scrape(server.url);
@@ -86,7 +86,7 @@ describe('metric values', { concurrency: false }, () => {
       'http_requests_total', 'http_responses_total{class="2xx"}', 'http_responses_total{class="4xx"}',
       'http_request_duration_seconds_count'
     ];
-    const rose = await moved(names, async () => {
+    const rose = await increases(names, async () => {
       for (let i = 0; i < 5; i++) {
         await root.rows('SELECT 1');
       }
@@ -103,17 +103,17 @@ describe('metric values', { concurrency: false }, () => {
     await root.message('CREATE TOPIC m.quiet');
     const names = ['http_responses_total{class="2xx"}', 'http_request_duration_seconds_count'];
     const poll = { topic_id: 'm.quiet', group_id: 'g', timeout_seconds: 1 };
-    const rose = await moved(names, () => root.post('/v1/api/topics/consume', poll));
+    const rose = await increases(names, () => root.post('/v1/api/topics/consume', poll));
     assert.deepEqual(Object.values(rose), [2, 1], 'the first scrape and the poll');
   });
 
   test('a slow statement is recorded in the duration histogram', async () => {
-    const of = (what: string): string => `http_request_duration_seconds_${what}`;
+    const of = (suffix: string): string => `http_request_duration_seconds_${suffix}`;
     const names = [
       of('sum'), of('bucket{le="0.16384"}'), of('count'), 'slow_statements_total',
       'errors_total{code="SQL_EXECUTION_ERROR",reason="TIMEOUT"}'
     ];
-    const [sum, quick, ...counts] = Object.values(await moved(names, busy)) as [number, number, ...number[]];
+    const [sum, quick, ...counts] = Object.values(await increases(names, busy)) as [number, number, ...number[]];
     assert.ok(sum >= 0.3 && sum < 30, `${sum} s`);
     assert.ok(quick <= 1, 'only the first scrape can be fast');
     assert.deepEqual(counts, [2, 1, 1]);
@@ -125,7 +125,7 @@ describe('metric values', { concurrency: false }, () => {
     names.push('errors_total{code="INVALID_SQL",reason="INVALID_SQL"}',
       'errors_total{code="INVALID_CREDENTIALS",reason="INVALID_CREDENTIALS"}');
     await root.message("INSERT INTO m.t VALUES (1000, 'once')");
-    const rose = await moved(names, async () => {
+    const rose = await increases(names, async () => {
       await root.fail("INSERT INTO m.t VALUES (1000, 'twice')");
       await root.fail('SELECT * FROM m.nothing');
       await root.fail('SELECT * FROM m.nothing');
@@ -140,7 +140,7 @@ describe('metric values', { concurrency: false }, () => {
       'statements_total', 'writes_total', 'commit_duration_seconds_count', 'commit_commands_count',
       'commit_commands_sum', 'commit_commands_bucket{le="1"}'
     ];
-    const rose = await moved(names, async () => {
+    const rose = await increases(names, async () => {
       for (let i = 0; i < 4; i++) {
         await root.message(`INSERT INTO m.t VALUES (${i}, 'x')`);
       }
@@ -155,7 +155,7 @@ describe('metric values', { concurrency: false }, () => {
   });
 
   test('commands that share a commit are all counted', async () => {
-    const rose = await moved(['commit_commands_count', 'commit_commands_sum'], async () => {
+    const rose = await increases(['commit_commands_count', 'commit_commands_sum'], async () => {
       await Promise.all(
         Array.from({ length: 40 }, (_, i) => root.message(`INSERT INTO m.t VALUES (${2000 + i}, 'x')`)));
     });
@@ -168,7 +168,7 @@ describe('metric values', { concurrency: false }, () => {
     assert.equal(await root.value('SELECT v FROM m.t WHERE id = 3000'), 'x');
     const names =
       ['plan_cache_hits_total', 'plan_cache_misses_total', 'row_cache_hits_total', 'row_cache_misses_total'];
-    const rose = await moved(names, async () => {
+    const rose = await increases(names, async () => {
       for (let i = 0; i < 10; i++) {
         await root.rows('SELECT v FROM m.t WHERE id = 3000');
       }
@@ -179,7 +179,7 @@ describe('metric values', { concurrency: false }, () => {
   });
 
   test('STREAM rows and their bytes are counted', async () => {
-    const rose = await moved(
+    const rose = await increases(
       ['stream_rows', 'stream_bytes'], () => root.message(`INSERT INTO m.st VALUES ('${'x'.repeat(5000)}'), ('b')`));
     assert.equal(rose.stream_rows, 2);
     assert.ok(rose.stream_bytes! > 5000 && rose.stream_bytes! < 6000);
@@ -193,7 +193,7 @@ describe('metric values', { concurrency: false }, () => {
     const socket = await Socket.open(root);
     const opened = await scrape(server.url);
     assert.deepEqual(names.slice(0, 4).map((n) => opened.get(n)), [1, 1, 1, 0]);
-    const rose = await moved(names, async () => {
+    const rose = await increases(names, async () => {
       socket.subscribe('a', 'SELECT * FROM m.t WHERE id > 5000');
       socket.subscribe('b', 'SELECT * FROM m.t WHERE id > 5000');
       await socket.take(2);
@@ -214,22 +214,22 @@ describe('metric values', { concurrency: false }, () => {
       const socket = connect(server.port, '127.0.0.1', () => socket.write('GET /health HTTP/1.1\r\nhost: x\r\n\r\n'));
       return socket.on('error', () => undefined); // A close event follows the error.
     });
-    const answered = await Promise.all(
+    const responded = await Promise.all(
       sockets.map(
         (s) => new Promise<boolean>((done) => s.once('data', () => done(true)).once('close', () => done(false)))),
     );
     sockets.forEach((s) => s.destroy());
-    const taken = answered.filter(Boolean).length;
-    assert.ok(taken > 0 && taken <= 50, `${taken} of 60 were accepted`);
-    let refused = 60 - taken;
+    const accepted = responded.filter(Boolean).length;
+    assert.ok(accepted > 0 && accepted <= 50, `${accepted} of 60 were accepted`);
+    let rejected = 60 - accepted;
     const after = await eventually(async () => {
-      refused++; // Counts this scrape as rejected unless it succeeds.
+      rejected++; // Counts this scrape as rejected unless it succeeds.
       const m = await scrape(server.url);
-      refused--;
+      rejected--;
       return m;
     });
-    assert.equal(after.get('connections_refused_total') - before.get('connections_refused_total'), refused);
-    assert.ok(after.get('connections_accepted_total') - before.get('connections_accepted_total') >= taken);
+    assert.equal(after.get('connections_refused_total') - before.get('connections_refused_total'), rejected);
+    assert.ok(after.get('connections_accepted_total') - before.get('connections_accepted_total') >= accepted);
   });
 });
 
@@ -272,20 +272,20 @@ describe('when the server is busy', () => {
 
   test('the server shuts down cleanly while it is being scraped', async () => {
     const other = await Server.start();
-    let answered = 0;
-    const askers = Array.from({ length: 8 }, async () => {
+    let responded = 0;
+    const scrapers = Array.from({ length: 8 }, async () => {
       try {
         for (;;) {
           await scrape(other.url);
-          answered++;
+          responded++;
         }
       } catch {
         // The server no longer accepts requests.
       }
     });
-    await eventually(() => assert.ok(answered > 20, 'too few responses'));
+    await eventually(() => assert.ok(responded > 20, 'too few responses'));
     await other.stop(); // Fails unless the server exits cleanly.
-    await Promise.all(askers);
+    await Promise.all(scrapers);
   });
 });
 
@@ -302,8 +302,8 @@ describe('access to /metrics', () => {
     assert.equal(await as('user'), 403);
     assert.equal(await as('service'), 200);
     assert.equal(await as('dba'), 200);
-    const refused = await fetch(`${server.url}/metrics`, { headers: remote });
-    assert.deepEqual(Object.keys((await refused.json()) as object), ['error', 'message']);
+    const rejected = await fetch(`${server.url}/metrics`, { headers: remote });
+    assert.deepEqual(Object.keys((await rejected.json()) as object), ['error', 'message']);
   });
 
   test('metrics.public allows access without authentication', async () => {

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { findLeader, startCluster } from './lib/cluster.js';
-import { check, ended, jobOf } from './lib/cold.js';
+import { checkData, awaitJob, jobOf } from './lib/cold.js';
 import { eventually } from './lib/random.js';
 import { Server } from './lib/server.js';
 import { Wire } from './lib/wire.js';
@@ -12,12 +12,12 @@ let server: Server;
 const connect = () => Wire.connect(server, { user: 'token', password: server.rootToken() });
 const state = (code: string) => (e: { fields: Record<string, string> }) => (assert.equal(e.fields.C, code), true);
 const job = async (sql: string) => {
-  const done = await ended(server.root(), jobOf(await server.root().message(sql))!);
+  const done = await awaitJob(server.root(), jobOf(await server.root().message(sql))!);
   assert.equal(done.status, 'completed', JSON.stringify(done));
 };
 async function crash(): Promise<void> {
   await server.kill();
-  check(server.dataDir);
+  checkData(server.dataDir);
   await server.start();
 }
 

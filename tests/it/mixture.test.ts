@@ -3,7 +3,7 @@
 // on an internal error, a server crash, or an inconsistent data directory.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { check } from './lib/cold.js';
+import { checkData } from './lib/cold.js';
 import { eventually, scaled, seeded, sleep } from './lib/random.js';
 import { Server } from './lib/server.js';
 import { Socket } from './lib/ws.js';
@@ -87,11 +87,11 @@ test('a random concurrent workload causes no internal error or corruption', { ti
   await Promise.all([...clients, ...subscribers]);
   assert.deepEqual(internal, []);
   await server.kill();
-  assert.match(check(server.dataDir), /all is well$/, 'after a kill');
+  assert.match(checkData(server.dataDir), /all is well$/, 'after a kill');
   await server.start();
   await eventually(
     async () => assert.equal(await root.value('SELECT count(*) FROM system.jobs WHERE finished_at IS NULL'), '0'),
     30_000);
   await server.stop();
-  assert.match(check(server.dataDir), /all is well$/, 'after a stop');
+  assert.match(checkData(server.dataDir), /all is well$/, 'after a stop');
 });

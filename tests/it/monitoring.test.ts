@@ -63,21 +63,21 @@ test('internal errors over the PostgreSQL protocol are logged, and errors of the
   const logged = () => server.log().match(new RegExp(`ERROR.*connection ${wire.id}: \\w+: .`, 'g'))?.length ?? 0;
   wire.close();
   await server.stop();
-  const folder = join(server.dataDir, 'storage');
-  for (const file of readdirSync(folder, { recursive: true }).map(String).filter((f) => f.endsWith('.parquet'))) {
-    rmSync(join(folder, file));
+  const directory = join(server.dataDir, 'storage');
+  for (const file of readdirSync(directory, { recursive: true }).map(String).filter((f) => f.endsWith('.parquet'))) {
+    rmSync(join(directory, file));
   }
   await server.start();
   wire = await Wire.connect(server, { user: 'admin' });
-  assert.deepEqual(await wire.ask(query('SELECT 1 / 0')), ['E 22012', 'Z I']);
+  assert.deepEqual(await wire.exec(query('SELECT 1 / 0')), ['E 22012', 'Z I']);
   assert.equal(logged(), 0);
   for (const [i, messages] of [[query('SELECT v FROM archived')], [run('SELECT v FROM archived'), sync],
     [query('COPY archived TO STDOUT')]].entries()) {
-    assert.match((await wire.ask(...messages)).join(), /E (XX00\d|58030)/);
+    assert.match((await wire.exec(...messages)).join(), /E (XX00\d|58030)/);
     assert.equal(logged(), i + 1, server.log());
   }
 });
 
 test('Parse reports a syntax error in a command that has parameters', async () => {
-  assert.deepEqual(await wire.ask(parse('ALTER USER $1 SET SET'), sync), ['E 42601', 'Z I']);
+  assert.deepEqual(await wire.exec(parse('ALTER USER $1 SET SET'), sync), ['E 42601', 'Z I']);
 });

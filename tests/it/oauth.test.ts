@@ -3,12 +3,12 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import './lib/assert.js';
-import { movedClock } from './lib/clock.js';
+import { adjustableClock } from './lib/clock.js';
 import type { Client } from './lib/http.js';
-import { BACK, PASSWORD, SignIn, consent, register } from './lib/oauth.js';
+import { REDIRECT_URI, PASSWORD, SignIn, consent, register } from './lib/oauth.js';
 import { Server } from './lib/server.js';
 
-const clock = movedClock();
+const clock = adjustableClock();
 let server: Server;
 let alice: Client;
 
@@ -18,7 +18,7 @@ before(async () => {
 });
 after(() => server.stop());
 
-const ask = (token?: string) => fetch(`${server.url}/mcp`, {
+const listTools = (token?: string) => fetch(`${server.url}/mcp`, {
   method: 'POST',
   headers: { 'content-type': 'application/json', ...(token && { authorization: `Bearer ${token}` }) },
   body: JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'tools/list' }),
@@ -26,7 +26,7 @@ const ask = (token?: string) => fetch(`${server.url}/mcp`, {
 const json = async (url: string) => await (await fetch(url)).json() as Record<string, unknown>;
 
 test('a 401 response points to the OAuth metadata documents', async () => {
-  const [nothing, wrong] = [await ask(), await ask(`kalam_${'0'.repeat(80)}`)];
+  const [nothing, wrong] = [await listTools(), await listTools(`kalam_${'0'.repeat(80)}`)];
   const document = `${server.url}/.well-known/oauth-protected-resource/mcp`;
   assert.deepEqual([nothing.status, wrong.status], [401, 401]);
   assert.equal(nothing.headers.get('www-authenticate'), `Bearer scope="read write", resource_metadata="${document}"`);
@@ -43,16 +43,16 @@ test('a 401 response points to the OAuth metadata documents', async () => {
 test('a sign-in creates an ordinary agent token, which its owner can list and drop', async () => {
   const s = await SignIn.begin(server.url, { client_name: "Alice's editor" }, { state: 'a b&c=ü' });
   const back = await s.allow('alice');
-  assert.equal(back.origin + back.pathname, BACK);
+  assert.equal(back.origin + back.pathname, REDIRECT_URI);
   assert.deepEqual([back.searchParams.get('state'), back.searchParams.get('iss')], ['a b&c=ü', server.url]);
   const token = await s.exchange({ resource: `${server.url}/mcp` });
   assert.deepEqual([token.token_type, token.scope, token.expires_in], ['Bearer', 'read write', 90 * 86400]);
-  assert.equal((await ask(token.access_token)).status, 200);
+  assert.equal((await listTools(token.access_token)).status, 200);
   const [row] = await alice.objects('SELECT token_id, name, created_by FROM system.tokens');
   assert.match(String(row!.name), /^Alice's editor \([0-9a-f]{6}\)$/);
   assert.equal(row!.created_by, 'alice');
   await alice.ok(`DROP TOKEN '${row!.token_id}'`);
-  assert.equal((await ask(token.access_token)).status, 401);
+  assert.equal((await listTools(token.access_token)).status, 401);
 });
 
 test('a token has only the scopes that were requested, approved and permitted for the account', async () => {
@@ -84,12 +84,12 @@ test('the consent page names the client and its redirect target, runs no scripts
 });
 
 test('registration rejects unsafe redirect URIs', async () => {
-  const refused = ['http://evil.example/', 'http://localhost.evil.example/', 'http://localhost@evil.example/',
+  const invalid = ['http://evil.example/', 'http://localhost.evil.example/', 'http://localhost@evil.example/',
     'http://127.0.0.1:80@evil.example/', 'https://good.example@evil.example/', 'https://good.example\\@evil.example/',
     'https://a.example/#x', 'https:evil.example', '//evil.example', 'javascript:alert(1)', 'JavaScript:alert(1)',
     'data:text/html,x', 'file:///etc/passwd', 'https://a.example/\r\nset-cookie: a=b', '', 5,
     `https://a.example/${'x'.repeat(512)}`];
-  const cases = [...refused.map((uri) => [BACK, uri]), [], Array(9).fill(BACK), BACK];
+  const cases = [...invalid.map((uri) => [REDIRECT_URI, uri]), [], Array(9).fill(REDIRECT_URI), REDIRECT_URI];
   for (const redirect_uris of cases) {
     assert.equal((await register(server.url, { redirect_uris })).error, 'invalid_redirect_uri', String(redirect_uris));
   }
@@ -97,7 +97,7 @@ test('registration rejects unsafe redirect URIs', async () => {
 });
 
 test('an invalid authorization request gets an error page and no redirect, also when the form is posted', async () => {
-  const uris = [BACK, 'https://app.example/cb', 'editor://signed-in'];
+  const uris = [REDIRECT_URI, 'https://app.example/cb', 'editor://signed-in'];
   const s = await SignIn.begin(server.url, { redirect_uris: uris });
   const id = s.url.searchParams.get('client_id')!;
   const statuses = async (change: Record<string, string>) => {
@@ -133,12 +133,12 @@ test('an authorization code works only for its client, and only once', async () 
   for (const [change, error] of wrong) {
     assert.equal((await s.exchange(change)).error, error, JSON.stringify(change));
   }
-  assert.equal((await ask(s.code)).status, 401);
+  assert.equal((await listTools(s.code)).status, 401);
   const { access_token } = await s.exchange();
-  assert.equal((await ask(access_token)).status, 200);
+  assert.equal((await listTools(access_token)).status, 200);
   await server.restart();
   assert.match((await s.exchange()).error_description!, /already used/);
-  assert.equal((await ask(access_token)).status, 401, 'the first use may have been an attacker');
+  assert.equal((await listTools(access_token)).status, 401, 'the first use may have been an attacker');
   assert.equal((await s.exchange()).error, 'invalid_grant');
 
   await s.allow('alice');

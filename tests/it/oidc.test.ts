@@ -7,14 +7,14 @@ import { after, before, describe, test } from 'node:test';
 import { assertSameData, findLeader, startCluster } from './lib/cluster.js';
 import type { Client } from './lib/http.js';
 import { freePort } from './lib/ports.js';
-import { encode, FakeProvider, holder, makeKey, now, postAuth, publicJwk, signJwt } from './lib/providers.js';
+import { encode, FakeProvider, tokenClient, makeKey, now, postAuth, publicJwk, signJwt } from './lib/providers.js';
 import { eventually } from './lib/random.js';
 import { type Config, Server } from './lib/server.js';
 import { Socket } from './lib/ws.js';
 
 const NOTES = "CREATE NAMESPACE app; CREATE TABLE app.notes (id BIGINT PRIMARY KEY) WITH (TYPE = 'USER')";
-const whoIs = (client: Client) => client.value('SELECT CURRENT_USER()');
-const refused = (client: Client, why?: RegExp) => client.fail('SELECT 1', 'INVALID_CREDENTIALS', why);
+const userOf = (client: Client) => client.value('SELECT CURRENT_USER()');
+const denied = (client: Client, reason?: RegExp) => client.fail('SELECT 1', 'INVALID_CREDENTIALS', reason);
 
 /** Opens a WebSocket, sends an authenticate message, and subscribes without waiting for the response. */
 async function follow(client: Client): Promise<Socket> {
@@ -38,7 +38,7 @@ describe('tokens', () => {
   const weak = makeKey('RS256', 1024);
   const [forEncryption, forPss] = [{ ...rsa, kid: 'encrypts' }, { ...rsa, kid: 'pss alone' }];
   let server: Server, root: Client, one: FakeProvider, two: FakeProvider;
-  const as = (token: string) => holder(server, token);
+  const as = (token: string) => tokenClient(server, token);
 
   before(async () => {
     [one, two] = [await FakeProvider.start('/'), await FakeProvider.start('/auth/v1')];
@@ -84,27 +84,27 @@ describe('tokens', () => {
 
   test('a UUID subject is used as the user id, and a subject that is not a valid id is hashed', async () => {
     const uuid = randomUUID();
-    assert.equal(await whoIs(ofTwo(uuid)), uuid);
+    assert.equal(await userOf(ofTwo(uuid)), uuid);
     // Without the prefix, auth.uid() could equal the UUID of another account.
     const upper = `A${uuid.slice(1).toUpperCase()}`;
-    assert.equal(await whoIs(ofTwo(upper)), `no_2:${upper}`);
-    const odd = await Promise.all(['../root', 'a\nb', 'x'.repeat(255)].map((sub) => whoIs(as(one.token(sub)))));
+    assert.equal(await userOf(ofTwo(upper)), `no_2:${upper}`);
+    const odd = await Promise.all(['../root', 'a\nb', 'x'.repeat(255)].map((sub) => userOf(as(one.token(sub)))));
     assert.equal(new Set(odd).size, 3);
     odd.forEach((id) => assert.match(id as string, /^one~[0-9a-f]{64}$/));
-    assert.equal(await whoIs(as(one.token('root'))), 'one:root');
+    assert.equal(await userOf(as(one.token('root'))), 'one:root');
   });
 
   test('every algorithm, a list of audiences and a small clock skew are accepted', async () => {
     const keys = [...one.keys, ...['RS384', 'RS512', 'PS256', 'PS384', 'PS512'].map((alg) => ({ ...rsa, alg }))];
     for (const key of keys) {
       const token = one.token('ben', { aud: ['other', 'app'], nbf: now() + 30 }, key);
-      assert.equal(await whoIs(as(token)), 'one:ben', key.alg);
+      assert.equal(await userOf(as(token)), 'one:ben', key.alg);
     }
-    await whoIs(as(signJwt(one.keys[0], one.claims('ben'), { kid: undefined, typ: 'at+jwt' })));
+    await userOf(as(signJwt(one.keys[0], one.claims('ben'), { kid: undefined, typ: 'at+jwt' })));
   });
 
   test('forged and invalid tokens are rejected, and create no account', async () => {
-    const [key, stranger] = [one.keys[0], makeKey('ES256')];
+    const [key, foreign] = [one.keys[0], makeKey('ES256')];
     const claims = one.claims('mallory');
     const [head, , signature] = one.token('ben').split('.');
     const byMac = (alg: string, kid: string, secret: string | Buffer) => {
@@ -120,8 +120,8 @@ describe('tokens', () => {
       'a published secret': byMac('HS512', 'shared', 'secret'),
       'another payload': `${head}.${encode(claims)}.${signature}`,
       'a signature of zeros': `${head}.${encode(claims)}.${Buffer.alloc(64).toString('base64url')}`,
-      'another key with a known key id': signJwt({ ...stranger, kid: key.kid }, claims),
-      'an embedded key': signJwt(stranger, claims, { jwk: publicJwk(stranger), kid: undefined }),
+      'another key with a known key id': signJwt({ ...foreign, kid: key.kid }, claims),
+      'an embedded key': signJwt(foreign, claims, { jwk: publicJwk(foreign), kid: undefined }),
       'the key of another provider': signJwt(two.keys[0], claims, { jku: `${new URL(two.issuer).origin}/keys` }),
       'a key of another type': signJwt(rsa, claims, { kid: key.kid }),
       'a short key': signJwt(weak, claims),
@@ -147,25 +147,25 @@ describe('tokens', () => {
       values.forEach((value, i) => (hostile[`${name} ${i}`] = one.token('mallory', { [name]: value })));
     }
     const accounts = await root.value('SELECT count(*) FROM system.users');
-    for (const [what, token] of Object.entries(hostile)) {
+    for (const [label, token] of Object.entries(hostile)) {
       const { http, error } = await as(token).sql('SELECT 1');
-      assert.deepEqual([http, error?.code], [401, 'INVALID_CREDENTIALS'], what);
+      assert.deepEqual([http, error?.code], [401, 'INVALID_CREDENTIALS'], label);
     }
     await as(one.token('mallory', { exp: now() - 120 })).fail('SELECT 1', 'TOKEN_EXPIRED');
-    await refused(as(one.token('mallory', { aud: 'other' })), /oauth\.providers\.one\.audience/);
-    await refused(as(two.token('mallory')), /authorized_parties/);
-    await refused(as(two.token('mallory', { azp: 'https://evil.example' })), /authorized_parties/);
+    await denied(as(one.token('mallory', { aud: 'other' })), /oauth\.providers\.one\.audience/);
+    await denied(as(two.token('mallory')), /authorized_parties/);
+    await denied(as(two.token('mallory', { azp: 'https://evil.example' })), /authorized_parties/);
     assert.equal(await root.value('SELECT count(*) FROM system.users'), accounts);
   });
 
   test('only the issuer of an account can log in to it, and no provider can log in to a local account', async () => {
     const [first, local, bare] = [randomUUID(), randomUUID(), randomUUID()];
-    await whoIs(as(one.token(first)));
+    await userOf(as(one.token(first)));
     await server.createUser(local);
     await server.createUser('one:carol', 'dba');
     await root.ok(`CREATE USER '${bare}' WITH OAUTH`);
     for (const client of [ofTwo(first), ofTwo(local), ofTwo(bare), as(one.token('carol'))]) {
-      await refused(client, /does not belong to this provider/);
+      await denied(client, /does not belong to this provider/);
     }
     assert.equal((await postAuth(server, 'login', { user: first, password: '' })).http, 401);
     for (const old of ['', " OLD PASSWORD ''"]) {
@@ -185,21 +185,21 @@ describe('tokens', () => {
     const dave = as(one.token('dave'));
     const socket = await Socket.open(dave);
     await root.ok("DROP USER 'one:dave'");
-    await refused(dave, /was dropped/);
+    await denied(dave, /was dropped/);
     assert.equal((await socket.waitClosed()).code, 1008);
     await root.ok("RESTORE USER 'one:dave'");
-    await whoIs(dave);
+    await userOf(dave);
     await root.ok("DROP USER 'one:dave' IMMEDIATELY");
-    await eventually(() => refused(dave, /does not exist/), 30_000);
+    await eventually(() => denied(dave, /does not exist/), 30_000);
     assert.deepEqual(await root.rows("SELECT 1 FROM system.users WHERE user_id = 'one:dave'"), []);
   });
 
   test('logout revokes only the token that was used', async () => {
     const [phone, laptop] = [as(one.token('erin', { jti: '1' })), as(one.token('erin', { jti: '2' }))];
-    await whoIs(phone);
+    await userOf(phone);
     assert.equal((await phone.post('/v1/api/auth/logout', '')).status, 200);
-    await refused(phone, /logged out/);
-    await whoIs(laptop);
+    await denied(phone, /logged out/);
+    await userOf(laptop);
     assert.equal((await laptop.post('/v1/api/auth/refresh', '')).status, 401);
   });
 
@@ -251,13 +251,13 @@ describe('keys and providers', { concurrency: true }, () => {
   test('an unknown key id triggers a rate-limited key fetch', async () => {
     const provider = await FakeProvider.start();
     await withServer(provider.settings('p', { client_id: 'app', audience: [] }), async (server) => {
-      await whoIs(holder(server, provider.token('ada')));
-      await refused(holder(server, provider.token('ada', { aud: 'other' })));
+      await userOf(tokenClient(server, provider.token('ada')));
+      await denied(tokenClient(server, provider.token('ada', { aud: 'other' })));
       provider.keys.unshift(makeKey('ES256'));
-      await whoIs(holder(server, provider.token('ada')));
+      await userOf(tokenClient(server, provider.token('ada')));
       const began = Date.now();
       await Promise.all(Array.from({ length: 60 }, () =>
-        refused(holder(server, provider.token('ada', {}, makeKey('ES256'))),
+        denied(tokenClient(server, provider.token('ada', {}, makeKey('ES256'))),
           /not signed with any key of provider p/)));
       assert.ok(provider.keyFetches <= 5 + (Date.now() - began) / 10_000, `${provider.keyFetches} fetches`);
     });
@@ -266,15 +266,15 @@ describe('keys and providers', { concurrency: true }, () => {
   test('cached keys survive a provider outage, and are dropped when the provider withdraws them', async () => {
     const provider = await FakeProvider.start();
     await withServer({ ...provider.settings('p'), 'oauth.key_refresh_secs': 1 }, async (server) => {
-      const ada = holder(server, provider.token('ada'));
-      await whoIs(ada);
+      const ada = tokenClient(server, provider.token('ada'));
+      await userOf(ada);
       provider.intercept = (_, res) => Boolean(res.writeHead(500).end());
       await eventually(() => assert.match(server.log(), /provider p: could not fetch keys.*status 500/));
-      await whoIs(holder(server, provider.token('ben')));
-      await whoIs(ada);
+      await userOf(tokenClient(server, provider.token('ben')));
+      await userOf(ada);
       provider.keys = [makeKey('ES256')];
       provider.intercept = undefined;
-      await eventually(() => refused(ada));
+      await eventually(() => denied(ada));
     });
   });
 
@@ -291,22 +291,22 @@ describe('keys and providers', { concurrency: true }, () => {
       file: [{ discovery: { jwks_uri: 'file:///etc/passwd' } }, /must be an https/],
       dead: [{ issuer: `http://127.0.0.1:${await freePort()}` }, /connect/],
     };
-    const all = await Promise.all(Object.entries(trouble).map(async ([name, [how, logged]]) =>
-      ({ name, logged, provider: Object.assign(await FakeProvider.start(), how) })));
+    const all = await Promise.all(Object.entries(trouble).map(async ([name, [overrides, logged]]) =>
+      ({ name, logged, provider: Object.assign(await FakeProvider.start(), overrides) })));
     const config = Object.assign(good.settings('good'), ...all.map(({ name, provider }) => provider.settings(name)));
     await withServer(config, async (server) => {
-      let isAnswered = false;
-      const asked = all.map(({ provider }) => holder(server, provider.token('ada')).sql('SELECT 1'));
-      void asked[0].then(() => (isAnswered = true));
-      (await follow(holder(server, all[0].provider.token('gone')))).ws.terminate();
-      await whoIs(holder(server, good.token('ada')));
-      assert.equal(isAnswered, false);
+      let isDone = false;
+      const pending = all.map(({ provider }) => tokenClient(server, provider.token('ada')).sql('SELECT 1'));
+      void pending[0].then(() => (isDone = true));
+      (await follow(tokenClient(server, all[0].provider.token('gone')))).ws.terminate();
+      await userOf(tokenClient(server, good.token('ada')));
+      assert.equal(isDone, false);
       for (const [i, { name, logged }] of all.entries()) {
-        const { http, error } = await asked[i];
+        const { http, error } = await pending[i];
         assert.deepEqual([http, error?.message.includes(`provider ${name} cannot be reached`)], [503, true], name);
         assert.match(server.log().split('\n').find((line) => line.includes(`provider ${name}:`)) ?? '', logged);
       }
-      const socket = await follow(holder(server, all[1].provider.token('ada')));
+      const socket = await follow(tokenClient(server, all[1].provider.token('ada')));
       assert.equal((await socket.waitClosed()).code, 1013);
     });
   });
@@ -314,7 +314,7 @@ describe('keys and providers', { concurrency: true }, () => {
   test('a provider that hangs does not delay shutdown', async () => {
     const provider = Object.assign(await FakeProvider.start(), { intercept: () => true });
     await withServer(provider.settings('p'), async (server) => {
-      const socket = await follow(holder(server, provider.token('ada')));
+      const socket = await follow(tokenClient(server, provider.token('ada')));
       await server.root().ok('SELECT 1');
       await server.stop();
       assert.ok([1001, 1013].includes((await socket.waitClosed()).code));
@@ -327,18 +327,18 @@ describe('keys and providers', { concurrency: true }, () => {
     const issuer = 'https://accounts.google.com';
     const settings = provider.settings('google', { issuer, jwks_uri: `${provider.issuer}/keys` });
     await withServer({ ...settings, 'oauth.auto_provision': false }, async (server) => {
-      const ada = holder(server, provider.token('1', { iss: 'accounts.google.com' }));
-      await refused(ada, /"google:1" does not exist/);
+      const ada = tokenClient(server, provider.token('1', { iss: 'accounts.google.com' }));
+      await denied(ada, /"google:1" does not exist/);
       await server.root().ok(`CREATE USER 'google:1' WITH OAUTH '{"issuer": "${issuer}"}'`);
-      await whoIs(ada);
+      await userOf(ada);
       server.configure({ 'oauth.providers.google.enabled': false });
       await server.restart();
-      await refused(ada);
+      await denied(ada);
     });
   });
 
-  test('the settings of docs/oidc.md start a server', async () => {
-    const page = readFileSync(new URL('../../docs/oidc.md', import.meta.url), 'utf8');
+  test('the settings of docs/guides/identity-providers.md start a server', async () => {
+    const page = readFileSync(new URL('../../docs/guides/identity-providers.md', import.meta.url), 'utf8');
     const config = Object.fromEntries([...page.matchAll(/^```toml\n\[(.+)\]\n([^`]+)/gm)].flatMap(([, table, lines]) =>
       [...lines.matchAll(/^(\w+) = ([^#\n]+)/gm)].map(([, key, value]) => [`${table}.${key}`, JSON.parse(value)])));
     const server = await Server.start({ config, env: { https_proxy: `http://127.0.0.1:${await freePort()}` } });
@@ -354,7 +354,7 @@ describe('keys and providers', { concurrency: true }, () => {
       [{ 'oauth.providers.Pp.issuer': 'https://id.example' }, /lowercase letters/],
       [{ [`${p}.isuer`]: 'https://id.example' }, /unknown key oauth\.providers\.p\.isuer/],
     ];
-    await Promise.all(wrong.map(([config, why]) => assert.rejects(Server.start({ config }), why)));
+    await Promise.all(wrong.map(([config, reason]) => assert.rejects(Server.start({ config }), reason)));
   });
 });
 
@@ -370,25 +370,25 @@ test('in a cluster, any node can create the account, and it is created once', as
     await eventually(async () => assert.equal(
       await nodes[0].root().value('SELECT settings_differ FROM system.cluster WHERE node_id = 3'), 'oauth.providers'));
     const ada = provider.token('ada');
-    await Promise.all(nodes.map((node, id) => holder(node, ada).ok('INSERT INTO app.notes VALUES ($1)', [id])));
+    await Promise.all(nodes.map((node, id) => tokenClient(node, ada).ok('INSERT INTO app.notes VALUES ($1)', [id])));
     assert.deepEqual(await leader.root().rows("SELECT action FROM system.audit_log WHERE target = 'user:p:ada'"),
       [['CREATE_USER']]);
 
     const headers = { authorization: `Bearer ${provider.token('ben')}` };
     assert.equal((await fetch(`${first.url}/v1/api/auth/me`, { headers })).status, 200);
-    await (await Socket.open(holder(first, provider.token('by header')))).close();
-    const socket = await follow(holder(first, provider.token('carol')));
+    await (await Socket.open(tokenClient(first, provider.token('by header')))).close();
+    const socket = await follow(tokenClient(first, provider.token('carol')));
     await socket.find((m) => m.type === 'subscription_ack');
-    await holder(second, provider.token('carol')).ok('INSERT INTO app.notes VALUES (1)');
+    await tokenClient(second, provider.token('carol')).ok('INSERT INTO app.notes VALUES (1)');
     await socket.find((m) => m.type === 'change');
     await leader.root().ok("DROP USER 'p:carol'");
-    await refused(holder(second, provider.token('carol')), /was dropped/);
+    await denied(tokenClient(second, provider.token('carol')), /was dropped/);
     assert.equal((await socket.waitClosed()).code, 1008);
-    await holder(first, ada).post('/v1/api/auth/logout', '');
-    await refused(holder(second, ada), /logged out/);
+    await tokenClient(first, ada).post('/v1/api/auth/logout', '');
+    await denied(tokenClient(second, ada), /logged out/);
 
     await leader.stop();
-    assert.equal(await eventually(() => whoIs(holder(first, provider.token('dave')))), 'p:dave');
+    assert.equal(await eventually(() => userOf(tokenClient(first, provider.token('dave')))), 'p:dave');
     await assertSameData([first, second]);
   } finally {
     await Promise.all(nodes.map((node) => node.stop()));

@@ -2,7 +2,7 @@
 // key sets.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { FakeProvider, holder, makeKey, now } from './lib/providers.js';
+import { FakeProvider, tokenClient, makeKey, now } from './lib/providers.js';
 import { eventually } from './lib/random.js';
 import { Server } from './lib/server.js';
 import { Socket } from './lib/ws.js';
@@ -16,7 +16,7 @@ before(async () => {
 });
 after(() => server.stop());
 
-const as = (...token: Parameters<FakeProvider['token']>) => holder(server, provider.token(...token));
+const as = (...token: Parameters<FakeProvider['token']>) => tokenClient(server, provider.token(...token));
 const stored = (sub: string) => server.root().value('SELECT email FROM system.users WHERE user_id = $1', [`p:${sub}`]);
 
 test('an email address is converted to lowercase in the claims and in the account', async () => {

@@ -8,7 +8,7 @@ import { after, before, describe, test } from 'node:test';
 import { findLeader, startCluster } from './lib/cluster.js';
 import { freePort } from './lib/ports.js';
 import {
-  challengeOf, CLIENT_SECRET, FakeProvider, getCode, holder, lacksProvider, logInAt, makeKey, postAuth,
+  challengeOf, CLIENT_SECRET, FakeProvider, getCode, tokenClient, lacksProvider, logInAt, makeKey, postAuth,
   startProvider,
 } from './lib/providers.js';
 import { eventually } from './lib/random.js';
@@ -42,8 +42,8 @@ describe('login with a real provider at a follower', { skip: lacksProvider }, ()
       const code = await getCode(server, provider, back, 'ada');
       const { access_token, refresh_token, user } = await postAuth(server, 'exchange', code);
       assert.equal((user as { email: string }).email, 'ada@example.org');
-      assert.equal(await holder(server, access_token as string).value('SELECT CURRENT_USER()'), `${provider}:ada`);
-      assert.equal((await holder(server, refresh_token as string).post('/v1/api/auth/refresh', '')).status, 200);
+      assert.equal(await tokenClient(server, access_token as string).value('SELECT CURRENT_USER()'), `${provider}:ada`);
+      assert.equal((await tokenClient(server, refresh_token as string).post('/v1/api/auth/refresh', '')).status, 200);
       assert.match((await postAuth(server, 'exchange', code)).message as string, /invalid_grant/);
     }
     const shown = await server.root().rows("SELECT value FROM system.settings WHERE name LIKE '%work.client_secret'");
@@ -70,27 +70,27 @@ describe('login with a real provider at a follower', { skip: lacksProvider }, ()
     const body = new URLSearchParams({ ...client, grant_type: 'authorization_code', code, code_verifier });
     const reply = await fetch(`${issuer}/token`, { method: 'POST', body });
     const { id_token } = await reply.json() as { id_token: string };
-    assert.equal(await holder(server, id_token).value('SELECT CURRENT_USER()'), 'work:carol');
+    assert.equal(await tokenClient(server, id_token).value('SELECT CURRENT_USER()'), 'work:carol');
   });
 
-  async function kalam(name: string): Promise<{ status: unknown; out: string; said: string }> {
+  async function kalam(name: string): Promise<{ status: unknown; out: string; errors: string }> {
     const child = spawn(cliBinary, ['-u', server.url, '--provider', 'work', '--callback-port', `${port}`, '--csv',
       '-c', 'SELECT CURRENT_USER() AS me'], { env: cleanEnv(server.dir) });
     const [out, ended] = [text(child.stdout), once(child, 'close')];
-    let said = '';
-    child.stderr.on('data', (more) => (said += more));
-    const address = await eventually(() => /^(http\S+)\n/m.exec(said)![1]);
+    let errors = '';
+    child.stderr.on('data', (more) => (errors += more));
+    const address = await eventually(() => /^(http\S+)\n/m.exec(errors)![1]);
     assert.equal((await fetch(`${back}?code=planted&state=guessed`)).status, 404);
     assert.equal((await fetch(await logInAt(address, name))).status, 200);
-    return { status: (await ended)[0], out: await out, said };
+    return { status: (await ended)[0], out: await out, errors };
   }
 
   test('kalam --provider logs in through the browser, and reports a denied login', async () => {
-    const { status, out, said } = await kalam('dave');
-    assert.deepEqual([status, out.trim().split(/\s+/)], [0, ['me', 'work:dave']], said);
-    const nobody = await kalam('');
-    assert.equal(nobody.status, 1);
-    assert.match(nobody.said, /rejected the login: nobody is there/);
+    const { status, out, errors } = await kalam('dave');
+    assert.deepEqual([status, out.trim().split(/\s+/)], [0, ['me', 'work:dave']], errors);
+    const denied = await kalam('');
+    assert.equal(denied.status, 1);
+    assert.match(denied.errors, /rejected the login: nobody is there/);
   });
 });
 
@@ -98,7 +98,7 @@ test('an ID token from the token endpoint is validated like any other token', as
   const provider = await FakeProvider.start();
   const code_verifier = 'v'.repeat(43);
   const nonce = challengeOf(code_verifier);
-  let [status, answer, form] = [200, '', ''];
+  let [status, response, form] = [200, '', ''];
   provider.discovery = {
     authorization_endpoint: `${provider.issuer}/page?tenant=1`,
     token_endpoint: `${provider.issuer}/token`,
@@ -106,12 +106,12 @@ test('an ID token from the token endpoint is validated like any other token', as
   };
   provider.intercept = (req, res) => req.url === '/token' && Boolean(text(req).then((body) => {
     form = body;
-    res.writeHead(status).end(answer);
+    res.writeHead(status).end(response);
   }));
   const server = await Server.start({ config: provider.settings('p', { client_id: 'console', client_secret: 's&' }) });
   const first = { provider: 'p', redirect_uri: 'https://app.example/' };
   const exchange = async (id_token: string) => {
-    answer = JSON.stringify({ id_token });
+    response = JSON.stringify({ id_token });
     return (await postAuth(server, 'exchange', { ...first, code: 'c', code_verifier })).http;
   };
   try {

@@ -6,7 +6,7 @@ import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { flush } from './lib/cold.js';
 import type { Client } from './lib/http.js';
-import { type Answer, Open, post } from './lib/open.js';
+import { type TransactionReply, OpenTransaction, post } from './lib/transaction.js';
 import { assertTiming, eventually, scaled, seeded } from './lib/random.js';
 import { Server } from './lib/server.js';
 import { type Change, Socket } from './lib/ws.js';
@@ -33,7 +33,7 @@ test('a transaction spans requests, and is invisible to others until COMMIT', as
   const socket = await Socket.open(ann);
   socket.subscribe('own', 'SELECT id, v FROM t.own');
   await socket.take(1, 'own');
-  const open = await Open.begin(ann);
+  const open = await OpenTransaction.begin(ann);
   await open.all('INSERT INTO t.own (id, v) VALUES ($1, $2), (2, 2)', [1, 1]);
   await open.all('UPDATE t.own SET v = v + 10 WHERE id = 1; INSERT INTO t.pool VALUES (1, 1)');
   assert.deepEqual(await open.rows('SELECT id, v, _seq FROM t.own ORDER BY id'), [['1', '11', null], ['2', '2', null]]);
@@ -48,8 +48,8 @@ test('a transaction spans requests, and is invisible to others until COMMIT', as
   assert.equal(open.id, undefined);
   assert.deepEqual(await ann.rows('SELECT id, v FROM t.own ORDER BY id'), [['1', '11'], ['2', '2']]);
   const result = new Map<unknown, unknown>();
-  const told = (await socket.take(4, 'own')).slice(1) as Change[];
-  told.forEach((c) => c.rows!.forEach((r) => result.set(r.id, r.v)));
+  const changes = (await socket.take(4, 'own')).slice(1) as Change[];
+  changes.forEach((c) => c.rows!.forEach((r) => result.set(r.id, r.v)));
   assert.deepEqual([...result], [['1', '11'], ['2', '2']]);
   await socket.close();
   await open.fails('COMMIT', '25P01');
@@ -57,12 +57,12 @@ test('a transaction spans requests, and is invisible to others until COMMIT', as
 });
 
 test('a request without keep_transaction rolls the transaction back, as does ROLLBACK', async () => {
-  const open = await Open.begin(ann);
+  const open = await OpenTransaction.begin(ann);
   await open.all('INSERT INTO t.own (id) VALUES (100)');
   const ended = await post(ann, { sql: 'SELECT 1', transaction_id: open.id });
   assert.match(ended.error!.message, /^Request completed with an open explicit transaction; rolled back/);
   assert.equal(ended.transaction_id, undefined);
-  const other = await Open.begin(ann, 'BEGIN; INSERT INTO t.own (id) VALUES (100)');
+  const other = await OpenTransaction.begin(ann, 'BEGIN; INSERT INTO t.own (id) VALUES (100)');
   await other.all('ROLLBACK');
   assert.deepEqual(await ann.rows('SELECT id FROM t.own WHERE id = 100'), []);
   const two = await post(ann, { sql: 'SELECT 1', keep_transaction: true, transaction: true });
@@ -70,22 +70,22 @@ test('a request without keep_transaction rolls the transaction back, as does ROL
 });
 
 test('a transaction is usable only by its owner, and by one request at a time', async () => {
-  const open = await Open.begin(ann);
+  const open = await OpenTransaction.begin(ann);
   const bob = await server.createUser('bob', 'service');
   const taken = await post(bob, { sql: 'ROLLBACK', keep_transaction: true, transaction_id: open.id });
   assert.equal(taken.error!.sqlstate, '25P01');
   const both = await Promise.all([1, 2].map(async () =>
     await post(ann, { sql: 'SELECT count(*) FROM generate_series(1, 3000000)', keep_transaction: true,
       transaction_id: open.id })));
-  for (const refused of both.filter((a) => a.status === 'error')) {
-    assert.deepEqual([refused.http, refused.error!.retryable], [503, true]);
+  for (const rejected of both.filter((a) => a.status === 'error')) {
+    assert.deepEqual([rejected.http, rejected.error!.retryable], [503, true]);
   }
   assert.ok(both.some((a) => a.status === 'success'));
   await open.all('ROLLBACK');
 });
 
 test('an error rolls back only its statement, and then only ROLLBACK or ROLLBACK TO is accepted', async () => {
-  const open = await Open.begin(ann);
+  const open = await OpenTransaction.begin(ann);
   await open.all('INSERT INTO t.own (id, u) VALUES (10, \'a\'); SAVEPOINT one; INSERT INTO t.own (id) VALUES (11)');
   await open.fails('INSERT INTO t.own (id) VALUES (12), (10)', '23505');
   await open.fails('SELECT 1', '25P02');
@@ -107,7 +107,7 @@ test('an error rolls back only its statement, and then only ROLLBACK or ROLLBACK
 });
 
 test('ROLLBACK TO undoes all later savepoints in one step', async () => {
-  const open = await Open.begin(ann, 'BEGIN; INSERT INTO t.pool VALUES (1000, 0); SAVEPOINT first');
+  const open = await OpenTransaction.begin(ann, 'BEGIN; INSERT INTO t.pool VALUES (1000, 0); SAVEPOINT first');
   const begun = performance.now();
   await open.all('INSERT INTO t.pool SELECT n, 0 FROM generate_series(1001, 60000) g(n)');
   const inserted = performance.now();
@@ -128,14 +128,14 @@ test('ROLLBACK TO undoes all later savepoints in one step', async () => {
 
 test('a conflict with the read set is detected at the next statement or at COMMIT', async () => {
   await root.message('INSERT INTO t.pool VALUES (50, 0), (51, 0), (52, 0)');
-  const [a, b] = [await Open.begin(ann), await Open.begin(ann)];
+  const [a, b] = [await OpenTransaction.begin(ann), await OpenTransaction.begin(ann)];
   const add = 'UPDATE t.pool SET v = v + 1 WHERE id = 50';
   await a.all(add);
   await b.all(add);
   await a.all('COMMIT');
   await b.fails('COMMIT', '40001');
   assert.equal(b.id, undefined);
-  const c = await Open.begin(ann);
+  const c = await OpenTransaction.begin(ann);
   assert.deepEqual(await c.rows('SELECT v FROM t.pool WHERE id = 50'), [['1']]);
   await root.message('UPDATE t.pool SET v = 7 WHERE id = 51'); // a row outside the read set
   assert.deepEqual(await c.rows('SELECT v FROM t.pool WHERE id = 51'), [['7']]);
@@ -144,11 +144,11 @@ test('a conflict with the read set is detected at the next statement or at COMMI
   await c.fails('SELECT 1', '25P02');
   await c.all('ROLLBACK');
   // USE, DESCRIBE and catalog queries are allowed within a transaction.
-  const around = await Open.begin(root, 'BEGIN; SET TRANSACTION ISOLATION LEVEL READ COMMITTED; USE t');
+  const around = await OpenTransaction.begin(root, 'BEGIN; SET TRANSACTION ISOLATION LEVEL READ COMMITTED; USE t');
   await around.all('USE t; INSERT INTO pool VALUES (70, 1); DESCRIBE pool; SELECT schema_name FROM ' +
     'information_schema.schemata; SELECT v FROM pool WHERE id = 70; ROLLBACK');
   // A schema change to a table that the transaction uses is a conflict.
-  const d = await Open.begin(ann, 'BEGIN; INSERT INTO t.pool VALUES (60, 1)');
+  const d = await OpenTransaction.begin(ann, 'BEGIN; INSERT INTO t.pool VALUES (60, 1)');
   await root.message('ALTER TABLE t.pool ADD COLUMN w BIGINT');
   await d.fails('SELECT 1', '40001');
   await d.all('ROLLBACK; SELECT 1');
@@ -159,7 +159,7 @@ test('a conflict with the read set is detected at the next statement or at COMMI
 test('a transaction can replace rows that are archived while it is open', async () => {
   await root.all(`CREATE TABLE t.old (id BIGINT PRIMARY KEY, v BIGINT) WITH (TYPE = 'SHARED');
     INSERT INTO t.old SELECT n, 0 FROM generate_series(1, 50) g(n)`);
-  const open = await Open.begin(ann);
+  const open = await OpenTransaction.begin(ann);
   await open.all('UPDATE t.old SET v = 1 WHERE id = 5; SAVEPOINT s; DELETE FROM t.old WHERE id = 6');
   await flush(root, 't.old');
   const count = async () => await open.rows('SELECT count(*), sum(v), count(DISTINCT id) FROM t.old');
@@ -179,14 +179,14 @@ test('random transactions of several clients are serializable', async () => {
   let lost = 0;
   const client = async () => {
     for (let i = 0; i < scaled(25); i++) {
-      const open = await Open.begin(ann);
+      const open = await OpenTransaction.begin(ann);
       const added = new Map<number, number>();
       const sum = async () => {
-        const answer = await open.send('SELECT sum(v) FROM t.sums');
-        error ??= answer.error;
-        return Number(answer.results[0]?.rows![0]![0]);
+        const reply = await open.send('SELECT sum(v) FROM t.sums');
+        error ??= reply.error;
+        return Number(reply.results[0]?.rows![0]![0]);
       };
-      let error: Answer['error'];
+      let error: TransactionReply['error'];
       const first = random.chance(0.3) ? await sum() : undefined;
       for (let n = random.range(1, 3); n > 0 && !error; n--) {
         const id = random.range(1, accounts);
@@ -233,9 +233,9 @@ test('random transactions of several clients are serializable', async () => {
 test("a role change, an erasure or a crash rolls back the affected open transactions", async () => {
   await root.message("CREATE TABLE t.notes (id BIGINT PRIMARY KEY) WITH (TYPE = 'USER')");
   const eve = await server.createUser('eve', 'service');
-  const own = await Open.begin(eve, 'BEGIN; INSERT INTO t.notes VALUES (1)');
-  const acting = await Open.begin(root, "BEGIN; EXECUTE AS USER 'eve' (INSERT INTO t.notes VALUES (2))");
-  const beside = await Open.begin(root, 'BEGIN; INSERT INTO t.notes VALUES (3)');
+  const own = await OpenTransaction.begin(eve, 'BEGIN; INSERT INTO t.notes VALUES (1)');
+  const acting = await OpenTransaction.begin(root, "BEGIN; EXECUTE AS USER 'eve' (INSERT INTO t.notes VALUES (2))");
+  const unrelated = await OpenTransaction.begin(root, 'BEGIN; INSERT INTO t.notes VALUES (3)');
   const others = async () =>
     (await root.rows("SELECT owner_id FROM system.transactions WHERE origin = 'Session' ORDER BY 1")).flat();
   assert.deepEqual(await others(), ['eve', 'root', 'root']);
@@ -246,23 +246,23 @@ test("a role change, an erasure or a crash rolls back the affected open transact
   await eventually(async () =>
     assert.deepEqual(await root.rows('SELECT count(*) FROM system.erasures WHERE done_at IS NOT NULL'), [['1']]));
   await acting.fails('COMMIT', '25P01');
-  await beside.all('INSERT INTO t.notes VALUES (4)');
+  await unrelated.all('INSERT INTO t.notes VALUES (4)');
   await server.kill();
   await server.restart();
-  await beside.fails('COMMIT', '25P01');
+  await unrelated.fails('COMMIT', '25P01');
   assert.deepEqual(await root.rows('SELECT id FROM t.notes'), []);
 });
 
 test('a COMMIT with an idempotency key reports the outcome of its transaction, even after a restart', async () => {
   const root = server.root();
-  const commit = async ({ id }: Open, key = id!, sql = 'COMMIT') => {
+  const commit = async ({ id }: OpenTransaction, key = id!, sql = 'COMMIT') => {
     const reply = await root.post('/v1/api/sql', { sql, transaction_id: id }, { 'idempotency-key': key });
-    const { results, error } = (await reply.json()) as Answer;
+    const { results, error } = (await reply.json()) as TransactionReply;
     return error ? error.sqlstate : [results[0].message, reply.headers.get('idempotent-replayed') !== null];
   };
   await root.ok("CREATE TABLE t.once (id INT PRIMARY KEY) WITH (TYPE = 'SHARED')");
   const [done, lost, other, mixed] = await Promise.all(
-    [1, 2, 3, 4].map((id) => Open.begin(root, `BEGIN; INSERT INTO t.once VALUES (${id})`)));
+    [1, 2, 3, 4].map((id) => OpenTransaction.begin(root, `BEGIN; INSERT INTO t.once VALUES (${id})`)));
   assert.deepEqual(await commit(done), [`Transaction committed (${done.id})`, false]);
   assert.deepEqual(await commit(done), [`Transaction committed (${done.id})`, true]);
   assert.equal(await commit(done, 'another key'), '25P01');
@@ -287,7 +287,7 @@ test('open transactions are limited in number per user and in idle time', async 
   try {
     const admin = small.root();
     await admin.all("CREATE NAMESPACE t; CREATE TABLE t.a (id BIGINT PRIMARY KEY) WITH (TYPE = 'SHARED')");
-    const first = await Open.begin(admin, 'BEGIN; INSERT INTO t.a VALUES (1)');
+    const first = await OpenTransaction.begin(admin, 'BEGIN; INSERT INTO t.a VALUES (1)');
     const id = first.id;
     await eventually(async () =>
       assert.deepEqual(await admin.rows("SELECT state FROM system.transactions WHERE origin = 'Session'"), []));

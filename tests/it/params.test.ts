@@ -79,9 +79,9 @@ for (const executors of ['auto', 'duckdb']) {
       ['e', null, null],
       ['j', null, null],
     ];
-    for (const [column, value, is] of cases) {
+    for (const [column, value, expected] of cases) {
       test(`${column} accepts ${JSON.stringify(value)}`, async () => {
-        assert.deepEqual(await stored(column, value), is);
+        assert.deepEqual(await stored(column, value), expected);
       });
     }
 
@@ -135,7 +135,7 @@ for (const executors of ['auto', 'duckdb']) {
     });
 
     test('with json_strings a string for a JSON column is a JSON string', async () => {
-      const kept = async (json_strings: boolean | undefined, sql: string, params: unknown[]) => {
+      const saved = async (json_strings: boolean | undefined, sql: string, params: unknown[]) => {
         await root.message('DELETE FROM pa.t WHERE id >= 70');
         await root.message('INSERT INTO pa.t (id) VALUES (70)');
         const response = await root.post('/v1/api/sql', { json_strings, sql, params });
@@ -149,12 +149,12 @@ for (const executors of ['auto', 'duckdb']) {
         [1.5, '1.5', '1.5'], [7, '7', '7'], [false, 'false', 'false'], [null, null, null], [['1'], '["1"]', '["1"]'],
         [{ a: { b: [null, '1'] } }, '{"a":{"b":[null,"1"]}}', '{"a":{"b":[null,"1"]}}']]) {
         for (const sql of statements.slice(0, value === '1.10' ? 5 : 2)) {
-          assert.equal(await kept(true, sql, [value]), isString, `${sql} with ${value}`);
-          assert.equal(await kept(undefined, sql, [value]), isText, `${sql} with ${value}, by default`);
+          assert.equal(await saved(true, sql, [value]), isString, `${sql} with ${value}`);
+          assert.equal(await saved(undefined, sql, [value]), isText, `${sql} with ${value}, by default`);
         }
       }
       const all = 'INSERT INTO pa.t (id, i, ts, x, j) VALUES ($1, $2, $3, $4, $5::JSON)';
-      assert.equal(await kept(true, all, ['72', '5', '2026-01-02', 'a', '1.10']), '1.10', 'a cast parses it');
+      assert.equal(await saved(true, all, ['72', '5', '2026-01-02', 'a', '1.10']), '1.10', 'a cast parses it');
       const own = { json_strings: true, statements: [{ sql: 'UPDATE pa.t SET j = $1 WHERE id = 72', params: ['1'] }] };
       assert.ok((await root.post('/v1/api/sql', own)).ok);
       assert.equal(await root.value('SELECT j FROM pa.t WHERE id = 72'), '"1"');

@@ -103,17 +103,17 @@ describe('compared with PostgreSQL', { skip: Postgres.missing() }, () => {
     // KalamDB uses text in place of anyarray, pg_lsn, interval and the statistics types. Those columns are NULL or
     // rarely read.
     const heading = async (wire: Wire, name: string) =>
-      (await wire.ask(`SELECT * FROM ${name}`))[0].replace(/:(2277|3220|1186)\b/g, ':25');
+      (await wire.exec(`SELECT * FROM ${name}`))[0].replace(/:(2277|3220|1186)\b/g, ':25');
     for (const name of names) assert.equal(await heading(admin, name!), await heading(theirs, name!), name!);
   });
 
   test('casts, arrays, functions and information_schema give the same results', async () => {
-    for (const sql of statements) assert.deepEqual(await admin.ask(sql), await theirs.ask(sql), sql);
+    for (const sql of statements) assert.deepEqual(await admin.exec(sql), await theirs.exec(sql), sql);
   });
 
   test('a relation name can be passed as a regclass parameter', async () => {
     const turn = [run('SELECT relname FROM pg_class WHERE oid = $1::regclass', 'side."Uses"'), sync];
-    assert.deepEqual(await admin.ask(...turn), await theirs.ask(...turn));
+    assert.deepEqual(await admin.exec(...turn), await theirs.exec(...turn));
   });
 });
 
@@ -148,10 +148,10 @@ describe('catalog visibility', () => {
       return all;
     };
     assert.doesNotMatch(await everything(alice, names), /secret_|"bob"|"admin"|pg_temp_|\$2b\$|SCRAM-SHA/);
-    const told = await everything(admin, ['pg_attribute', 'pg_constraint', 'pg_policy', 'pg_authid', 'pg_class',
+    const dump = await everything(admin, ['pg_attribute', 'pg_constraint', 'pg_policy', 'pg_authid', 'pg_class',
       'pg_stat_activity']);
-    for (const word of ['secret_column', 'secret_key', 'secret_word', '"bob"']) assert.ok(told.includes(word), word);
-    assert.doesNotMatch(told, /"secret_scratch"|secret_query|\$2b\$|SCRAM-SHA/);
+    for (const word of ['secret_column', 'secret_key', 'secret_word', '"bob"']) assert.ok(dump.includes(word), word);
+    assert.doesNotMatch(dump, /"secret_scratch"|secret_query|\$2b\$|SCRAM-SHA/);
     other.close();
   });
 
@@ -188,7 +188,7 @@ describe('catalog visibility', () => {
     while (await bob.value(`SELECT state FROM pg_stat_activity WHERE pid = ${pid}`) !== 'active');
     assert.equal(await alice.value(`SELECT pg_cancel_backend(${pid})`), 'f');
     assert.equal(await bob.value(`SELECT pg_cancel_backend(${pid})`), 't');
-    assert.ok((await busy.ask()).includes('E 57014'));
+    assert.ok((await busy.exec()).includes('E 57014'));
     busy.close();
   });
 

@@ -23,7 +23,7 @@ const read = (name: string) => readFileSync(new URL(`pg_catalog/${name}.sql`, im
 const foreign = new RegExp('^(system|dba|pg_toast|tableoid|[cx]m(in|ax)|ctid|last_value|log_cnt|is_called' +
   '|_?vector|_record|aclitem|(event_)?trigger)$|^(system|dba)\\.');
 // Normalizes a column type: drivers treat name and varchar as text, and json as jsonb.
-const alike = (column: string) => column.replace(/:(19|1043)$/, ':25').replace(/:114$/, ':3802');
+const normalize = (column: string) => column.replace(/:(19|1043)$/, ':25').replace(/:114$/, ':3802');
 
 class Side {
   private readonly oids = new Map<string, string>(); // maps an object name to its OID
@@ -57,12 +57,12 @@ class Side {
     return named === '6171' ? '10' : named;
   }
 
-  async ask(sql: string, ignored: string[]): Promise<{ columns: string[]; rows: string[] }> {
+  async run(sql: string, ignored: string[]): Promise<{ columns: string[]; rows: string[] }> {
     this.wire.send(query(sql.replace(/\{([a-z_]+)\}/g, (all, name) => this.oids.get(name) ?? all)));
     const messages = await this.wire.until();
     const error = messages.find((m) => m.letter === 'E');
     assert.equal(error && fieldsOf(error).M, undefined);
-    const columns = columnsOf(messages.find((m) => m.letter === 'T')!).map(alike);
+    const columns = columnsOf(messages.find((m) => m.letter === 'T')!).map(normalize);
     const names = columns.map((c) => c.replace(/:\d+$/, ''));
     const rows = messages.filter((m) => m.letter === 'D').map((m) => rowOf(m).map((v, i) => {
       const owner = /owner|grantor|user$/i.test(names[i]) && String(v) === 'dba';
@@ -92,7 +92,7 @@ const commands = [
   '\\do', '\\dO', '\\dc', '\\drds', '\\dl', '\\sv large_orders',
 ];
 // These commands describe the server itself, so the test compares only the headings and checks for one expected line.
-const ofTheServer: [string, RegExp][] = [
+const serverCommands: [string, RegExp][] = [
   ['\\l', /^postgres\|postgres\|UTF8\|C\|/m], ['\\l+', /\|\d+ bytes\|pg_default\|/],
   ['\\du', /^admin\|Superuser.*\{dba\}/m],
   ['\\dt+', /^public\|orders\|table\|.*\|What was bought$/m], ['\\dn+', /^shop\|/m], ['\\db', /^pg_default\|/m],
@@ -117,15 +117,15 @@ describe('catalog queries of tools give the same results as in PostgreSQL', { sk
     test(`psql ${command}`, async () => assert.equal(await ours.psql(command), await theirs.psql(command)));
   }
   test('psql describes a table that has a policy', async () => {
-    const make = `CREATE TABLE guarded (id INT PRIMARY KEY); ALTER TABLE guarded ENABLE ROW LEVEL SECURITY;
+    const create = `CREATE TABLE guarded (id INT PRIMARY KEY); ALTER TABLE guarded ENABLE ROW LEVEL SECURITY;
       CREATE POLICY few ON guarded FOR SELECT USING (id < 3)`;
-    await ours.psql(make);
-    const told = await ours.psql('\\dp guarded');
+    await ours.psql(create);
+    const output = await ours.psql('\\dp guarded');
     await ours.psql('\\d guarded');
     await ours.psql('DROP TABLE guarded');
-    assert.match(told, /few \(r\):\n.*id < 3/);
+    assert.match(output, /few \(r\):\n.*id < 3/);
   });
-  for (const [command, line] of ofTheServer) {
+  for (const [command, line] of serverCommands) {
     test(`psql ${command}`, async () => {
       const [got, expected] = [await ours.psql(command), await theirs.psql(command)];
       assert.deepEqual(got.split('\n', 2), expected.split('\n', 2));
@@ -139,7 +139,7 @@ describe('catalog queries of tools give the same results as in PostgreSQL', { sk
       const ignored = sql.match(/^-- ignore: (.*)/m)?.[1].split(' ') ?? [];
       const rows = sql.match(/^-- rows: (.*)/m)?.[1];
       test(`${program}: ${name}`, async () => {
-        const [got, expected] = [await ours.ask(sql, ignored), await theirs.ask(sql, ignored)];
+        const [got, expected] = [await ours.run(sql, ignored), await theirs.run(sql, ignored)];
         const extra = got.rows.filter((row) => !expected.rows.includes(row));
         assert.deepEqual(got.columns, expected.columns);
         if (rows === undefined) assert.deepEqual(got.rows, expected.rows);

@@ -1,13 +1,13 @@
 // Runs random statements over the PostgreSQL protocol against KalamDB and PostgreSQL 15. Some literals are sent as
 // parameters, in text or binary format, and results are requested in both formats. Types, names, values, command tags,
 // transaction states, SQLSTATEs and error positions must match, except for the differences listed in
-// docs/differences.md.
+// docs/reference/differences.md.
 //
 // KL_IT_SEED reproduces a run, and KL_IT_SCALE sets its length. The tests are skipped if PostgreSQL is not installed.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Postgres, type PgReply } from './lib/pg.js';
-import { Beside, ask, type Answer, type Ask, type Pair } from './lib/pgbeside.js';
+import { ServerPair, runQuery, type PgResult, type PgRequest, type Pair } from './lib/pgpair.js';
 import { asReply, compare } from './lib/pgcompare.js';
 import { Generator, forKalam, type Statement, type Table } from './lib/pgrandom.js';
 import { scaled, seeded, type Random } from './lib/random.js';
@@ -17,11 +17,11 @@ const total = scaled(300);
 const perRound = 100;
 const options = { skip, timeout: 600_000 + 300 * total };
 
-let beside: Beside;
+let servers: ServerPair;
 before(async () => {
-  beside = skip === undefined ? await Beside.start() : beside;
+  servers = skip === undefined ? await ServerPair.start() : servers;
 });
-after(() => beside?.stop());
+after(() => servers?.stop());
 
 const typed = /(?<![\w.)'-])('[^']*'|\d+)::(SMALLINT|INT|REAL|DOUBLE PRECISION|UUID|INET|BYTEA|JSONB)\b/;
 const temporal = /\b(DATE|TIMESTAMP|TIME|INTERVAL) ('[^']*')/;
@@ -29,22 +29,22 @@ const literal = new RegExp(`${typed.source}|${temporal.source}`, 'g');
 
 // Replaces a random subset of the literals with parameters. A literal that occurs twice becomes a single parameter, so
 // that expressions still match those in GROUP BY.
-async function withParameters(pair: Pair, r: Random, sql: string): Promise<Ask> {
+async function withParameters(pair: Pair, r: Random, sql: string): Promise<PgRequest> {
   const a = { sql, values: [] as (string | Buffer)[], oids: [] as number[] };
-  const places = new Map<string, string>();
+  const replacements = new Map<string, string>();
   for (const m of sql.matchAll(literal)) {
-    if (places.has(m[0]) || r.chance(0.5)) {
-      places.set(m[0], places.get(m[0]) ?? m[0]);
+    if (replacements.has(m[0]) || r.chance(0.5)) {
+      replacements.set(m[0], replacements.get(m[0]) ?? m[0]);
       continue;
     }
     const [text, type] = [(m[1] ?? m[4]).replaceAll("'", ''), m[2] ?? m[3]];
-    const known = await ask(pair.there, { sql: `SELECT $1::${type}`, values: [text], binary: true });
+    const known = await runQuery(pair.there, { sql: `SELECT $1::${type}`, values: [text], binary: true });
     const named = r.chance(0.5);
     a.values.push(r.chance(0.5) && type !== 'JSONB' ? known.rows[0][0]! : text);
     a.oids.push(named ? known.params![0] : 0);
-    places.set(m[0], named ? `$${a.values.length}` : `$${a.values.length}::${type}`);
+    replacements.set(m[0], named ? `$${a.values.length}` : `$${a.values.length}::${type}`);
   }
-  return { ...a, sql: sql.replace(literal, (whole) => places.get(whole)!) };
+  return { ...a, sql: sql.replace(literal, (whole) => replacements.get(whole)!) };
 }
 
 // Changes one table or column name in the statement to a name that does not exist.
@@ -54,7 +54,7 @@ function misspelled(r: Random, sql: string): string {
   return `${sql.slice(0, index)}no_${sql.slice(index)}`;
 }
 
-function asText(a: Answer): PgReply {
+function asText(a: PgResult): PgReply {
   const error = a.error && { code: a.error.C, message: a.error.M };
   return { columns: a.columns ?? [], rows: a.rows.map((row) => row.map((v) => v && v.toString())), tag: '', error };
 }
@@ -97,22 +97,22 @@ class Run {
       s = g.select(this.tables, choice < 0.8 ? 0 : 2);
     }
     const a = await withParameters(this.pair, this.r, forKalam(s.sql));
-    const [here, there] = await this.pair.ask({ ...a, simple: a.values!.length === 0 && this.r.chance(0.5) });
-    const what = (await this.difference(s, single, here, there)) ??
+    const [here, there] = await this.pair.runQuery({ ...a, simple: a.values!.length === 0 && this.r.chance(0.5) });
+    const diff = (await this.difference(s, single, here, there)) ??
       (here.error || there.error ? undefined : await this.variants(s, a, here, there));
-    if (what !== undefined) {
-      this.differences.push(`${what}\n    ${a.sql}\n    ${JSON.stringify([a.oids, a.values?.map(String)])}`);
+    if (diff !== undefined) {
+      this.differences.push(`${diff}\n    ${a.sql}\n    ${JSON.stringify([a.oids, a.values?.map(String)])}`);
     }
-    return s.writes === undefined || (what === undefined && !here.error === !there.error);
+    return s.writes === undefined || (diff === undefined && !here.error === !there.error);
   }
 
-  private async difference(s: Statement, single: boolean, here: Answer, there: Answer) {
+  private async difference(s: Statement, single: boolean, here: PgResult, there: PgResult) {
     const sql = forKalam(s.sql);
     const plan = single && !here.error !== !there.error ?
-      await ask(this.pair.there, { sql: `EXPLAIN VERBOSE ${sql}` }) : undefined;
-    const how = { strict: single, sorted: s.sorted, sql, planning: plan?.error !== undefined,
+      await runQuery(this.pair.there, { sql: `EXPLAIN VERBOSE ${sql}` }) : undefined;
+    const rules = { strict: single, sorted: s.sorted, sql, planning: plan?.error !== undefined,
       known: plan?.rows.some(([line]) => /^ *Output: \(?NULL::/.test(String(line))) };
-    const verdict = compare(asReply(asText(here)), asText(there), how);
+    const verdict = compare(asReply(asText(here)), asText(there), rules);
     if (verdict.kind === 'different' && !verdict.tied) {
       return verdict.what;
     }
@@ -120,13 +120,13 @@ class Run {
       return `SQLSTATE ${here.error!.C} ${here.error!.M}; PostgreSQL ${there.error!.C} ${there.error!.M}`;
     }
     if (here.error && !there.error && verdict.kind === 'unsupported' && s.writes === undefined) {
-      return (await ask(this.pair.here, { sql })).error ? undefined : `only with parameters: ${here.error.M}`;
+      return (await runQuery(this.pair.here, { sql })).error ? undefined : `only with parameters: ${here.error.M}`;
     }
     if (verdict.kind !== 'same') {
       return undefined;
     }
     this.same++;
-    // docs/differences.md, Statements that run in DuckDB: "A number may have another type".
+    // docs/reference/differences.md, Statements that run in DuckDB: "A number may have another type".
     const oid = (n: number) => (/\bvariance\(/.test(sql) && n === 701 ? 1700 : n);
     const [mine, theirs] = [here, there].map(
       (x) => JSON.stringify([x.params, x.columns?.map((c) => `${c.name}:${oid(c.oid)}`), x.tags, x.state]));
@@ -135,17 +135,17 @@ class Run {
 
   // Reruns a successful statement, either with a misspelled name or with binary results. Returns a description of the
   // difference between the servers, if there is one.
-  private async variants(s: Statement, a: Ask, here: Answer, there: Answer): Promise<string | undefined> {
+  private async variants(s: Statement, a: PgRequest, here: PgResult, there: PgResult): Promise<string | undefined> {
     if (this.r.chance(0.2)) {
       const sql = misspelled(this.r, a.sql);
-      const [mine, theirs] = s.writes ? [] : await this.pair.ask({ ...a, sql });
-      const [x, y] = [mine, theirs].map((answer) => `${answer?.error?.C} at ${answer?.error?.P}`);
+      const [mine, theirs] = s.writes ? [] : await this.pair.runQuery({ ...a, sql });
+      const [x, y] = [mine, theirs].map((result) => `${result?.error?.C} at ${result?.error?.P}`);
       return x === y ? undefined : `${x} ${mine?.error?.M}; PostgreSQL ${y} ${theirs?.error?.M}\n    ${sql}`;
     }
     if (s.writes !== undefined || !(s.sorted || here.rows.length === 1)) {
       return undefined;
     }
-    const [mine, theirs] = await this.pair.ask({ ...a, binary: true });
+    const [mine, theirs] = await this.pair.runQuery({ ...a, binary: true });
     for (const [i, row] of here.rows.entries()) {
       for (const [k, text] of row.entries()) {
         const same = text && here.columns![k].oid === there.columns![k].oid && there.rows[i]?.[k]?.equals(text);
@@ -159,7 +159,7 @@ class Run {
 }
 
 test('random statements match PostgreSQL, with parameters and results in text and binary', options, async () => {
-  const run = new Run(await beside.connect('statements'), seeded('pg_random', 2026));
+  const run = new Run(await servers.connect('statements'), seeded('pg_random', 2026));
   for (let left = total; left > 0; ) {
     left -= await run.round(Math.min(left, perRound));
   }
@@ -169,7 +169,7 @@ test('random statements match PostgreSQL, with parameters and results in text an
 });
 
 test('random transactions have the same states, tags and errors as in PostgreSQL', options, async () => {
-  const pair = await beside.connect('transactions');
+  const pair = await servers.connect('transactions');
   const r = seeded('pg_transactions', 2026);
   const id = () => r.range(1, 6);
   const statements = [
@@ -185,7 +185,7 @@ test('random transactions have the same states, tags and errors as in PostgreSQL
   for (let i = 0; i < total; i++) {
     const simple = r.chance(0.5);
     const sql = Array.from({ length: simple ? r.range(1, 3) : 1 }, () => r.pick(statements)()).join('; ');
-    const [here, there] = (await pair.ask({ sql, simple })).map(
+    const [here, there] = (await pair.runQuery({ sql, simple })).map(
       (a) => JSON.stringify([a.rows.map(String), a.tags, a.error?.C, a.error?.P, a.state]));
     history.push(`${simple ? 'Query' : 'Execute'} ${sql}: ${there}`);
     assert.equal(here, there, `${here} at the last of\n${history.slice(-12).join('\n')}`);

@@ -5,16 +5,16 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Postgres } from './lib/pg.js';
-import { Beside, ask, type Answer, type Ask, type Pair, type Value } from './lib/pgbeside.js';
+import { ServerPair, runQuery, type PgResult, type PgRequest, type Pair, type Value } from './lib/pgpair.js';
 
 const skip = Postgres.missing();
-let beside: Beside;
+let servers: ServerPair;
 before(async () => {
-  beside = skip === undefined ? await Beside.start() : beside;
+  servers = skip === undefined ? await ServerPair.start() : servers;
 });
-after(() => beside?.stop());
+after(() => servers?.stop());
 
-function shown(a: Answer, binary = false): string {
+function format(a: PgResult, binary = false): string {
   const e = a.error;
   return e !== undefined ? `${e.C} at ${e.P} t=${e.t} n=${e.n} c=${e.c} ${a.state}` : JSON.stringify([
     a.params, a.columns?.map((c) => `${c.name}:${c.oid}:${c.length}`),
@@ -23,22 +23,22 @@ function shown(a: Answer, binary = false): string {
 }
 
 // Runs every request on both servers, and then fails with a list of all differences.
-async function alike(pair: Pair, asks: (Ask | string)[]): Promise<void> {
+async function assertSame(pair: Pair, reqs: (PgRequest | string)[]): Promise<void> {
   const found = new Map<string, string>(); // the first difference for each statement
-  for (const a of asks.map((a): Ask => (typeof a === 'string' ? { sql: a } : a))) {
-    const [here, there] = await pair.ask(a);
+  for (const a of reqs.map((a): PgRequest => (typeof a === 'string' ? { sql: a } : a))) {
+    const [here, there] = await pair.runQuery(a);
     if (here.error !== undefined && there.error?.P === undefined) {
-      delete here.error.P; // See docs/differences.md: KalamDB may report a position where PostgreSQL has none.
+      delete here.error.P; // KalamDB may report a position where PostgreSQL has none.
     }
-    if (shown(here, a.binary) !== shown(there, a.binary) && !found.has(a.sql)) {
+    if (format(here, a.binary) !== format(there, a.binary) && !found.has(a.sql)) {
       const values = a.values?.map((v) => (Buffer.isBuffer(v) ? `x${v.toString('hex')}` : v)) ?? '';
-      found.set(a.sql, `${a.sql} ${values}\n  here:  ${shown(here, a.binary)} ${here.error?.M ?? ''}\n` +
-        `  there: ${shown(there, a.binary)} ${there.error?.M ?? ''}`);
+      found.set(a.sql, `${a.sql} ${values}\n  here:  ${format(here, a.binary)} ${here.error?.M ?? ''}\n` +
+        `  there: ${format(there, a.binary)} ${there.error?.M ?? ''}`);
     }
   }
   assert.ok(found.size === 0, `${found.size} differ:\n${[...found.values()].join('\n')}`);
 }
-const given = (sql: string, ...values: Value[]): Ask => ({ sql, values });
+const req = (sql: string, ...values: Value[]): PgRequest => ({ sql, values });
 
 // ---- every type as parameter and result, in both formats ----
 
@@ -74,76 +74,76 @@ const inDuckDb = ' FROM (VALUES (1)) AS one';
 
 // Returns four requests that pass the value in text and in binary format, each once with an inferred parameter type and
 // text results, and once with a declared type and binary results.
-async function asParameter(pair: Pair, sql: string, type: string, text: string | null): Promise<Ask[]> {
-  const theirs = await ask(pair.there, { sql: `SELECT $1::${type}`, values: [text], binary: true });
+async function asParameter(pair: Pair, sql: string, type: string, text: string | null): Promise<PgRequest[]> {
+  const theirs = await runQuery(pair.there, { sql: `SELECT $1::${type}`, values: [text], binary: true });
   return [text, theirs.rows[0][0]].flatMap(
     (value) => [false, true].map((binary) => ({ sql, values: [value], binary, oids: binary ? theirs.params : [] })));
 }
 
 test('every type matches PostgreSQL as parameter and result, in text and binary', { skip }, async () => {
-  const pair = await beside.connect('every_type');
-  const asks: Ask[] = [];
+  const pair = await servers.connect('every_type');
+  const reqs: PgRequest[] = [];
   for (const [i, [type, values]] of Object.entries(samples).entries()) {
     for (const text of [...values, null]) {
-      asks.push(...(await asParameter(pair, `SELECT $1::${type}`, type, text)));
-      asks.push(...(await asParameter(pair, `SELECT $1::${type}${inDuckDb}`, type, text)));
+      reqs.push(...(await asParameter(pair, `SELECT $1::${type}`, type, text)));
+      reqs.push(...(await asParameter(pair, `SELECT $1::${type}${inDuckDb}`, type, text)));
     }
     if (!noColumns.includes(type)) {
       await pair.ok(`CREATE TABLE t${i} (v ${type})`);
       for (const text of [...values, null]) {
-        asks.push(...(await asParameter(pair, `INSERT INTO t${i} VALUES ($1) RETURNING *`, type, text)));
+        reqs.push(...(await asParameter(pair, `INSERT INTO t${i} VALUES ($1) RETURNING *`, type, text)));
       }
     }
   }
-  await alike(pair, asks);
+  await assertSame(pair, reqs);
 });
 
 test('arrays of every type match PostgreSQL as parameter and result, in text and binary', { skip }, async () => {
-  const pair = await beside.connect('every_array');
-  const asks: Ask[] = [];
+  const pair = await servers.connect('every_array');
+  const reqs: PgRequest[] = [];
   for (const [type, values] of Object.entries(samples)) {
     const array = `{${values.map((v) => `"${v.replace(/["\\]/g, '\\$&')}"`)},NULL}`;
     for (const text of [array, '{}', null]) {
-      asks.push(...(await asParameter(pair, `SELECT $1::${type}[]`, `${type}[]`, text)));
+      reqs.push(...(await asParameter(pair, `SELECT $1::${type}[]`, `${type}[]`, text)));
     }
-    asks.push(...(await asParameter(pair, `SELECT v FROM unnest($1::${type}[]) AS v`, `${type}[]`, array)));
-    asks.push(given(`SELECT ARRAY[$1::${type}], array_agg($1::${type})`, values[0]));
+    reqs.push(...(await asParameter(pair, `SELECT v FROM unnest($1::${type}[]) AS v`, `${type}[]`, array)));
+    reqs.push(req(`SELECT ARRAY[$1::${type}], array_agg($1::${type})`, values[0]));
     if (type !== 'json') { // The json type has no = operator.
       const sql = `SELECT '${values[0]}'::${type} = ANY($1)`;
-      asks.push(...(await asParameter(pair, sql, `${type}[]`, array)).filter((a) => a.binary));
+      reqs.push(...(await asParameter(pair, sql, `${type}[]`, array)).filter((a) => a.binary));
     }
   }
-  await alike(pair,
-    [...asks, ...[false, true].map((binary) => ({ sql: 'SELECT ARRAY[[1, 2], [3, NULL]]', binary }))]);
+  await assertSame(pair,
+    [...reqs, ...[false, true].map((binary) => ({ sql: 'SELECT ARRAY[[1, 2], [3, NULL]]', binary }))]);
 });
 
 test('a parameter of any numeric type is accepted for any other numeric type', { skip }, async () => {
-  const pair = await beside.connect('numbers');
+  const pair = await servers.connect('numbers');
   await pair.ok('CREATE TABLE t (a int2, b int4, c int8, d float4, e float8, f numeric(10,2))');
-  const asks: Ask[] = [];
+  const reqs: PgRequest[] = [];
   for (const type of ['int2', 'int4', 'int8', 'float4', 'float8', 'numeric']) {
     for (const sql of ['INSERT INTO t VALUES ($1, $1, $1, $1, $1, $1) RETURNING *',
       'SELECT count(*) FROM t WHERE a = $1 AND c = $1 AND e = $1 AND f = $1', 'SELECT a FROM t LIMIT $1']) {
-      asks.push((await asParameter(pair, sql, type, '3')).at(-1)!);
+      reqs.push((await asParameter(pair, sql, type, '3')).at(-1)!);
     }
   }
-  await alike(pair, asks);
+  await assertSame(pair, reqs);
 });
 
 test('embeddings use the text and binary formats of pgvector', { skip }, async () => {
-  const { here } = await beside.connect('embeddings');
+  const { here } = await servers.connect('embeddings');
   await here.rows('CREATE TABLE t (id int PRIMARY KEY, e vector(2))');
   const bytes = Buffer.from('000200003f800000c0200000', 'hex');
-  const put = await ask(here, { sql: 'INSERT INTO t VALUES (1, $1) RETURNING e', values: [bytes], binary: true });
+  const put = await runQuery(here, { sql: 'INSERT INTO t VALUES (1, $1) RETURNING e', values: [bytes], binary: true });
   assert.deepEqual([put.rows, put.params, put.columns![0].modifier], [[[bytes]], [put.columns![0].oid], 2]);
-  const near = await ask(here, given('SELECT e FROM t ORDER BY e <-> $1 LIMIT 1', bytes));
+  const near = await runQuery(here, req('SELECT e FROM t ORDER BY e <-> $1 LIMIT 1', bytes));
   assert.equal(String(near.rows), '[1,-2.5]');
 });
 
 // ---- statements ----
 
 async function withTables(schema: string): Promise<Pair> {
-  const pair = await beside.connect(schema);
+  const pair = await servers.connect(schema);
   await pair.ok(`CREATE TABLE a (id int PRIMARY KEY, name text NOT NULL UNIQUE, n bigint CHECK (n > 0),
     price numeric(10,2), at timestamptz, doc jsonb, ok bool)`);
   await pair.ok('CREATE TABLE b (id bigint PRIMARY KEY, a_id int, day date, v varchar(20))');
@@ -154,64 +154,64 @@ async function withTables(schema: string): Promise<Pair> {
 }
 
 test('parameter types are inferred from their context as in PostgreSQL', { skip }, async () => {
-  const asks = [
-    given('SELECT $1', 'x'),
-    given('SELECT $1::int + $2, $1 * 2', '1', '2'),
-    given('SELECT * FROM a WHERE id = $1', '1'),
-    given('SELECT id FROM a WHERE $1 < n AND name LIKE $2 AND at <= $3 AND ok = $4', '1', 'o%', '2025-01-01', 't'),
-    given('SELECT id FROM a WHERE id IN ($1, $2) OR price BETWEEN $3 AND $4 ORDER BY id', '1', '2', '1.25', '2'),
-    given('SELECT id FROM a WHERE id = ANY($1) AND name <> ALL($2) ORDER BY id', '{1,2}', '{two}'),
-    given('SELECT id FROM a WHERE id = ANY($1)', '{}'),
+  const reqs = [
+    req('SELECT $1', 'x'),
+    req('SELECT $1::int + $2, $1 * 2', '1', '2'),
+    req('SELECT * FROM a WHERE id = $1', '1'),
+    req('SELECT id FROM a WHERE $1 < n AND name LIKE $2 AND at <= $3 AND ok = $4', '1', 'o%', '2025-01-01', 't'),
+    req('SELECT id FROM a WHERE id IN ($1, $2) OR price BETWEEN $3 AND $4 ORDER BY id', '1', '2', '1.25', '2'),
+    req('SELECT id FROM a WHERE id = ANY($1) AND name <> ALL($2) ORDER BY id', '{1,2}', '{two}'),
+    req('SELECT id FROM a WHERE id = ANY($1)', '{}'),
     ...['{}', '{NULL}', '{2,NULL,2,1}', null].flatMap((list) => [
-      given('SELECT n = ANY($1), n <> ALL($1), NULL::int = ANY($1) FROM a ORDER BY id', list),
-      given('SELECT count(*) FROM a WHERE id = ANY($1)', list),
-      given('SELECT min(id), max(id) FROM a WHERE id <> ALL($1)', list),
-      given('UPDATE a SET n = n WHERE id = ANY($1)', list),
+      req('SELECT n = ANY($1), n <> ALL($1), NULL::int = ANY($1) FROM a ORDER BY id', list),
+      req('SELECT count(*) FROM a WHERE id = ANY($1)', list),
+      req('SELECT min(id), max(id) FROM a WHERE id <> ALL($1)', list),
+      req('UPDATE a SET n = n WHERE id = ANY($1)', list),
     ]),
-    given('SELECT id FROM a WHERE id = ANY($1::bigint[]) ORDER BY id DESC', '{1,5000000000,2}'),
-    given('SELECT id FROM a WHERE $1 ORDER BY id LIMIT $2 OFFSET $3', 't', '1', '1'),
-    given('SELECT id FROM a WHERE n = $1 OR $1 IS NULL ORDER BY id', null),
-    given('SELECT coalesce(n, $1), nullif(id, $2), CASE WHEN $3 THEN id ELSE $4 END FROM a ORDER BY id', '1', '1', 'f',
+    req('SELECT id FROM a WHERE id = ANY($1::bigint[]) ORDER BY id DESC', '{1,5000000000,2}'),
+    req('SELECT id FROM a WHERE $1 ORDER BY id LIMIT $2 OFFSET $3', 't', '1', '1'),
+    req('SELECT id FROM a WHERE n = $1 OR $1 IS NULL ORDER BY id', null),
+    req('SELECT coalesce(n, $1), nullif(id, $2), CASE WHEN $3 THEN id ELSE $4 END FROM a ORDER BY id', '1', '1', 'f',
       '7'),
-    given("SELECT lower($1), name || $2, doc ->> $3, doc @> $4, at + $5 FROM a WHERE id = 1", 'A', 'b', 'k', '{}',
+    req("SELECT lower($1), name || $2, doc ->> $3, doc @> $4, at + $5 FROM a WHERE id = 1", 'A', 'b', 'k', '{}',
       '1 day'),
-    given('SELECT doc #> $1, doc ?| $1, jsonb_set(doc, $1, $2) IS NULL, sqrt($3) FROM a WHERE id = 1', '{k}', '2', '4'),
-    given('SELECT a.id, b.day FROM a JOIN b ON b.a_id = a.id AND b.day > $1 WHERE a.n >= $2 LIMIT $3', '2024-01-01',
+    req('SELECT doc #> $1, doc ?| $1, jsonb_set(doc, $1, $2) IS NULL, sqrt($3) FROM a WHERE id = 1', '{k}', '2', '4'),
+    req('SELECT a.id, b.day FROM a JOIN b ON b.a_id = a.id AND b.day > $1 WHERE a.n >= $2 LIMIT $3', '2024-01-01',
       '1', '5'),
-    given('SELECT a.id FROM a JOIN b ON b.id = a.id WHERE a.id = ANY($1) AND $2 ORDER BY 1', '{1,2}', 't'),
-    given('SELECT id FROM a WHERE EXISTS (SELECT 1 FROM b WHERE a_id = a.id AND day = $1)', '2024-01-01'),
-    given('SELECT $1 IN (SELECT id FROM b), (SELECT max(day) FROM b) > $2', '1', '2024-01-01'),
-    given('SELECT a_id, count(*) FROM b GROUP BY a_id HAVING count(*) > $1', '1'),
-    given('WITH q AS (SELECT id, n * $1 AS m FROM a) SELECT m FROM q WHERE m > $2', '2', '30'),
-    given('SELECT id FROM a WHERE id = 1 UNION ALL SELECT $1 ORDER BY 1', '5'),
-    given('SELECT * FROM (VALUES (1, $1), ($2, true)) AS v(x, y)', 'f', '2'),
-    given('SELECT id FROM a WHERE (id, name) > ($1, $2)', '1', 'one'),
-    given('SELECT g FROM generate_series(1, $1) AS g', '2'),
-    given('SELECT lag(n, $1, $2) OVER (ORDER BY id), $3 FROM a ORDER BY id', '1', '0', 'x'),
-    given('SELECT $1::int + $2::int, upper($3), $4::numeric * 2 FROM a JOIN b USING (id) WHERE id = 1', null, null,
+    req('SELECT a.id FROM a JOIN b ON b.id = a.id WHERE a.id = ANY($1) AND $2 ORDER BY 1', '{1,2}', 't'),
+    req('SELECT id FROM a WHERE EXISTS (SELECT 1 FROM b WHERE a_id = a.id AND day = $1)', '2024-01-01'),
+    req('SELECT $1 IN (SELECT id FROM b), (SELECT max(day) FROM b) > $2', '1', '2024-01-01'),
+    req('SELECT a_id, count(*) FROM b GROUP BY a_id HAVING count(*) > $1', '1'),
+    req('WITH q AS (SELECT id, n * $1 AS m FROM a) SELECT m FROM q WHERE m > $2', '2', '30'),
+    req('SELECT id FROM a WHERE id = 1 UNION ALL SELECT $1 ORDER BY 1', '5'),
+    req('SELECT * FROM (VALUES (1, $1), ($2, true)) AS v(x, y)', 'f', '2'),
+    req('SELECT id FROM a WHERE (id, name) > ($1, $2)', '1', 'one'),
+    req('SELECT g FROM generate_series(1, $1) AS g', '2'),
+    req('SELECT lag(n, $1, $2) OVER (ORDER BY id), $3 FROM a ORDER BY id', '1', '0', 'x'),
+    req('SELECT $1::int + $2::int, upper($3), $4::numeric * 2 FROM a JOIN b USING (id) WHERE id = 1', null, null,
       null, null),
-    given('SELECT $1 = $2 FROM a JOIN b USING (id) WHERE id = 1', 'a', 'a'),
-    given('INSERT INTO a (id, name, price, doc) VALUES ($1, $2, $3, $4), ($5, $6, NULL, NULL) RETURNING id, price',
+    req('SELECT $1 = $2 FROM a JOIN b USING (id) WHERE id = 1', 'a', 'a'),
+    req('INSERT INTO a (id, name, price, doc) VALUES ($1, $2, $3, $4), ($5, $6, NULL, NULL) RETURNING id, price',
       '3', 'three', '1.005', '[]', '4', 'four'),
-    given('INSERT INTO a (id, name) VALUES ($1, $2) ON CONFLICT (id) DO UPDATE SET n = $3 RETURNING *', '3', 'x', '5'),
-    given('INSERT INTO b (id, day) SELECT id + $1, $2 FROM a WHERE id > $3', '100', '2024-05-05', '2'),
-    given('INSERT INTO b (id, a_id) SELECT * FROM unnest($1::bigint[], $2::int[]) AS u(x, y)', '{7,8}', '{1,2}'),
-    given('UPDATE a SET n = n + $1, at = $2 WHERE id = $3 RETURNING n, at', '1', '2024-06-01 12:00+02', '1'),
-    given('UPDATE a SET n = $1 FROM b WHERE b.a_id = a.id AND b.id = $2', '9', '1'),
-    given('DELETE FROM b WHERE id IN (SELECT id + $1 FROM a WHERE n > $2) RETURNING id', '100', '1'),
-    given('WITH d AS (DELETE FROM b WHERE id = $1 RETURNING a_id) SELECT a_id + $2 AS x FROM d', '7', '1'),
-    given('SELECT percentile_cont($1) WITHIN GROUP (ORDER BY id) FROM b', '0.5'),
-    given('SELECT sum(id) OVER (ORDER BY id ROWS $1 PRECEDING) FROM a ORDER BY id', '1'),
-    given('SELECT x FROM jsonb_array_elements($1) AS x', '[1]'),
-    given('SELECT * FROM jsonb_to_recordset($1) AS x(n int)', '[{"n": 1}]'),
-    given('SELECT a.id FROM a, b WHERE price = ANY($1)', '{1.504}'),
-    given('SELECT $1::numeric, id::numeric FROM a WHERE id = 1', '0.123456789012345678'),
-    given('SELECT $1::numeric, count(*)::numeric FROM a, b', '0.123456789012345678'),
+    req('INSERT INTO a (id, name) VALUES ($1, $2) ON CONFLICT (id) DO UPDATE SET n = $3 RETURNING *', '3', 'x', '5'),
+    req('INSERT INTO b (id, day) SELECT id + $1, $2 FROM a WHERE id > $3', '100', '2024-05-05', '2'),
+    req('INSERT INTO b (id, a_id) SELECT * FROM unnest($1::bigint[], $2::int[]) AS u(x, y)', '{7,8}', '{1,2}'),
+    req('UPDATE a SET n = n + $1, at = $2 WHERE id = $3 RETURNING n, at', '1', '2024-06-01 12:00+02', '1'),
+    req('UPDATE a SET n = $1 FROM b WHERE b.a_id = a.id AND b.id = $2', '9', '1'),
+    req('DELETE FROM b WHERE id IN (SELECT id + $1 FROM a WHERE n > $2) RETURNING id', '100', '1'),
+    req('WITH d AS (DELETE FROM b WHERE id = $1 RETURNING a_id) SELECT a_id + $2 AS x FROM d', '7', '1'),
+    req('SELECT percentile_cont($1) WITHIN GROUP (ORDER BY id) FROM b', '0.5'),
+    req('SELECT sum(id) OVER (ORDER BY id ROWS $1 PRECEDING) FROM a ORDER BY id', '1'),
+    req('SELECT x FROM jsonb_array_elements($1) AS x', '[1]'),
+    req('SELECT * FROM jsonb_to_recordset($1) AS x(n int)', '[{"n": 1}]'),
+    req('SELECT a.id FROM a, b WHERE price = ANY($1)', '{1.504}'),
+    req('SELECT $1::numeric, id::numeric FROM a WHERE id = 1', '0.123456789012345678'),
+    req('SELECT $1::numeric, count(*)::numeric FROM a, b', '0.123456789012345678'),
     { sql: 'SELECT $1, $2', values: ['1', '{1,2}'], oids: [21, 1007] },
     { sql: 'SELECT x FROM unnest($1) AS x', values: ['{1,2}'], oids: [1016] },
     { sql: 'SELECT $2::int', values: ['unused', '1'], oids: [25] },
   ];
-  await alike(await withTables('parameters'), asks);
+  await assertSame(await withTables('parameters'), reqs);
 });
 
 test('columns have the names and types of PostgreSQL, in both executors', { skip }, async () => {
@@ -232,22 +232,22 @@ test('columns have the names and types of PostgreSQL, in both executors', { skip
     'generate_series(1, 2), unnest(ARRAY[1, 2])',
     'abs(cardinality(ARRAY[1])) / 2, repeat(name, array_length(ARRAY[1], 1))',
   ];
-  const asks = lists.flatMap((list) => ['', ', (VALUES (1)) AS one'].map((more) =>
+  const reqs = lists.flatMap((list) => ['', ', (VALUES (1)) AS one'].map((more) =>
     `SELECT ${list} FROM a${more} WHERE id = 1`));
   const pair = await withTables('columns');
-  await alike(pair, [...asks, ...asks.map((sql) => ({ sql, simple: true })),
+  await assertSame(pair, [...reqs, ...reqs.map((sql) => ({ sql, simple: true })),
     'SELECT * FROM a JOIN b ON b.id = 1 AND a.id = 1',
     'VALUES (1, 2.5)', 'TABLE b', 'SELECT v, max(v) FROM b GROUP BY v ORDER BY v']);
   for (const from of ['a, b', '(SELECT price, v FROM a, b) AS q']) {
-    const [here, there] = await pair.ask({ sql: `SELECT price, v, price + 1, price::numeric(5,1) FROM ${from}` });
+    const [here, there] = await pair.runQuery({ sql: `SELECT price, v, price + 1, price::numeric(5,1) FROM ${from}` });
     assert.deepEqual(here.columns, there.columns);
   }
-  const [here, there] = await pair.ask({ sql: 'SELECT price, price + 1, 1.5 FROM a' });
+  const [here, there] = await pair.runQuery({ sql: 'SELECT price, price + 1, 1.5 FROM a' });
   assert.deepEqual(here.columns, there.columns);
 });
 
 test('command tags match PostgreSQL', { skip }, async () => {
-  await alike(await withTables('tags'), [
+  await assertSame(await withTables('tags'), [
     'UPDATE a SET n = n', "UPDATE a SET name = 'one' WHERE id = 1", 'UPDATE a SET n = 1 WHERE false',
     "INSERT INTO a (id, name) VALUES (1, 'one') ON CONFLICT DO NOTHING",
     "INSERT INTO a (id, name) VALUES (1, 'one') ON CONFLICT (id) DO UPDATE SET name = excluded.name",
@@ -257,8 +257,8 @@ test('command tags match PostgreSQL', { skip }, async () => {
     'CREATE OR REPLACE VIEW v AS SELECT 1 AS x', 'SELECT * FROM v', 'DROP VIEW v', "COMMENT ON TABLE c IS 'x'",
     'DROP TABLE c',
     'DROP TABLE IF EXISTS c', 'CREATE SCHEMA more_tags', 'DROP SCHEMA more_tags', 'START TRANSACTION', 'SAVEPOINT s',
-    'CREATE TABLE e (id int PRIMARY KEY)', given('INSERT INTO e VALUES ($1) RETURNING id', '1'),
-    given('SELECT e.id FROM e JOIN a USING (id) WHERE e.id = $1', '1'), 'ROLLBACK TO s', 'RELEASE s', 'END', 'BEGIN',
+    'CREATE TABLE e (id int PRIMARY KEY)', req('INSERT INTO e VALUES ($1) RETURNING id', '1'),
+    req('SELECT e.id FROM e JOIN a USING (id) WHERE e.id = $1', '1'), 'ROLLBACK TO s', 'RELEASE s', 'END', 'BEGIN',
     'ABORT',
     { sql: "INSERT INTO b VALUES (9); WITH x AS (DELETE FROM b RETURNING id) SELECT count(*) FROM x; DELETE FROM a",
       simple: true },
@@ -267,17 +267,17 @@ test('command tags match PostgreSQL', { skip }, async () => {
 
 test('Describe executes nothing, and reports the columns of KalamDB-specific statements', { skip }, async () => {
   const { here } = await withTables('own');
-  const endless = await ask(here, given('SELECT count(*) / 0 FROM generate_series(1, 100000000000) WHERE $1'));
+  const endless = await runQuery(here, req('SELECT count(*) / 0 FROM generate_series(1, 100000000000) WHERE $1'));
   assert.deepEqual([endless.columns?.length, endless.error?.C], [1, '08P01']); // The Bind message has no value for $1.
   await here.rows('CREATE TOPIC own.news');
   for (const a of [
-    given('DESCRIBE a'), given('SHOW TABLES'), given('SHOW STATS FOR TABLE a'), given('STORAGE CHECK local'),
-    given('EXPLAIN SELECT * FROM a WHERE id = $1', '1'), given('PUBLISH TO own.news VALUE $1', '{}'),
-    given('CONSUME FROM own.news FROM EARLIEST'), given('EXECUTE AS USER $1 (SELECT $2::int)', 'ada', '1'),
+    req('DESCRIBE a'), req('SHOW TABLES'), req('SHOW STATS FOR TABLE a'), req('STORAGE CHECK local'),
+    req('EXPLAIN SELECT * FROM a WHERE id = $1', '1'), req('PUBLISH TO own.news VALUE $1', '{}'),
+    req('CONSUME FROM own.news FROM EARLIEST'), req('EXECUTE AS USER $1 (SELECT $2::int)', 'ada', '1'),
   ]) {
-    const answer = await ask(here, a);
-    assert.equal(answer.error?.M, undefined, a.sql);
-    assert.equal(answer.columns?.length, answer.rows[0].length, a.sql);
+    const result = await runQuery(here, a);
+    assert.equal(result.error?.M, undefined, a.sql);
+    assert.equal(result.columns?.length, result.rows[0].length, a.sql);
   }
 });
 
@@ -317,15 +317,15 @@ test('errors have the codes, positions and names of PostgreSQL', { skip }, async
     'CREATE VIEW a AS SELECT 1', 'SAVEPOINT s',
   ];
   const pair = await withTables('errors');
-  // Only the SQLSTATE is compared for these, because the error position differs (see docs/differences.md).
+  // Only the SQLSTATE is compared for these, because the error position differs (see docs/reference/differences.md).
   for (const sql of ['SELECT coalesce(id, name) FROM a', 'SELECT name FROM a GROUP BY n',
     'SELECT 1 FROM a WHERE row_number() OVER () = 1']) {
-    const [here, there] = await pair.ask({ sql });
+    const [here, there] = await pair.runQuery({ sql });
     assert.equal(here.error?.C, there.error!.C, sql);
   }
-  await alike(pair, [
+  await assertSame(pair, [
     ...wrong, ...wrong.map((sql) => ({ sql: `SET search_path = errors; ${sql}`, simple: true })), 'SELECT 1; SELECT 2',
-    { sql: 'SELECT $1', simple: true }, given('SELECT $1::int', 'x'), given('SELECT $1::int', Buffer.from('12345')),
-    given('SELECT $1::text', Buffer.from([0xff])), given('SELECT $1::int[]', '{1'), given('SELECT $1::int2', '99999'),
+    { sql: 'SELECT $1', simple: true }, req('SELECT $1::int', 'x'), req('SELECT $1::int', Buffer.from('12345')),
+    req('SELECT $1::text', Buffer.from([0xff])), req('SELECT $1::int[]', '{1'), req('SELECT $1::int2', '99999'),
   ]);
 });

@@ -2,7 +2,7 @@
 // from PostgreSQL.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { type Turn, besidePostgres } from './lib/converse.js';
+import { type Turn, testLikePostgres } from './lib/converse.js';
 import { Server } from './lib/server.js';
 import {
   Wire, bind, close, describe, execute, fieldsOf, flush, int16, int32, message, parse, query, run, sync, text,
@@ -100,7 +100,7 @@ before(async () => {
 });
 after(() => server.stop());
 
-besidePostgres(() => server, conversations);
+testLikePostgres(() => server, conversations);
 
 test('the position of an error is counted in characters from the start of the query string', async () => {
   const wire = await Wire.connect(server, { user: 'admin' });

@@ -13,7 +13,7 @@ import {
 
 const MIB = 1 << 20;
 let server: Server;
-let neighbour: Wire;
+let neighbor: Wire;
 const mallory = () => Wire.connect(server, { user: 'mallory' });
 const ending = async (wire: Wire) => (await wire.until('none')).map(brief);
 const connections = async () => (await scrape(server.url)).get('connections{protocol="postgres"}');
@@ -23,9 +23,9 @@ before(async () => {
     'rate_limit.max_auth_requests_per_ip_per_sec': 20, 'performance.write_timeout': 1,
       'postgres.auth_timeout_secs': 3 } });
   await Promise.all([server.createUser('mallory'), server.createUser('alice')]);
-  neighbour = await Wire.connect(server, { user: 'alice' });
+  neighbor = await Wire.connect(server, { user: 'alice' });
 });
-afterEach(async () => assert.equal(await neighbour.value('SELECT 1'), '1'));
+afterEach(async () => assert.equal(await neighbor.value('SELECT 1'), '1'));
 after(() => server.stop());
 
 test('an invalid message length or type closes the connection before the body is read', async () => {
@@ -52,10 +52,10 @@ test('a session survives randomly corrupted messages', async () => {
   const wire = await mallory();
   for (let i = 0; i < 300; i++) {
     const all = good.map((m) => Buffer.from(m));
-    const hurt = all[random.int(all.length)];
-    hurt[5 + random.int(hurt.length - 5)] = random.int(2) ? random.int(256) : [0, 255, 128][random.int(3)];
+    const corrupted = all[random.int(all.length)];
+    corrupted[5 + random.int(corrupted.length - 5)] = random.int(2) ? random.int(256) : [0, 255, 128][random.int(3)];
     for (const m of [...all, query('ROLLBACK; DEALLOCATE ALL')]) {
-      assert.match((await (m[0] === 0x51 ? wire.ask(m) : wire.ask(m, sync))).at(-1)!, /^Z/);
+      assert.match((await (m[0] === 0x51 ? wire.exec(m) : wire.exec(m, sync))).at(-1)!, /^Z/);
     }
   }
   wire.close();
@@ -65,14 +65,14 @@ test('results, portals, prepared statements and settings are limited, with a spe
   const wire = await mallory();
   const rows = (n: number) => `SELECT repeat('x', 100000) FROM generate_series(1, ${n})`;
   await assert.rejects(wire.rows(rows(50)), /54000 .*limits.max_result_bytes/);
-  await wire.ask(parse(rows(20), 's'), sync);
+  await wire.exec(parse(rows(20), 's'), sync);
   await wire.rows('BEGIN');
-  const said = await wire.ask(...Array.from({ length: 40 },
+  const replies = await wire.exec(...Array.from({ length: 40 },
     (_, i) => [bind([], 's', `p${i}`), execute(`p${i}`, 1)]).flat(), sync);
-  assert.match(said.at(-2)!, /^E 5/);
-  assert.equal((await neighbour.rows(rows(20))).length, 20);
+  assert.match(replies.at(-2)!, /^E 5/);
+  assert.equal((await neighbor.rows(rows(20))).length, 20);
   assert.equal((await wire.rows(`ROLLBACK; ${rows(20)}`)).length, 20);
-  assert.match((await wire.ask(...Array.from({ length: 10_001 }, (_, i) => parse('BEGIN', `s${i}`)), sync)).at(-2)!,
+  assert.match((await wire.exec(...Array.from({ length: 10_001 }, (_, i) => parse('BEGIN', `s${i}`)), sync)).at(-2)!,
     /^E 54000/);
   await assert.rejects(wire.rows(Array.from({ length: 1001 }, (_, i) => `SET a.b${i} = 1`).join(';')),
     /54000 too many settings/);
@@ -87,7 +87,7 @@ test('a long batch of session commands does not block the event loop', async () 
     /54011/);
   await wire.rows(Array.from({ length: 480 }, (_, i) => `SET a.b${i} = 1`).join(';'));
   let hasEnded = false;
-  void wire.ask('RESET ALL; ROLLBACK;'.repeat(2000)).then(() => (hasEnded = true));
+  void wire.exec('RESET ALL; ROLLBACK;'.repeat(2000)).then(() => (hasEnded = true));
   await eventually(async () =>
     assert.equal(await watcher.value("SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'RESET%'"), '1'));
   await Promise.all(others.map((other) => other.rows('SELECT 1')));
@@ -100,9 +100,9 @@ test('a client that sends without reading is throttled and then disconnected', a
   const wire = await mallory();
   const batch = Buffer.concat(Array(1000).fill(Buffer.concat([run("SELECT repeat('x', 100000)"), sync])));
   wire.socket.pause();
-  let taken = 0;
+  let sent = 0;
   while (await new Promise((done) => wire.socket.write(batch, (e) => done(!e)))) {
-    assert.ok((taken += batch.length) < 64 * MIB, 'the server reads input without a limit');
+    assert.ok((sent += batch.length) < 64 * MIB, 'the server reads input without a limit');
   }
   await eventually(async () => assert.equal(await connections(), 1));
 });
@@ -115,20 +115,20 @@ test('wrong cancel keys are rate-limited like logins', { skip: !remoteAddress &&
     other.send(cancelRequest(wire.id, key));
     return await ending(other);
   };
-  const answers = await Promise.all(Array.from({ length: 100 }, (_, i) => guess(wire.key + 1 + i)));
-  assert.deepEqual(answers.flat(), []);
+  const responses = await Promise.all(Array.from({ length: 100 }, (_, i) => guess(wire.key + 1 + i)));
+  assert.deepEqual(responses.flat(), []);
   assert.ok((await scrape(server.url)).get('postgres_refused_cancels_total') > 0);
   wire.close();
 });
 
 longTest('10,000 incomplete startups use little memory and time out', async () => {
-  const mostFiles = Number(/^Max open files\s+(\d+)/m.exec(readFileSync('/proc/self/limits', 'utf8'))?.[1] ?? Infinity);
+  const maxFiles = Number(/^Max open files\s+(\d+)/m.exec(readFileSync('/proc/self/limits', 'utf8'))?.[1] ?? Infinity);
   const resident = () => Number(/^VmRSS:\s+(\d+)/m.exec(readFileSync(`/proc/${server.pid}/status`, 'utf8'))![1]) * 1024;
   const beginnings = [Buffer.from([0]), int32(9000), sslRequest, startup({ user: 'alice' }),
     message('', int32(80877104))];
   const before = resident();
   const all: Wire[] = [];
-  while (all.length < Math.min(10_000, mostFiles / 2)) {
+  while (all.length < Math.min(10_000, maxFiles / 2)) {
     all.push(...await Promise.all(Array.from({ length: 250 }, async (_, i) => {
       const wire = await Wire.open(server);
       wire.send(beginnings[i % beginnings.length]);
@@ -144,7 +144,7 @@ longTest('10,000 incomplete startups use little memory and time out', async () =
 test('the query rate limit slows a session down with one notice and no errors', async () => {
   server.configure({ 'rate_limit.max_queries_per_sec': 50 });
   await server.restart();
-  neighbour = await Wire.connect(server, { user: 'alice' });
+  neighbor = await Wire.connect(server, { user: 'alice' });
   const wire = await mallory();
   const begun = performance.now();
   wire.send(query('SELECT 1;'.repeat(125)));

@@ -19,7 +19,7 @@ before(async () => {
 });
 after(() => (wires.forEach((w) => w.close()), server.stop()));
 
-const makeTable = (name: string) => admin.rows(`CREATE USER TABLE ${name} (id INT PRIMARY KEY, v TEXT)`);
+const createTable = (name: string) => admin.rows(`CREATE USER TABLE ${name} (id INT PRIMARY KEY, v TEXT)`);
 const subscriptions = async () => +(await admin.value('SELECT count(*) FROM system.live'))!;
 
 async function nextEvent(wire: Wire) {
@@ -42,7 +42,7 @@ async function cancel(wire: Wire): Promise<void> {
 }
 
 test("SUBSCRIBE returns the user's rows and then their changes, and can resume", async () => {
-  await makeTable('app.todos');
+  await createTable('app.todos');
   await alice.rows("INSERT INTO app.todos VALUES (1, 'a'), (2, 'hidden')");
   const wire = await connect('alice');
   const sql = "SUBSCRIBE TO app.todos WHERE v <> 'hidden'";
@@ -62,28 +62,28 @@ test("SUBSCRIBE returns the user's rows and then their changes, and can resume",
   assert.deepEqual((await events(wire, 3)).sort(), ['delete 1', 'ready', 'snapshot 3']);
   await admin.rows('DROP TABLE app.todos');
   assert.deepEqual((await wire.until()).map(brief).slice(-2).map((m) => m[0]), ['E', 'Z']);
-  assert.deepEqual(await wire.ask(sql), ['E 42P01', 'Z I']);
+  assert.deepEqual(await wire.exec(sql), ['E 42P01', 'Z I']);
 });
 
 test('SUBSCRIBE respects parameters, the row limit of Execute, the search path and the role', async () => {
-  await makeTable('app.marks');
+  await createTable('app.marks');
   await alice.rows("INSERT INTO app.marks VALUES (1, 'a'), (2, 'b')");
   const wire = await connect('admin');
   await wire.rows('SET search_path = app; SET ROLE alice; BEGIN');
   wire.send(parse('SUBSCRIBE TO SELECT * FROM marks WHERE id > $1'), describe('S'), bind(['1'], '', 'p'),
     execute('p', 2), flush);
   assert.deepEqual(await events(wire, 2), ['snapshot 2', 'ready']);
-  assert.deepEqual(await wire.ask(sync), ['s', 'Z T']);
+  assert.deepEqual(await wire.exec(sync), ['s', 'Z T']);
   await admin.rows('ALTER TABLE app.marks ADD COLUMN n INT');
   wire.send(execute('p', 3), flush);
   assert.deepEqual(await events(wire, 3), ['reset', 'snapshot 2', 'ready']);
-  assert.deepEqual(await wire.ask(run('SUBSCRIBE TO marks'), sync), ['s', '1', '2', 'E 55006', 'Z E']);
-  assert.deepEqual(await wire.ask(close('P', 'p'), sync), ['3', 'Z E']);
+  assert.deepEqual(await wire.exec(run('SUBSCRIBE TO marks'), sync), ['s', '1', '2', 'E 55006', 'Z E']);
+  assert.deepEqual(await wire.exec(close('P', 'p'), sync), ['3', 'Z E']);
   assert.equal(await subscriptions(), 0);
 });
 
 test('COPY streams a subscription to an aggregate query', async () => {
-  await makeTable('counted');
+  await createTable('counted');
   const wire = await connect('alice');
   wire.send(query('COPY (SUBSCRIBE TO SELECT count(*) AS n FROM counted) TO STDOUT'));
   const line = async () => (await wire.until('d')).at(-1)!.body.toString();
@@ -96,10 +96,10 @@ test('COPY streams a subscription to an aggregate query', async () => {
 });
 
 test('a stalled reader has a bounded queue, and misses no rows', async () => {
-  await makeTable('big');
+  await createTable('big');
   const wire = await connect('alice');
   await wire.rows('BEGIN');
-  assert.equal((await wire.ask(parse('SUBSCRIBE TO big'), bind([], '', 'p'), execute('p', 1), sync)).at(-2), 's');
+  assert.equal((await wire.exec(parse('SUBSCRIBE TO big'), bind([], '', 'p'), execute('p', 1), sync)).at(-2), 's');
   for (let i = 0; i < 8; i++) {
     await alice.rows(`INSERT INTO big SELECT ${i * 100} + i, repeat('x', 10000) FROM generate_series(1, 100) g(i)`);
   }
@@ -121,13 +121,13 @@ test('LISTEN on a table or query delivers changes between transactions, subject 
   await wire.rows(`LISTEN app.posts; LISTEN "app.posts"; LISTEN "${channel}"`);
   await wire.rows('BEGIN');
   await admin.rows("INSERT INTO app.posts VALUES (2, 'bob'), (3, 'alice')");
-  assert.deepEqual(await wire.ask('SELECT 1 AS a; COMMIT'), ['T a:23', 'D 1', 'C SELECT 1', 'C COMMIT', 'Z I']);
+  assert.deepEqual(await wire.exec('SELECT 1 AS a; COMMIT'), ['T a:23', 'D 1', 'C SELECT 1', 'C COMMIT', 'Z I']);
   const [name, payload] = await notification(wire);
   assert.deepEqual([name, JSON.parse(payload).change, JSON.parse(payload).row.id], ['app.posts', 'insert', 3]);
   await wire.rows('UNLISTEN "app.posts"');
   await admin.rows("INSERT INTO app.posts VALUES (4, 'alice')");
   assert.equal((await notification(wire))[0], channel);
-  assert.deepEqual(await wire.ask('LISTEN nothing'), ['E 42P01', 'Z I']);
+  assert.deepEqual(await wire.exec('LISTEN nothing'), ['E 42P01', 'Z I']);
   await admin.rows('DROP TABLE app.posts');
   assert.match(fieldsOf((await wire.until('E')).at(-1)!).M, /^terminating connection: channel "SELECT id/);
 });
@@ -136,11 +136,11 @@ test('NOTIFY publishes to a topic when its transaction commits, and requires acc
   await admin.rows('CREATE TOPIC app.events PARTITIONS 3');
   await admin.rows("NOTIFY app.events, 'before'");
   const wire = await connect('admin');
-  assert.deepEqual(await wire.ask('LISTEN "app.events"'), ['C LISTEN', 'Z I']);
+  assert.deepEqual(await wire.exec('LISTEN "app.events"'), ['C LISTEN', 'Z I']);
   await admin.rows("BEGIN; NOTIFY app.events, 'never'; ROLLBACK");
-  assert.deepEqual(await admin.ask(`NOTIFY "app.events", 'it''s "é"'`), ['C NOTIFY', 'Z I']);
+  assert.deepEqual(await admin.exec(`NOTIFY "app.events", 'it''s "é"'`), ['C NOTIFY', 'Z I']);
   assert.deepEqual(await notification(wire), ['app.events', 'it\'s "é"']);
-  assert.deepEqual(await admin.ask(run('select pg_notify($1, $2)', 'app.events', ''), sync),
+  assert.deepEqual(await admin.exec(run('select pg_notify($1, $2)', 'app.events', ''), sync),
     ['1', '2', 'D ', 'C SELECT 1', 'Z I']);
   assert.deepEqual(await notification(wire), ['app.events', '']);
   const sent = Array.from({ length: 30 }, (_, i) => `m${i}`), got = [];
@@ -148,21 +148,21 @@ test('NOTIFY publishes to a topic when its transaction commits, and requires acc
   while (got.length < sent.length) got.push((await notification(wire))[1]);
   assert.deepEqual(got.sort(), sent.sort());
 
-  assert.deepEqual(await alice.ask('LISTEN app.events'), await alice.ask('LISTEN app.unknown'));
-  assert.deepEqual(await alice.ask("NOTIFY app.events, 'x'"), ['E 42501', 'Z I']);
-  assert.deepEqual(await admin.ask('NOTIFY free_name'), ['E 42P01', 'Z I']);
+  assert.deepEqual(await alice.exec('LISTEN app.events'), await alice.exec('LISTEN app.unknown'));
+  assert.deepEqual(await alice.exec("NOTIFY app.events, 'x'"), ['E 42501', 'Z I']);
+  assert.deepEqual(await admin.exec('NOTIFY free_name'), ['E 42P01', 'Z I']);
 });
 
 test('a new LISTEN never delivers rows of the previous role', async () => {
-  await makeTable('mail');
-  await makeTable('unused');
+  await createTable('mail');
+  await createTable('unused');
   const [wire, witness] = await Promise.all(['admin', 'alice'].map(connect));
   await wire.rows('SET ROLE alice; LISTEN mail; LISTEN unused; LISTEN mail; SET ROLE bob; COMMIT; BEGIN');
   await witness.rows('LISTEN mail');
   await alice.rows("INSERT INTO mail VALUES (1, 'of alice')");
   await witness.until('A');
-  const said = await wire.ask('UNLISTEN mail; LISTEN mail; COMMIT');
-  assert.deepEqual(said, ['C UNLISTEN', 'C LISTEN', 'C COMMIT', 'Z I']);
+  const replies = await wire.exec('UNLISTEN mail; LISTEN mail; COMMIT');
+  assert.deepEqual(replies, ['C UNLISTEN', 'C LISTEN', 'C COMMIT', 'Z I']);
   await bob.rows("INSERT INTO mail VALUES (1, 'of bob')");
   assert.match(brief((await wire.until('A')).at(-1)!), /of bob/);
   await assert.rejects(wire.rows('SET ROLE alice; LISTEN mail'), /55006 .*another role/);

@@ -6,7 +6,7 @@ import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
 import type { TLSSocket } from 'node:tls';
-import { movedClock } from './lib/clock.js';
+import { adjustableClock } from './lib/clock.js';
 import { SECRET } from './lib/cluster.js';
 import { eventually } from './lib/random.js';
 import { Server, makeTempDir } from './lib/server.js';
@@ -21,7 +21,7 @@ const certify = (name: string) => execFileSync('openssl', ['req', '-x509', '-new
 const PSQL = '/usr/lib/postgresql/15/bin/psql';
 const remote = { skip: remoteAddress ? false : 'this machine has no address but loopback' };
 
-const clock = movedClock();
+const clock = adjustableClock();
 let server: Server;
 before(async () => {
   certify('first');
@@ -65,9 +65,9 @@ test('a newer protocol version is negotiated down; an older one and replication 
     { letter: 'v', body: Buffer.concat([int32(3 << 16), int32(1), text('_pq_.more')]) });
   wire.close();
   for (const first of [startup({ user: 'alice' }, 2 << 16), startup({ user: 'alice', replication: 'database' })]) {
-    const refused = await Wire.open(server);
-    refused.send(first);
-    assert.deepEqual(await ending(refused), ['E 0A000']);
+    const rejected = await Wire.open(server);
+    rejected.send(first);
+    assert.deepEqual(await ending(rejected), ['E 0A000']);
   }
 });
 
@@ -161,7 +161,7 @@ test('a session ends on DROP USER, a password change, logout or token expiry', a
     { user: 'token', password: leaving.token },
       { user: 'token', password: short }].map((l) => Wire.connect(server, l)));
   await server.root().all("DROP USER 'dropped'; ALTER USER 'changed' SET PASSWORD 'Another-One-8!'");
-  assert.deepEqual(await doomed[1].ask('SELECT 1'), ['E 28000']);
+  assert.deepEqual(await doomed[1].exec('SELECT 1'), ['E 28000']);
   await leaving.post('/v1/api/auth/logout', {});
   clock.set(1 / 60); // The short-lived token expires.
   assert.deepEqual(await Promise.all(doomed.map(ending)), [['E 28000'], [], ['E 28000'], ['E 28000']]);

@@ -40,7 +40,7 @@ test('a session runs as its user, and SET ROLE works like EXECUTE AS USER', asyn
   const [alice, bob] = await Promise.all([connect('alice'), connect('bob')]);
   await alice.rows("INSERT INTO notes VALUES (1, 'hers')");
   assert.deepEqual(await bob.rows('SELECT body FROM notes'), []);
-  assert.deepEqual(await bob.ask('SET ROLE alice'), ['E 42501', 'Z I']);
+  assert.deepEqual(await bob.exec('SET ROLE alice'), ['E 42501', 'Z I']);
   assert.equal(await bob.value('SELECT current_user'), 'bob');
   await bob.rows("SELECT set_config('role', 'alice', false)");
   await assert.rejects(bob.rows('SELECT body FROM notes'), /42501/);
@@ -98,13 +98,13 @@ test('READ COMMITTED sees each commit; REPEATABLE READ fails if its read set cha
   assert.deepEqual(await a.rows(`${counters}; COMMIT`), [['1'], ['1']]);
   await a.rows(`BEGIN ISOLATION LEVEL REPEATABLE READ; ${counters}`);
   await b.rows(add(2));
-  assert.deepEqual(await a.ask(add(1)), ['E 40001', 'Z E']);
+  assert.deepEqual(await a.exec(add(1)), ['E 40001', 'Z E']);
 });
 
 test('a statement outside a transaction waits for no lock, and is not overwritten', async () => {
   await a.rows(`BEGIN; ${add(1)}`);
   await b.rows(add(1, 10));
-  assert.deepEqual(await a.ask('COMMIT'), ['E 40001', 'Z I']);
+  assert.deepEqual(await a.exec('COMMIT'), ['E 40001', 'Z I']);
   assert.deepEqual(await a.rows(counters), [['10'], ['0']]);
 });
 
@@ -125,20 +125,20 @@ test('transactions that update the same row wait for each other', async () => {
 test("a row lock wait ends with a deadlock, a timeout, a cancel request or the holder's commit", async () => {
   await a.rows(`BEGIN; ${add(1)}; INSERT INTO counters VALUES (3, 0)`);
   await b.rows(`BEGIN; ${add(2)}; SAVEPOINT s`);
-  assert.deepEqual((await b.ask(`SET LOCAL lock_timeout = 30; ${add(1)}`)).slice(1), ['E 55P03', 'Z E']);
+  assert.deepEqual((await b.exec(`SET LOCAL lock_timeout = 30; ${add(1)}`)).slice(1), ['E 55P03', 'Z E']);
   await b.rows('ROLLBACK TO s');
-  assert.deepEqual(await b.ask('SELECT n FROM counters WHERE id = 1 FOR UPDATE NOWAIT'), ['E 55P03', 'Z E']);
+  assert.deepEqual(await b.exec('SELECT n FROM counters WHERE id = 1 FOR UPDATE NOWAIT'), ['E 55P03', 'Z E']);
   await b.rows('ROLLBACK TO s');
-  let answer: string[] | undefined;
-  void b.ask(add(1)).then((said) => (answer = said));
-  await eventually(async () => (await b.cancel(server), assert.deepEqual(answer, ['E 57014', 'Z E'])));
+  let response: string[] | undefined;
+  void b.exec(add(1)).then((replies) => (response = replies));
+  await eventually(async () => (await b.cancel(server), assert.deepEqual(response, ['E 57014', 'Z E'])));
   await b.rows('ROLLBACK TO s');
-  const both = await Promise.all([a.ask(add(2)), b.ask(add(1))]);
-  assert.deepEqual(both.map((said) => said[0]).sort(), ['C UPDATE 1', 'E 40P01']);
+  const both = await Promise.all([a.exec(add(2)), b.exec(add(1))]);
+  assert.deepEqual(both.map((replies) => replies[0]).sort(), ['C UPDATE 1', 'E 40P01']);
   await Promise.all([a.rows('ROLLBACK'), b.rows('ROLLBACK')]);
 
   await a.rows('BEGIN; INSERT INTO counters VALUES (3, 0)');
-  const second = b.ask('BEGIN; INSERT INTO counters VALUES (3, 1)');
+  const second = b.exec('BEGIN; INSERT INTO counters VALUES (3, 1)');
   await untilTransactions(2);
   await a.rows('COMMIT');
   assert.deepEqual(await second, ['C BEGIN', 'E 23505', 'Z E']);
@@ -147,13 +147,13 @@ test("a row lock wait ends with a deadlock, a timeout, a cancel request or the h
 test('a cancel request needs the correct key, and affects only a running statement', async () => {
   await a.cancel(server);
   assert.equal(await a.value('SELECT 1'), '1');
-  const answer = a.ask(run(ENDLESS), sync);
+  const response = a.exec(run(ENDLESS), sync);
   const running = async () => (await server.root().rows("SELECT 1 FROM system.queries WHERE user_id = 'admin'")).length;
   await eventually(async () => assert.equal(await running(), 1));
   await a.cancel(server, a.key ^ 1);
   assert.equal(await running(), 1);
   await eventually(async () => (await a.cancel(server), assert.equal(await running(), 0)));
-  assert.deepEqual((await answer).slice(-2), ['E 57014', 'Z I']);
+  assert.deepEqual((await response).slice(-2), ['E 57014', 'Z I']);
   b.send(run(ENDLESS), sync);
   await eventually(async () => assert.equal(await running(), 1));
   b.close();
@@ -161,14 +161,14 @@ test('a cancel request needs the correct key, and affects only a running stateme
 });
 
 test('a session can set its own statement and idle timeouts', async () => {
-  assert.deepEqual(await a.ask(`SET statement_timeout = 50; ${ENDLESS}`), ['C SET', 'E 57014', 'Z I']);
+  assert.deepEqual(await a.exec(`SET statement_timeout = 50; ${ENDLESS}`), ['C SET', 'E 57014', 'Z I']);
   await a.rows(`SET idle_in_transaction_session_timeout = 50; BEGIN; ${add(1)}`);
   await b.rows('SET idle_session_timeout = 50');
   assert.deepEqual((await Promise.all([a.until(), b.until()])).flat().map(brief), ['E 25P03', 'E 57P05']);
 });
 
 test('non-transactional statements run individually, and are rejected after an explicit BEGIN', async () => {
-  assert.deepEqual(await a.ask("CREATE USER 'c'; CREATE USER 'd'"), ['C CREATE ROLE', 'C CREATE ROLE', 'Z I']);
+  assert.deepEqual(await a.exec("CREATE USER 'c'; CREATE USER 'd'"), ['C CREATE ROLE', 'C CREATE ROLE', 'Z I']);
   await assert.rejects(a.rows("BEGIN; CREATE USER 'e'"), /not allowed in a transaction/);
 });
 

@@ -2,7 +2,7 @@
 // concurrent connections.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { type Turn, besidePostgres } from './lib/converse.js';
+import { type Turn, testLikePostgres } from './lib/converse.js';
 import { eventually } from './lib/random.js';
 import { Server } from './lib/server.js';
 import {
@@ -23,7 +23,7 @@ const typed = `SELECT true, 1::int2, 2::int4, -3::int8, 0.1::float4, 1e-7::float
   '[1, "a"]'::jsonb, ARRAY[1, NULL, 3], ARRAY['a b', 'NULL', '{"\\', ''], ARRAY[DATE '2024-01-01'], '{}'::int[],
     NULL::int`;
 const hundreds = 'SELECT i::int AS i FROM generate_series(1, 200) g(i) ORDER BY 1';
-const fetches = (...ways: string[]) => ways.map((way) => `${/^MOVE/.test(way) ? '' : 'FETCH '}${way} c`);
+const fetches = (...dirs: string[]) => dirs.map((dir) => `${/^MOVE/.test(dir) ? '' : 'FETCH '}${dir} c`);
 
 const conversations: Record<string, Turn[]> = {
   'COPY FROM as text': [copy('COPY t FROM STDIN', '4\tx\\ty\n5\t\\N\n6', '\t\\101\\\\\n\\.\nrest'), rows,
@@ -119,19 +119,19 @@ before(async () => {
 });
 after(() => (wires.forEach((w) => w.close()), server.stop()));
 
-besidePostgres(() => server, conversations);
+testLikePostgres(() => server, conversations);
 
 test("COPY uses the user's partition, reports the failing line, and cannot access server files", async () => {
   const [admin, alice, bob] = await Promise.all(['admin', 'alice', 'bob'].map(connect));
   await admin.rows('CREATE USER TABLE notes (id INT PRIMARY KEY, v TEXT)');
   const lines = Array.from({ length: 20000 }, (_, i) => `${i}\tnote ${i}\n`);
-  assert.deepEqual((await alice.ask(...copy('COPY notes FROM STDIN', ...lines))).slice(1), ['C COPY 20000', 'Z I']);
-  assert.deepEqual((await bob.ask('COPY notes TO STDOUT')).slice(1), ['c', 'C COPY 0', 'Z I']);
-  assert.deepEqual((await alice.ask('COPY notes TO STDOUT')).slice(1, -3).sort(), lines.map((l) => `d ${l}`).sort());
+  assert.deepEqual((await alice.exec(...copy('COPY notes FROM STDIN', ...lines))).slice(1), ['C COPY 20000', 'Z I']);
+  assert.deepEqual((await bob.exec('COPY notes TO STDOUT')).slice(1), ['c', 'C COPY 0', 'Z I']);
+  assert.deepEqual((await alice.exec('COPY notes TO STDOUT')).slice(1, -3).sort(), lines.map((l) => `d ${l}`).sort());
   bob.send(...copy('COPY notes FROM STDIN', '1\ta\nx\tb\n'));
   assert.equal(fieldsOf((await bob.until())[1]).W, 'COPY notes, line 2, column id');
   for (const sql of ["COPY notes FROM '/etc/passwd'", "COPY notes TO PROGRAM 'id'", "COPY (SELECT 1) TO '/tmp/x'"]) {
-    assert.deepEqual(await admin.ask(sql), ['E 42501', 'Z I']);
+    assert.deepEqual(await admin.exec(sql), ['E 42501', 'Z I']);
   }
   bob.send(query('COPY notes FROM STDIN'), copyData(lines.join('')));
   await eventually(async () => assert.equal(await admin.value('SELECT count(*) FROM system.transactions'), '1'));
@@ -152,16 +152,16 @@ test('under small limits, COPY uses smaller batches, and fails atomically if a r
   };
   const lines = (from: number, n: number) => Array.from({ length: n }, (_, i) => `${from + i}\t${'x'.repeat(1000)}\n`);
   await wire.rows('CREATE TABLE t (id INT PRIMARY KEY, v TEXT)');
-  assert.equal((await wire.ask(...copy('COPY t FROM STDIN', ...lines(0, 100))))[1], 'C COPY 100');
+  assert.equal((await wire.exec(...copy('COPY t FROM STDIN', ...lines(0, 100))))[1], 'C COPY 100');
   const endless = Array.from({ length: 100 }, () => 'x'.repeat(65536));
-  assert.match((await wire.ask(...copy('COPY t FROM STDIN', ...lines(100, 100), ...endless)))[1], /^E 5/);
+  assert.match((await wire.exec(...copy('COPY t FROM STDIN', ...lines(100, 100), ...endless)))[1], /^E 5/);
   assert.equal(await wire.value('SELECT count(*) FROM t'), '100');
   assert.match(await hint(query('COPY t TO STDOUT')), /in parts/);
   wire.close();
 });
 
 const tries = async (wire: Wire, key: number | string,
-    how = '') => (await wire.value(`SELECT pg_try_advisory_xact_lock${how}(${key})`)) === 't';
+    suffix = '') => (await wire.value(`SELECT pg_try_advisory_xact_lock${suffix}(${key})`)) === 't';
 /**
  * Requests the exclusive lock on `wire`, and returns once the request is queued. A queued request blocks even shared
  * requests that are compatible with the holder, which is how `onlooker` detects it.
@@ -191,18 +191,18 @@ test("an exclusive advisory lock has only one holder among a user's connections"
   assert.deepEqual([await tries(b, 3), await tries(b, 4)], [false, true]);
   await a.rows('COMMIT');
   assert.ok(await tries(b, 3));
-  assert.deepEqual(await a.ask('SELECT i FROM generate_series(1, 2) g(i) WHERE pg_try_advisory_lock(i)'),
+  assert.deepEqual(await a.exec('SELECT i FROM generate_series(1, 2) g(i) WHERE pg_try_advisory_lock(i)'),
     ['E 0A000', 'Z I']);
   const hundred = (from: number) => `SELECT ${Array.from({ length: 100 }, (_, i) => `pg_advisory_lock(${from + i})`)};`;
   await a.rows(Array.from({ length: 10 }, (_, i) => hundred(1000 + 100 * i)).join(''));
-  assert.deepEqual(await a.ask('SELECT pg_advisory_lock(9)'), ['E 54000', 'Z I']);
+  assert.deepEqual(await a.exec('SELECT pg_advisory_lock(9)'), ['E 54000', 'Z I']);
 });
 
 test('waiting for an advisory lock ends with the lock, a timeout, a cancel request or a deadlock', async () => {
   const [a, b, c] = await Promise.all([connect(), connect(), connect()]);
   await a.rows('SELECT pg_advisory_lock_shared(10)');
-  assert.deepEqual(await b.ask("SET lock_timeout = '20ms'; SELECT pg_advisory_lock(10)"), ['C SET', 'E 55P03', 'Z I']);
-  assert.deepEqual(await b.ask("SET statement_timeout = '200ms'; SELECT pg_advisory_lock(10)"),
+  assert.deepEqual(await b.exec("SET lock_timeout = '20ms'; SELECT pg_advisory_lock(10)"), ['C SET', 'E 55P03', 'Z I']);
+  assert.deepEqual(await b.exec("SET statement_timeout = '200ms'; SELECT pg_advisory_lock(10)"),
     ['C SET', 'E 57014', 'Z I']);
   await beginWaiting(b, 10, c);
   await b.cancel(server);
@@ -211,7 +211,7 @@ test('waiting for an advisory lock ends with the lock, a timeout, a cancel reque
 
   await b.rows('SELECT pg_advisory_lock(11)');
   await beginWaiting(b, 10, c);
-  assert.deepEqual(await a.ask('SELECT pg_advisory_lock(11)'), ['E 40P01', 'Z I']);
+  assert.deepEqual(await a.exec('SELECT pg_advisory_lock(11)'), ['E 40P01', 'Z I']);
   a.close();
   assert.deepEqual((await b.until()).map(brief).slice(-2), ['C SELECT 1', 'Z I']);
   assert.ok(!(await tries(c, 10, '_shared')));

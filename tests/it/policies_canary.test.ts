@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { startOneOrThree } from './lib/cluster.js';
-import { ended, flush } from './lib/cold.js';
+import { awaitJob, flush } from './lib/cold.js';
 import type { Client } from './lib/http.js';
 import { eventually } from './lib/random.js';
 import type { Server } from './lib/server.js';
@@ -72,23 +72,23 @@ const searches = [
 ];
 
 let servers: Server[], server: Server, root: Client, ann: Client;
-let alone: string[];
+let baseline: string[];
 
-async function answer(sql: string): Promise<string> {
+async function response(sql: string): Promise<string> {
   const { results, error } = await ann.sql(sql);
   return JSON.stringify([results.map(({ rows, row_count }) => [rows?.map(String).sort(), row_count]), error]);
 }
-async function answers(): Promise<string[]> {
+async function responses(): Promise<string[]> {
   const all = [];
   for (const sql of [...queries, ...writes.map((write) => `BEGIN; ${write}; ROLLBACK`)]) {
-    const text = await answer(sql);
+    const text = await response(sql);
     assert.doesNotMatch(text, canary, sql);
     all.push(`${sql}: ${text}`);
   }
   return all;
 }
 async function assertNoTrace(): Promise<void> {
-  assert.deepEqual(await answers(), alone);
+  assert.deepEqual(await responses(), baseline);
   for (const sql of searches) {
     const rows = await ann.rows(sql);
     assert.equal(rows.length, 10, sql);
@@ -112,8 +112,8 @@ before(async () => {
     INSERT INTO c.posts SELECT i, 1 + i % 2, i::text, 'a walk in the garden', ${point(0.5)}
       FROM generate_series(1, ${half}) g(i);
     DELETE FROM c.posts WHERE id = 5`);
-  alone = await answers();
-  assert.equal(alone.filter((text) => text.includes('"sqlstate"')).length, 10, alone.join('\n'));
+  baseline = await responses();
+  assert.equal(baseline.filter((text) => text.includes('"sqlstate"')).length, 10, baseline.join('\n'));
   // The hidden rows are the newest, the largest, the nearest and the best matches, so a leak would affect every
   // ordering.
   await root.all(`INSERT INTO c.posts SELECT 7770000 + i, 9, 'canary ' || i, 'garden garden canary', ${point(0.3)}
@@ -185,7 +185,7 @@ test('hidden rows leave no trace in system relations and exports', async () => {
     const { results, error } = await eve.sql(`SELECT * FROM ${name}`);
     assert.doesNotMatch(JSON.stringify([results, error]), /canary/, String(name));
   }
-  await ended(root, /UE-\w+/.exec(await eve.message('EXPORT USER DATA'))![0]);
+  await awaitJob(root, /UE-\w+/.exec(await eve.message('EXPORT USER DATA'))![0]);
   const [{ download_url: url }] = await eve.objects('SHOW EXPORT');
   const reply = await fetch(String(url), { headers: { authorization: `Bearer ${eve.token}` } });
   const files = [...unzip(Buffer.from(await reply.arrayBuffer())).values()].join('\n');

@@ -20,7 +20,7 @@ before(async () => {
 after(() => server.stop());
 
 const mine = 'room IN (SELECT room FROM members WHERE user_id = CURRENT_USER())';
-async function makeTables(root: Client, policy = mine, indexed = true): Promise<void> {
+async function createTables(root: Client, policy = mine, indexed = true): Promise<void> {
   await root.all('DROP NAMESPACE IF EXISTS t CASCADE');
   await root.all(`CREATE NAMESPACE t;
     CREATE TABLE t.members (user_id TEXT, room INT, level INT DEFAULT 1, seen INT, PRIMARY KEY (user_id, room));
@@ -40,12 +40,12 @@ async function sync(socket: Socket): Promise<void> {
 }
 
 async function watch(user: Client, sql: string, options: SubscribeOptions | null = {}): Promise<Copy> {
-  const copy = Object.assign(new Copy(user, 'w', sql, 'pk', options), { guarded: true, keepHistory: true });
+  const copy = Object.assign(new Copy(user, 'w', sql, 'pk', options), { hasPolicy: true, keepHistory: true });
   await copy.connect();
   return copy;
 }
 /** Returns the events since the previous call, each as its change type and row id, for example "insert 1". */
-async function news(copy: Copy): Promise<string[]> {
+async function newEvents(copy: Copy): Promise<string[]> {
   await sync(copy.socket!);
   return copy.history.splice(0).flatMap((m) => {
     const { change_type, rows, old_values } = m as Change;
@@ -58,7 +58,7 @@ async function news(copy: Copy): Promise<string[]> {
 
 test('gaining or losing a membership is delivered as ordinary inserts and deletes', async () => {
   const root = server.root();
-  await makeTables(root);
+  await createTables(root);
   await root.all(`INSERT INTO t.members (user_id, room) VALUES ('alice', 1);
     INSERT INTO t.messages (id, room) VALUES (1, 1), (2, 2), (3, 2), (4, 3)`);
   const all = await watch(users[0], 'SELECT * FROM t.messages');
@@ -66,33 +66,33 @@ test('gaining or losing a membership is delivered as ordinary inserts and delete
   const last = await watch(users[0], 'SELECT * FROM t.messages', { last_rows: 1 });
   const later = await watch(users[0], 'SELECT * FROM t.messages', null);
   const copies = [all, one, last, later];
-  const told = () => Promise.all(copies.map(news));
+  const events = () => Promise.all(copies.map(newEvents));
   assert.deepEqual(copies.map((copy) => copy.rows.size), [1, 0, 1, 0]);
 
   await root.ok(`INSERT INTO t.members (user_id, room) VALUES ('alice', 2), ('bob', 3)`);
-  assert.deepEqual(await told(), [['insert 2', 'insert 3'], ['insert 2', 'insert 3'], ['insert 3'], []]);
+  assert.deepEqual(await events(), [['insert 2', 'insert 3'], ['insert 2', 'insert 3'], ['insert 3'], []]);
   await root.ok(`INSERT INTO t.messages (id, room) VALUES (5, 2), (6, 3)`);
-  assert.deepEqual(await told(), copies.map(() => ['insert 5']));
+  assert.deepEqual(await events(), copies.map(() => ['insert 5']));
 
   // Changes to columns that no policy reads, or to other users' memberships, cause no events and no catch-up.
   const catchUps = () => root.value(`SELECT sum(run_us) FROM system.live`);
   const ran = await catchUps();
   await root.all(`UPDATE t.members SET seen = 5 WHERE TRUE; DELETE FROM t.members WHERE user_id = 'bob'`);
-  assert.deepEqual(await told(), [[], [], [], []]);
+  assert.deepEqual(await events(), [[], [], [], []]);
   assert.equal(await catchUps(), ran);
 
   // Rows written in the commit that removes Alice's membership are hidden from her, even if they were written before
   // the removal.
   await root.all(`BEGIN; INSERT INTO t.messages VALUES (7, 2, 'bob', 'canary');
     UPDATE t.messages SET body = 'canary' WHERE id = 2; DELETE FROM t.members WHERE room = 2; COMMIT`);
-  assert.deepEqual(await told(), copies.map(() => ['delete 2', 'delete 3', 'delete 5']));
+  assert.deepEqual(await events(), copies.map(() => ['delete 2', 'delete 3', 'delete 5']));
   for (const copy of copies) {
     assert.doesNotMatch(JSON.stringify(copy.socket!.messages), /canary/);
   }
   assert.deepEqual(all.anomalies, []);
 
   await root.ok('ALTER POLICY p ON t.messages USING (room = 3)');
-  assert.deepEqual(await news(all), ['resync']);
+  assert.deepEqual(await newEvents(all), ['resync']);
   assert.deepEqual([...all.rows.values()].map((row) => row.id), [4, 6]);
   await root.ok('ALTER TABLE t.messages DISABLE ROW LEVEL SECURITY');
   assert.equal((await all.socket!.find((m) => m.type === 'error')).code, 'UNAUTHORIZED');
@@ -103,19 +103,19 @@ test('a row with an expensive policy check does not end a subscription, whether 
   const root = server.root();
   const crowded = '(SELECT count(*) FROM members m WHERE m.room = messages.room) > 1';
   for (const policy of [`${crowded} AND ${mine}`, "body::JSON ->> 'to' = CURRENT_USER()"]) {
-    await makeTables(root, policy);
+    await createTables(root, policy);
     await root.ok(`INSERT INTO t.members (user_id, room) SELECT 'u' || i, 1 + i % 2 FROM generate_series(1, 6000) g(i)
       UNION ALL SELECT 'alice', 1`);
     const copy = await watch(users[0], 'SELECT id FROM t.messages');
     const body = (to: string) => `'{"x":"' || repeat('x', 900000) || '","to":"${to}"}'`;
-    for (const [sql, told] of [
+    for (const [sql, events] of [
       [`INSERT INTO t.messages (id, room, body) VALUES (1, 2, ${body('bob')})`, []],
       [`INSERT INTO t.messages (id, room, body) VALUES (2, 1, ${body('alice')})`, ['insert 2']],
       ["UPDATE t.messages SET sender = 'carol' WHERE TRUE", ['update 2']],
       [`UPDATE t.messages SET room = 2, body = ${body('bob')} WHERE id = 2`, ['resync']],
     ] as const) {
       await root.ok(sql);
-      assert.deepEqual([await news(copy), copy.error], [told, undefined]);
+      assert.deepEqual([await newEvents(copy), copy.error], [events, undefined]);
     }
     assert.equal(copy.rows.size, 0);
     copy.disconnect();
@@ -124,18 +124,18 @@ test('a row with an expensive policy check does not end a subscription, whether 
 
 test("a resume sends only changes in the user's rooms, and removes rows that the user can no longer see", async () => {
   const root = server.root();
-  await makeTables(root);
+  await createTables(root);
   await root.all(`INSERT INTO t.members (user_id, room) VALUES ('alice', 1);
     INSERT INTO t.messages (id, room) VALUES (1, 1), (2, 1), (3, 2), (4, 2)`);
   const copy = await watch(users[0], 'SELECT * FROM t.messages');
   const away = async (sql: string) => {
     // Advances the cursor past the schema changes.
     await root.ok(`UPDATE t.messages SET body = '${++syncs}' WHERE id = 1`);
-    await news(copy);
+    await newEvents(copy);
     copy.disconnect();
     await root.all(sql);
     await copy.connect();
-    return await news(copy);
+    return await newEvents(copy);
   };
   assert.deepEqual(await away(`UPDATE t.messages SET body = 'x' WHERE id = 3; DELETE FROM t.messages WHERE id IN (2, 4);
     UPDATE t.members SET seen = 1 WHERE TRUE; INSERT INTO t.members (user_id, room) VALUES ('bob', 2)`), ['delete 2']);
@@ -149,7 +149,7 @@ test("a resume sends only changes in the user's rooms, and removes rows that the
 
 test('resuming from a cursor before a deletion does not reveal the deleted row', async () => {
   const root = server.root();
-  await makeTables(root, 'TRUE');
+  await createTables(root, 'TRUE');
   // Retries because a cursor from the same millisecond as a schema change reloads all rows.
   await eventually(async () => {
     const seq = await root.value("INSERT INTO t.messages (id, body) VALUES (1, 'canary') RETURNING _seq");
@@ -165,7 +165,7 @@ test('resuming from a cursor before a deletion does not reveal the deleted row',
 
 test("the policy sets of one user's subscriptions share a memory limit", async () => {
   const root = server.root();
-  await makeTables(root);
+  await createTables(root);
   await root.ok('ALTER TABLE t.members ADD COLUMN note TEXT');
   await root.ok(`ALTER POLICY p ON t.messages
     USING (room IN (SELECT room FROM members WHERE user_id = CURRENT_USER() AND note > ''))`);
@@ -173,31 +173,31 @@ test("the policy sets of one user's subscriptions share a memory limit", async (
     await root.ok(`INSERT INTO t.members (user_id, room, note) VALUES ('alice', ${room}, repeat('x', 1000000))`);
   }
   const [socket, other] = await Promise.all([Socket.open(users[0]), Socket.open(users[1])]);
-  const answer = async (to: Socket, id: string) => {
+  const subscribe = async (to: Socket, id: string) => {
     const from = to.messages.length;
     to.subscribe(id, 'SELECT * FROM t.messages');
     return JSON.stringify(await to.find((m) => m.subscription_id === id, from, 30_000));
   };
   for (const id of ['a', 'b', 'c', 'd']) {
-    assert.match(await answer(socket, id), /subscription_ack/);
+    assert.match(await subscribe(socket, id), /subscription_ack/);
   }
-  assert.match(await answer(socket, 'e'), /memory limit of 128 MB/);
-  assert.match(await answer(other, 'e'), /subscription_ack/);
+  assert.match(await subscribe(socket, 'e'), /memory limit of 128 MB/);
+  assert.match(await subscribe(other, 'e'), /subscription_ack/);
   socket.unsubscribe('a');
-  assert.match(await answer(socket, 'f'), /subscription_ack/);
+  assert.match(await subscribe(socket, 'f'), /subscription_ack/);
   await Promise.all([socket.close(), other.close()]);
 });
 
 test('a resume under a policy that reads claims reloads all rows, because the claims may have changed', async () => {
   const root = server.root();
-  await makeTables(root, "sender = current_setting('request.jwt.claims', true)::json ->> 'sub'");
+  await createTables(root, "sender = current_setting('request.jwt.claims', true)::json ->> 'sub'");
   await root.ok("INSERT INTO t.messages (id, sender) VALUES (1, 'alice'), (2, 'bob')");
   const copy = await watch(users[0], 'SELECT * FROM t.messages');
   await root.ok("INSERT INTO t.messages (id, sender) VALUES (3, 'alice'), (4, 'bob')");
-  assert.deepEqual(await news(copy), ['insert 3']);
+  assert.deepEqual(await newEvents(copy), ['insert 3']);
   copy.disconnect();
   await copy.connect();
-  assert.deepEqual([await news(copy), copy.rows.size], [['resync'], 2]);
+  assert.deepEqual([await newEvents(copy), copy.rows.size], [['resync'], 2]);
   copy.disconnect();
 });
 
@@ -226,18 +226,18 @@ const queries: [string, KeyMode][] = [
 
 /** Returns a random write. Rows in room 0 have ids from 9000 up, and every policy hides them from all users. */
 function statement(r: Random): string {
-  const [id, room, who] = [r.range(1, 25), r.range(1, 4), `'${r.pick(names)}'`];
+  const [id, room, user] = [r.range(1, 25), r.range(1, 4), `'${r.pick(names)}'`];
   return r.pick([
-    `INSERT INTO t.messages VALUES (${id}, ${room}, ${who}, 'b${r.int(99)}') ON CONFLICT DO NOTHING`,
-    `INSERT INTO t.messages VALUES (${id}, ${room}, ${who}, 'b${r.int(99)}') ON CONFLICT DO NOTHING`,
+    `INSERT INTO t.messages VALUES (${id}, ${room}, ${user}, 'b${r.int(99)}') ON CONFLICT DO NOTHING`,
+    `INSERT INTO t.messages VALUES (${id}, ${room}, ${user}, 'b${r.int(99)}') ON CONFLICT DO NOTHING`,
     `UPDATE t.messages SET body = 'u${r.int(99)}' WHERE ${r.chance(0.7) ? `id = ${id}` : `room = ${room}`}`,
-    `UPDATE t.messages SET ${r.chance(0.5) ? `room = ${room}` : `sender = ${who}`} WHERE id = ${id}`,
+    `UPDATE t.messages SET ${r.chance(0.5) ? `room = ${room}` : `sender = ${user}`} WHERE id = ${id}`,
     `DELETE FROM t.messages WHERE id = ${id}`,
     `INSERT INTO t.messages VALUES (${9000 + r.int(3)}, 0, 'x', 'canary')
       ON CONFLICT (id) DO UPDATE SET sender = 'x${id}'`,
     `DELETE FROM t.messages WHERE id = ${9000 + r.int(3)}`,
-    `INSERT INTO t.members (user_id, room) VALUES (${who}, ${room}) ON CONFLICT DO NOTHING`,
-    `DELETE FROM t.members WHERE user_id = ${who} AND room = ${room}`,
+    `INSERT INTO t.members (user_id, room) VALUES (${user}, ${room}) ON CONFLICT DO NOTHING`,
+    `DELETE FROM t.members WHERE user_id = ${user} AND room = ${room}`,
     `UPDATE t.members SET ${r.chance(0.5) ? 'seen' : 'level'} = ${r.range(1, 3)} WHERE room = ${room}`,
     `INSERT INTO t.rooms VALUES (${room}, ${r.chance(0.3)}, ${r.range(1, 4)})
       ON CONFLICT (id) DO UPDATE SET open = excluded.open, team = excluded.team`,
@@ -247,25 +247,25 @@ function statement(r: Random): string {
 async function differences(copies: Copy[]): Promise<string[]> {
   await Promise.all([...new Set(copies.map((copy) => copy.socket!))].map(sync));
   const found = await Promise.all(copies.map(async (copy) => {
-    const fresh = canonical(await copy.client.objects(copy.sql)).join(' ');
-    const wrong = copy.error ?? (copy.snapshot().join(' ') === fresh ? undefined : `${copy.snapshot()}, not ${fresh}`);
+    const want = canonical(await copy.client.objects(copy.sql)).join(' ');
+    const wrong = copy.error ?? (copy.snapshot().join(' ') === want ? undefined : `${copy.snapshot()}, not ${want}`);
     const leak = copy.socket!.messages.find((m) => m.type !== 'synced' && /canary|"id":900/.test(JSON.stringify(m)));
     return wrong || leak ? [`${copy.client.user}: ${copy.sql}: ${JSON.stringify(wrong ?? leak)}`] : [];
   }));
   return found.flat();
 }
 
-async function atRandom(r: Random, root: Client, readers: Client[], policy: string, rounds: number): Promise<void> {
-  await makeTables(root, policy, r.chance(0.7));
+async function runRandom(r: Random, root: Client, readers: Client[], policy: string, rounds: number): Promise<void> {
+  await createTables(root, policy, r.chance(0.7));
   const sockets = await Promise.all(readers.map((user) => Socket.open(user)));
-  const brokenOff: Copy[] = []; // clones of the copies, taken after a random message, that resume later
+  const clones: Copy[] = []; // clones of the copies, taken after a random message, that resume later
   const copies = readers.flatMap((user, u) => queries.map(([sql, mode], i) => {
-    const copy = Object.assign(new Copy(user, `q${i}`, sql, mode, { batch_size: 4 }), { guarded: true });
+    const copy = Object.assign(new Copy(user, `q${i}`, sql, mode, { batch_size: 4 }), { hasPolicy: true });
     const take = copy.take.bind(copy);
     copy.take = (m) => {
       take(m);
       if (i < 4 && r.chance(0.05)) {
-        brokenOff.push(copy.clone(`b${++syncs}`));
+        clones.push(copy.clone(`b${++syncs}`));
       }
     };
     copy.attach(sockets[u]);
@@ -278,7 +278,7 @@ async function atRandom(r: Random, root: Client, readers: Client[], policy: stri
     if (r.chance(0.08)) {
       await root.ok(`STORAGE FLUSH TABLE t.${r.pick(['messages', 'members'])}`);
     }
-    const resumed = brokenOff.splice(0, 6);
+    const resumed = clones.splice(0, 6);
     await Promise.all(resumed.map((copy) => copy.connect(sockets[readers.indexOf(copy.client)])));
     assert.deepEqual(await differences([...copies, ...resumed]), [], `${policy}\nafter ${requests.join('\n')}`);
     resumed.forEach((copy) => copy.socket!.unsubscribe(copy.id));
@@ -289,7 +289,7 @@ async function atRandom(r: Random, root: Client, readers: Client[], policy: stri
 test('subscribed rows match a SELECT under random writes, membership changes and disconnects', async () => {
   const r = seeded('policies');
   for (const policy of policies) {
-    await atRandom(r, server.root(), users, policy, scaled(5));
+    await runRandom(r, server.root(), users, policy, scaled(5));
   }
 });
 
@@ -303,7 +303,7 @@ test('subscribed rows match a SELECT on each node of a three-node cluster', asyn
     }));
     const r = seeded('policies in a cluster');
     for (const policy of [mine, r.pick(policies)]) {
-      await atRandom(r, nodes[0].root(), readers, policy, scaled(5));
+      await runRandom(r, nodes[0].root(), readers, policy, scaled(5));
     }
   } finally {
     await Promise.all(nodes.map((node) => node.stop()));

@@ -8,7 +8,7 @@ import { request } from 'node:http';
 import { test } from 'node:test';
 import { startOneOrThree } from './lib/cluster.js';
 import type { Client, Reply } from './lib/http.js';
-import type { Answer } from './lib/open.js';
+import type { TransactionReply } from './lib/transaction.js';
 import { Postgres, type PgClient, type PgReply } from './lib/pg.js';
 import { PolicyGenerator, policyForKalam, policyForPg, users, type Statement } from './lib/pgpolicies.js';
 import { eventually, Random, scaled, seeded } from './lib/random.js';
@@ -22,7 +22,7 @@ const seen = { statements: 0, found: 0, written: 0, refused: 0, duplicates: 0, t
 
 // Sends an SQL request with node:http. Client uses fetch() and validates every response, which would take more time
 // than both databases together.
-function post(client: Client, body: object): Promise<Answer> {
+function post(client: Client, body: object): Promise<TransactionReply> {
   const headers = { 'content-type': 'application/json', authorization: `Bearer ${client.token}` };
   return new Promise((resolve, reject) => {
     request(`${client.url}/v1/api/sql`, { method: 'POST', headers }, (reply) => {
@@ -40,7 +40,7 @@ function lines(rows: unknown[][], ordered = false): string[] {
 // One round of the test: creates tables and policies in a new namespace, and runs random statements on them.
 class Round {
   private readonly generator: PolicyGenerator;
-  private readonly told: string[] = []; // all executed statements, for reproducing a failure by hand
+  private readonly log: string[] = []; // all executed statements, for reproducing a failure by hand
   private transaction?: string;
 
   constructor(private readonly name: string, private readonly random: Random, private readonly pg: PgClient,
@@ -50,29 +50,29 @@ class Round {
 
   private async define(statements: string[]): Promise<void> {
     const script = statements.join(';\n');
-    this.told.push(policyForKalam(script));
+    this.log.push(policyForKalam(script));
     await Promise.all([this.clients.root.all(policyForKalam(script), undefined, this.name),
       this.pg.ok(`RESET ROLE; ${policyForPg(script)}`)]);
   }
 
-  private async send(who: string, sql: string, keep = false): Promise<Reply> {
-    this.told.push(`/* ${who} */ ${sql}`);
-    const answer = await post(this.clients[who],
+  private async send(user: string, sql: string, keep = false): Promise<Reply> {
+    this.log.push(`/* ${user} */ ${sql}`);
+    const response = await post(this.clients[user],
       { sql, namespace_id: this.name, keep_transaction: keep, transaction_id: this.transaction });
-    this.transaction = answer.transaction_id;
-    return answer;
+    this.transaction = response.transaction_id;
+    return response;
   }
-  private ask(who: string, sql: string): Promise<PgReply> {
-    return this.pg.query(`SET ROLE ${who}; ${sql}`);
+  private queryPg(user: string, sql: string): Promise<PgReply> {
+    return this.pg.query(`SET ROLE ${user}; ${sql}`);
   }
 
   // Runs the statement on both servers as `user`, and asserts that the results match. In KalamDB, the request is sent
   // by the account named in `by`. Returns false if the statement failed on both servers.
-  private async compare(by: string, who: string, s: Statement): Promise<boolean> {
-    const sql = by === who ? s.sql : `EXECUTE AS USER '${who}' (${s.sql})`;
+  private async compare(by: string, user: string, s: Statement): Promise<boolean> {
+    const sql = by === user ? s.sql : `EXECUTE AS USER '${user}' (${s.sql})`;
     const ours = await this.send(by, sql, this.transaction !== undefined);
     const oldRowRefused = /USING expression/.test(ours.error?.message ?? '');
-    const theirs = await this.ask(who, oldRowRefused ? s.withoutWhere ?? s.sql : s.sql);
+    const theirs = await this.queryPg(user, oldRowRefused ? s.withoutWhere ?? s.sql : s.sql);
     seen.statements++;
     assert.equal(ours.error?.sqlstate, theirs.error?.code,
       `here: ${ours.error?.message}; PostgreSQL: ${theirs.error?.message}`);
@@ -92,7 +92,7 @@ class Round {
     const sql = (name: string) => `SELECT id, room, who, n, stamp FROM ${name}`;
     for (const name of names) {
       const [ours, theirs] = await Promise.all(
-        [post(this.clients.root, { sql: sql(name), namespace_id: this.name }), this.ask('root', sql(name))]);
+        [post(this.clients.root, { sql: sql(name), namespace_id: this.name }), this.queryPg('root', sql(name))]);
       assert.deepEqual(lines(ours.results[0].rows!), lines(theirs.rows));
     }
   }
@@ -141,8 +141,8 @@ class Round {
         done += await this.runTransaction();
         continue;
       }
-      const [who, s] = [random.pick(users), generator.statement()];
-      await this.compare(random.chance(0.1) ? 'root' : who, who, s);
+      const [user, s] = [random.pick(users), generator.statement()];
+      await this.compare(random.chance(0.1) ? 'root' : user, user, s);
       await this.compareTables(s.writes ? [s.writes] : []);
       done++;
     }
@@ -161,7 +161,7 @@ class Round {
       await this.runStatements();
     } catch (e) {
       seeds.length = 0;
-      console.log(this.told.join(';\n'));
+      console.log(this.log.join(';\n'));
       throw e;
     }
     await Promise.all([this.clients.root.ok(`DROP NAMESPACE ${name} CASCADE`),
@@ -192,7 +192,7 @@ test('statements under random policies behave as in PostgreSQL', { skip: Postgre
   }));
   console.log(seen);
   assert.ok(seen.archived > 0 || total < 1500, 'no rows were archived');
-  for (const what of ['found', 'written', 'refused'] as const) {
-    assert.ok(seen[what] > total / 20, `too few statements with the outcome "${what}"`);
+  for (const outcome of ['found', 'written', 'refused'] as const) {
+    assert.ok(seen[outcome] > total / 20, `too few statements with the outcome "${outcome}"`);
   }
 });

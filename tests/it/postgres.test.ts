@@ -1,6 +1,6 @@
 // Differential test against PostgreSQL 15. Random schemas, rows and statements run on PostgreSQL and on two servers:
 // one that chooses access paths at random, and one that runs everything in DuckDB. Values, types, row counts and errors
-// must match, except for the differences listed in docs/differences.md.
+// must match, except for the differences listed in docs/reference/differences.md.
 //
 // KL_IT_SEED repeats a run, and KL_IT_SCALE sets its length. KL_IT_ALL prints each difference immediately, with the
 // statements that created the tables. The test is skipped if PostgreSQL is not installed.
@@ -45,7 +45,7 @@ class Lane {
   private generator!: Generator;
   private subqueries!: CorrelatedGenerator;
   private next = 1000;
-  private made: string[] = []; // the statements that built this round's tables
+  private setup: string[] = []; // the statements that built this round's tables
   constructor(
     private readonly name: string,
     private readonly random: Random,
@@ -66,23 +66,23 @@ class Lane {
     this.generator = new Generator(this.random, this.random.chance(0.3) ? 0.15 : 0);
     const tables = Array.from({ length: this.random.range(1, 3) }, (_, i) => this.generator.table(`t${i}`));
     this.subqueries = new CorrelatedGenerator(this.random);
-    this.made = [];
+    this.setup = [];
     for (const t of [...tables, ...this.subqueries.tables]) {
       const own = this.subqueries.tables.includes(t);
       const create = own ? this.subqueries.create(t.name) : this.generator.create(t);
       const kind = this.random.pick([" WITH (TYPE = 'USER')", " WITH (TYPE = 'SHARED')"]);
-      this.made.push(create);
+      this.setup.push(create);
       await Promise.all([...this.clients.map((c) => c.ok(create + kind, undefined, this.name)), this.pg.ok(create)]);
       const sortable = t.columns.filter((c) => !c.kind.startsWith('json'));
       for (let i = this.random.int(4); i > 0; i--) {
         const columns = new Set([1, 2, 3].slice(this.random.int(3)).map(() => this.random.pick(sortable).name));
-        this.made.push(`CREATE INDEX ${t.name}_${i} ON ${t.name} (${[...columns].join(', ')})`);
-        await this.everywhere(this.made.at(-1)!);
+        this.setup.push(`CREATE INDEX ${t.name}_${i} ON ${t.name} (${[...columns].join(', ')})`);
+        await this.everywhere(this.setup.at(-1)!);
       }
       const rows = this.random.pick([0, 1, 5, 12, 25]);
       if (rows > 0) {
         const insert = own ? this.subqueries.rows(t.name, 1, rows) : this.generator.rows(t, 1, rows);
-        this.made.push(insert);
+        this.setup.push(insert);
         await this.everywhere(insert);
       }
     }
@@ -150,7 +150,7 @@ class Lane {
       });
       if (process.env.KL_IT_ALL) {
         console.log(
-          `${counts.statements} ${example}\n    ${[...this.made, ...(s.writes ? [] : [s.sql])].join(';\n    ')};`);
+          `${counts.statements} ${example}\n    ${[...this.setup, ...(s.writes ? [] : [s.sql])].join(';\n    ')};`);
       }
     }
   }
@@ -166,7 +166,7 @@ class Lane {
       this.count(s, executors[0], refusal);
       return true;
     }
-    this.made.push(s.sql);
+    this.setup.push(s.sql);
     const theirs = await this.pg.query(forPg(s.sql));
     const verdicts = mine.map((r) => compare(r, theirs, { strict: false, sorted: s.sorted, sql: s.sql }));
     verdicts.forEach((v, i) => this.count(s, executors[i], v));

@@ -1,6 +1,6 @@
 // Casts strings in a column to each type, with the default executor, with DuckDB and on PostgreSQL 15. The values must
 // match, and a cast that fails on one must fail on all. The exceptions are the accepted string formats and value ranges
-// that docs/differences.md lists.
+// that docs/reference/differences.md lists.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { asSecond } from './lib/http.js';
@@ -123,7 +123,7 @@ const texts = [
 ];
 const dates = ['DATE', 'TIMESTAMP', 'TIMESTAMPTZ'];
 // The known differences: for each string, the target types for which the result differs from PostgreSQL's.
-const listed: Record<string, string[]> = {
+const knownDifferences: Record<string, string[]> = {
   'Jan 5 2024': dates,
   '1-2-3': dates,
   '2024-366': dates,
@@ -155,14 +155,14 @@ test('casts from strings give the same results as in PostgreSQL', { skip: missin
       const [theirs, ...mine] = await Promise.all([pg.query(sql), ...clients.map((c) => c.sql(sql, undefined, 'l'))]);
       mine.forEach((reply, k) => {
         const bothFail = reply.status === 'error' && theirs.error !== undefined; // the messages are not compared
-        const alike = bothFail || compare(reply, theirs, { strict: true, sorted: true, sql }).kind === 'same';
-        if (alike === (listed[text] ?? []).includes(type)) {
+        const matches = bothFail || compare(reply, theirs, { strict: true, sorted: true, sql }).kind === 'same';
+        if (matches === (knownDifferences[text] ?? []).includes(type)) {
           wrong.push(`${executors[k]}: ${quoted(text)}::${type}: ` +
             JSON.stringify(reply.results[0]?.rows ?? reply.error?.message) +
             `, PostgreSQL ${JSON.stringify(theirs.error?.message ?? theirs.rows)}` +
-            `${alike ? ', though listed as different' : ''}`);
+            `${matches ? ', though listed as different' : ''}`);
         }
-        excused += Number(!alike);
+        excused += Number(!matches);
       });
     }
   }

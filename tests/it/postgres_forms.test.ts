@@ -105,7 +105,7 @@ describe('query forms match PostgreSQL', { skip: Postgres.missing() }, () => {
   for (const [name, statements] of Object.entries(forms)) {
     test(name, async () => {
       for (const sql of statements) {
-        const [wanted, native, duckdb] = await Promise.all(wires.map((wire) => wire.ask(sql)));
+        const [wanted, native, duckdb] = await Promise.all(wires.map((wire) => wire.exec(sql)));
         assert.deepEqual({ sql, native }, { sql, native: wanted });
         assert.deepEqual({ sql, duckdb }, { sql, duckdb: wanted });
         assert.match((await wires[1].value(`EXPLAIN ${sql}`))!, /^Native select/, sql);

@@ -70,11 +70,11 @@ function merged(parts: string[][], merge: Check['merge']): string[] {
   };
   return values.length === 0 ? [] : [String(of[merge]())];
 }
-function whole(answer: string[], merge: Check['merge']): string[] {
+function whole(result: string[], merge: Check['merge']): string[] {
   if (merge === 'bag' || merge === 'set') {
-    return answer;
+    return result;
   }
-  const value = (JSON.parse(answer[0]) as [string | number | null])[0];
+  const value = (JSON.parse(result[0]) as [string | number | null])[0];
   return value === null ? [] : [String(value)];
 }
 
@@ -104,13 +104,13 @@ test('random predicates give consistent results (TLP and NoREC)', { timeout: 1_2
       for (const check of checks(t, p, columns, c, number)) {
         await Promise.all(
           clients.map(async (client, k) => {
-            const answers = await Promise.all([check.all, ...check.parts].map((sql) => rows(client, sql)));
-            if (answers.some((a) => a === undefined)) {
+            const results = await Promise.all([check.all, ...check.parts].map((sql) => rows(client, sql)));
+            if (results.some((a) => a === undefined)) {
               skipped += 1 / (2 * 8);
               return;
             }
             done += 1 / (2 * 8);
-            const [all, ...parts] = answers as string[][];
+            const [all, ...parts] = results as string[][];
             const [want, have] = [whole(all, check.merge), merged(parts, check.merge)];
             // Over no rows, COUNT returns 0 but SUM returns NULL.
             const zero = (v: string[]) => (v.length === 1 && v[0] === '0' ? [] : v);

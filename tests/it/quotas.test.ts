@@ -1,16 +1,16 @@
 // Tests storage quotas: every kind of stored data is counted and limited, deletion always works, and usage is durable.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { movedClock } from './lib/clock.js';
+import { adjustableClock } from './lib/clock.js';
 import { findLeader, startCluster } from './lib/cluster.js';
-import { ended, flush, jobOf } from './lib/cold.js';
+import { awaitJob, flush, jobOf } from './lib/cold.js';
 import { CLOSE, Streams } from './lib/durable.js';
-import { refused, upload, uploaded } from './lib/files.js';
+import { uploadFails, upload, uploadOk } from './lib/files.js';
 import type { Client } from './lib/http.js';
 import { Agent } from './lib/mcp.js';
 import { eventually } from './lib/random.js';
 import { Server } from './lib/server.js';
-import { bearer, clientOf, granted } from './lib/signup.js';
+import { bearer, clientOf, authOk } from './lib/signup.js';
 
 const config = { 'auth.allow_signup': true, 'auth.allow_anonymous': true, 'auth.confirm_email': false };
 const [QUOTA, password] = ['QUOTA_EXCEEDED', 'Long-Enough-7!'];
@@ -22,7 +22,7 @@ const BOARD = `${table('board', "TYPE = 'SHARED'")} CREATE POLICY open ON board 
  */
 const insert = (into: string, id: number, kb: number) => `INSERT INTO ${into} VALUES (${id}, repeat('x', ${kb}000))`;
 
-const clock = movedClock();
+const clock = adjustableClock();
 let server: Server;
 let root: Client;
 before(async () => {
@@ -36,7 +36,7 @@ before(async () => {
 });
 after(() => server.stop());
 
-async function limited(name: string): Promise<Client> {
+async function createLimitedUser(name: string): Promise<Client> {
   const client = await server.createUser(name);
   await root.ok(`ALTER USER ${name} SET STORAGE LIMIT 100000`);
   return client;
@@ -45,14 +45,14 @@ const bytes = async (client: Client, column = 'used_bytes') =>
   Number(await client.value(`SELECT ${column} FROM system.quotas`));
 const kb = async (...of: Parameters<typeof bytes>) => Math.floor(await bytes(...of) / 1000);
 async function runJob(sql: string): Promise<void> {
-  assert.equal((await ended(root, jobOf(await root.message(sql))!)).status, 'completed');
+  assert.equal((await awaitJob(root, jobOf(await root.message(sql))!)).status, 'completed');
 }
 
 test('only self-registered accounts have a default limit, and only administrators can change it', async () => {
-  const guest = await granted(server, 'anonymous');
+  const guest = await authOk(server, 'anonymous');
   const client = clientOf(server, guest);
   assert.equal(await bytes(client, 'limit_bytes'), 64 << 20);
-  await granted(server, 'signup', { email: 'guest@example.org', password }, bearer(guest.access_token));
+  await authOk(server, 'signup', { email: 'guest@example.org', password }, bearer(guest.access_token));
   assert.equal(await bytes(client, 'limit_bytes'), 1 << 30);
   await client.fail(
     'ALTER USER CURRENT_USER SET STORAGE LIMIT NONE PASSWORD $1 OLD PASSWORD $1', 'PERMISSION_DENIED', /./, [password]);
@@ -67,7 +67,7 @@ test('only self-registered accounts have a default limit, and only administrator
 });
 
 test('every kind of write is limited, and a rejected one writes nothing', async () => {
-  const ann = await limited('ann');
+  const ann = await createLimitedUser('ann');
   await ann.ok(insert('notes', 1, 60));
   const writes = [
     insert('notes', 2, 60),
@@ -86,7 +86,7 @@ test('every kind of write is limited, and a rejected one writes nothing', async 
     { method: 'POST', headers: bearer(ann.token), body: `2\t${'x'.repeat(60_000)}\n` });
   assert.match(await copied.text(), /QUOTA_EXCEEDED/);
   for (const into of ['docs', 'gallery']) {
-    await refused(QUOTA, /quota/, ann, `INSERT INTO ${into} VALUES (1, FILE("f"))`, { f: Buffer.alloc(60_000) });
+    await uploadFails(QUOTA, /quota/, ann, `INSERT INTO ${into} VALUES (1, FILE("f"))`, { f: Buffer.alloc(60_000) });
   }
   await new Streams(server, ann.token).expect(413, 'PUT', 'log', 'x'.repeat(60_000));
   assert.deepEqual([await kb(ann), await ann.value('SELECT count(*) FROM notes')], [60, '1']);
@@ -97,7 +97,7 @@ test('every kind of write is limited, and a rejected one writes nothing', async 
 });
 
 test('an agent has the quota of its user, and its history counts', async () => {
-  const amy = await limited('amy');
+  const amy = await createLimitedUser('amy');
   const agent = await Agent.create(amy);
   const write = (id: number) => ({ statements: [{ sql: insert('notes', id, 30) }], reason: 'test' });
   await agent.ok('write', write(1));
@@ -106,7 +106,7 @@ test('an agent has the quota of its user, and its history counts', async () => {
 });
 
 test('UNDO may exceed the limit, but a loop of DELETE and UNDO is bounded', async () => {
-  const bea = await limited('bea');
+  const bea = await createLimitedUser('bea');
   const agent = await Agent.create(bea);
   const remove = async () => (await agent.write('DELETE FROM notes WHERE id = 1', 'test')).change_id;
   await bea.ok(insert('notes', 1, 90));
@@ -119,7 +119,7 @@ test('UNDO may exceed the limit, but a loop of DELETE and UNDO is bounded', asyn
 });
 
 test('concurrent writes cannot exceed the limit together', async () => {
-  const ben = await limited('ben');
+  const ben = await createLimitedUser('ben');
   const replies = await Promise.all(Array.from({ length: 24 }, (_, i) => ben.sql(
     i % 3 ? insert('notes', i, 19) : `INSERT INTO notes SELECT ${i}, repeat('x', 19000)`)));
   assert.deepEqual(replies.map(({ error }) => error?.code ?? 'OK').sort(),
@@ -143,7 +143,7 @@ test('existing rows count once a limit is set, archived ones too, and deleting r
 });
 
 test('a dropped column stops counting after a rejected write', async () => {
-  const dana = await limited('dana');
+  const dana = await createLimitedUser('dana');
   await root.ok("CREATE TABLE wide (id INT PRIMARY KEY, body TEXT) WITH (TYPE = 'USER')");
   await dana.ok(insert('wide', 1, 90));
   await root.ok('ALTER TABLE wide DROP COLUMN body');
@@ -155,7 +155,7 @@ test('a dropped column stops counting after a rejected write', async () => {
 });
 
 test('inserting and deleting in a loop retains a bounded amount', async () => {
-  const dora = await limited('dora');
+  const dora = await createLimitedUser('dora');
   for (let id = 0; id < 5; id++) {
     await dora.all(`${insert('notes', id, 90)}; DELETE FROM notes WHERE id = ${id}`);
   }
@@ -166,7 +166,7 @@ test('inserting and deleting in a loop retains a bounded amount', async () => {
 });
 
 test('deleted rows count although an UNDO has exceeded the limit', async () => {
-  const undine = await limited('undine');
+  const undine = await createLimitedUser('undine');
   await undine.all(`${insert('drafts', 1, 1)}; DELETE FROM drafts WHERE id = 1`);
   const change = await undine.value('SELECT max(change_id) FROM system.changes');
   await undine.ok(insert('notes', 1, 97));
@@ -177,11 +177,11 @@ test('deleted rows count although an UNDO has exceeded the limit', async () => {
 });
 
 test('streams and files share the limit with rows', async () => {
-  const eve = await limited('eve');
+  const eve = await createLimitedUser('eve');
   const streams = new Streams(server, eve.token);
   await streams.create('log', 'x'.repeat(40_000));
-  await uploaded(eve, 'INSERT INTO docs VALUES (1, FILE("f"))', { f: Buffer.alloc(20_000) });
-  await uploaded(eve, 'INSERT INTO gallery VALUES (1, FILE("f"))', { f: Buffer.alloc(20_000) });
+  await uploadOk(eve, 'INSERT INTO docs VALUES (1, FILE("f"))', { f: Buffer.alloc(20_000) });
+  await uploadOk(eve, 'INSERT INTO gallery VALUES (1, FILE("f"))', { f: Buffer.alloc(20_000) });
   for (const into of ['docs', 'gallery']) { // the key already exists, so the uploaded file is removed
     const reply = await upload(eve, `INSERT INTO ${into} VALUES (1, FILE("f"))`, { f: Buffer.alloc(10_000, 1) });
     assert.match(reply.error!.message, /duplicate key/);
@@ -196,7 +196,7 @@ test('streams and files share the limit with rows', async () => {
 });
 
 test('usage is updated by DROP TABLE, a restore and an erasure', async () => {
-  const finn = await limited('finn');
+  const finn = await createLimitedUser('finn');
   await root.all(`CREATE NAMESPACE app; ${table('app.a')} ${table('app.b')}`);
   await finn.all(`${insert('app.a', 1, 30)}; ${insert('app.b', 1, 40)}; ${insert('board', 2, 10)}`);
   await runJob("BACKUP DATABASE app TO 'backups/app'");
@@ -206,11 +206,11 @@ test('usage is updated by DROP TABLE, a restore and an erasure', async () => {
   await finn.fail(insert('notes', 1, 30), QUOTA);
   assert.equal(await kb(finn), 80);
   await runJob('DROP USER finn IMMEDIATELY');
-  assert.equal(await bytes(await limited('finn')), 0);
+  assert.equal(await bytes(await createLimitedUser('finn')), 0);
 });
 
 test('restored rows, history and streams count, even if the user had nothing left in the tables', async () => {
-  const fay = await limited('fay');
+  const fay = await createLimitedUser('fay');
   const streams = new Streams(server, fay.token);
   const usage = () => fay.rows('SELECT row_bytes, history_bytes, stream_bytes FROM system.quotas');
   await root.all(`CREATE NAMESPACE kept; ${table('kept.a', "TYPE = 'USER', HISTORY = '1 day'")}`);
@@ -231,7 +231,7 @@ test('restored rows, history and streams count, even if the user had nothing lef
 });
 
 test('history and SHARED rows count until they expire', async () => {
-  const gus = await limited('gus');
+  const gus = await createLimitedUser('gus');
   await gus.all(`${insert('drafts', 1, 30)}; ${insert('board', 3, 10)}; DELETE FROM drafts WHERE id = 1`);
   assert.deepEqual([await kb(gus, 'history_bytes'), await kb(gus, 'shared_bytes')], [60, 10]);
   const usedAfter = async (hours: number) => {
@@ -242,7 +242,7 @@ test('history and SHARED rows count until they expire', async () => {
 });
 
 test('usage survives a crash, and limits.user_storage_bytes applies to existing accounts', async () => {
-  const [hal, ida] = [await limited('hal'), await server.createUser('ida')];
+  const [hal, ida] = [await createLimitedUser('hal'), await server.createUser('ida')];
   await hal.ok(insert('board', 4, 60));
   await ida.ok(insert('notes', 1, 60));
   await server.kill();
@@ -260,7 +260,7 @@ test('a new leader enforces the usage that the old one counted', async (t) => {
   const leader = await findLeader(nodes);
   const others = nodes.filter((node) => node !== leader);
   await leader.root().all(`${table('notes')} ${BOARD}`);
-  const guest = clientOf(others[0], await granted(leader, 'anonymous'));
+  const guest = clientOf(others[0], await authOk(leader, 'anonymous'));
   await guest.all(`${insert('notes', 1, 30)}; ${insert('board', 1, 30)}`);
   await leader.kill();
   await findLeader(others);

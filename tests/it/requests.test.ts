@@ -19,8 +19,8 @@ before(async () => {
   alice = await server.createUser('alice', 'user');
 });
 
-const newest = async (who: Client): Promise<Row> =>
-  (await who.objects("SELECT * FROM system.requests WHERE sql NOT LIKE '%system.requests%' LIMIT 1"))[0]!;
+const newest = async (client: Client): Promise<Row> =>
+  (await client.objects("SELECT * FROM system.requests WHERE sql NOT LIKE '%system.requests%' LIMIT 1"))[0]!;
 
 test('a failed statement is recorded with its error and without its values', async () => {
   const cases: [sql: string, redacted: string, error: RegExp, params?: unknown[]][] = [
@@ -68,18 +68,18 @@ test('a rejected live query is recorded', async () => {
 
 test('a consumer that disconnects while waiting for messages is not recorded as a failure', async () => {
   await root.message('CREATE TOPIC r.news');
-  const refused = () => root.rows("SELECT metric_value FROM system.stats WHERE metric_name = 'http_4xx_total'");
-  const before = await refused();
+  const clientErrors = () => root.rows("SELECT metric_value FROM system.stats WHERE metric_name = 'http_4xx_total'");
+  const before = await clientErrors();
   const body = JSON.stringify({ topic_id: 'r.news', group_id: 'g', timeout_seconds: 20 });
   const socket = connect(server.port, '127.0.0.1');
   socket.end(`POST /v1/api/topics/consume HTTP/1.1\r\nhost: localhost\r\nauthorization: Bearer ${root.token}\r\n` +
     `content-type: application/json\r\ncontent-length: ${body.length}\r\n\r\n${body}`);
-  let answer = '';
+  let response = '';
   for await (const piece of socket) {
-    answer += String(piece);
+    response += String(piece);
   }
-  assert.match(answer, /^HTTP\/1.1 200 /);
-  assert.deepEqual(await refused(), before);
+  assert.match(response, /^HTTP\/1.1 200 /);
+  assert.deepEqual(await clientErrors(), before);
   assert.deepEqual(await root.rows("SELECT error FROM system.requests WHERE path LIKE '%/consume'"), []);
 });
 

@@ -30,7 +30,7 @@ const open = () => Raw.signedIn(server.port, user.token, '/v1/ws?compress=false'
 const acknowledged = (raw: Raw, id: string) =>
   raw.message((m) => m.type === 'subscription_ack' && m.subscription_id === id);
 // Sends each list of frames on its own connection, and asserts that the server closes the connection with `code`.
-async function fails(code: number, ...sent: Buffer[][]): Promise<void> {
+async function assertClosesWith(code: number, ...sent: Buffer[][]): Promise<void> {
   for (const frames of sent) {
     const raw = await open();
     frames.forEach((f) => raw.write(f));
@@ -146,17 +146,18 @@ describe('4: opening handshake', () => {
 
 describe('5: framing', () => {
   test('5.1: unmasked client frames are rejected', async () => {
-    await fails(1002, [encode(text, subscribe('x'), { mask: false })], [encode(ping, '', { mask: false })],
+    await assertClosesWith(1002, [encode(text, subscribe('x'), { mask: false })], [encode(ping, '', { mask: false })],
       [encode(close, closePayload(1000), { mask: false })]);
   });
   test('5.2: frames with reserved bits are rejected', async () => {
-    await fails(1002, ...[1, 2, 4, 7].flatMap((rsv) => [[encode(text, '{}', { rsv })], [encode(ping, '', { rsv })]]));
+    await assertClosesWith(1002,
+      ...[1, 2, 4, 7].flatMap((rsv) => [[encode(text, '{}', { rsv })], [encode(ping, '', { rsv })]]));
   });
   test('5.2: reserved opcodes are rejected', async () => {
-    await fails(1002, ...[3, 4, 5, 6, 7, 11, 12, 13, 14, 15].map((reserved) => [encode(reserved, 'x')]));
+    await assertClosesWith(1002, ...[3, 4, 5, 6, 7, 11, 12, 13, 14, 15].map((reserved) => [encode(reserved, 'x')]));
   });
   test('5.2: a length must use its shortest encoding', async () => {
-    await fails(1002, [encode(text, '{}', { lengthBytes: 2 })], [encode(text, '{}', { lengthBytes: 8 })],
+    await assertClosesWith(1002, [encode(text, '{}', { lengthBytes: 2 })], [encode(text, '{}', { lengthBytes: 8 })],
       [encode(text, ' '.repeat(125), { lengthBytes: 2 })], [encode(text, ' '.repeat(65535), { lengthBytes: 8 })],
       [Buffer.from('81ff800000000000000000000000', 'hex')]);
   });
@@ -197,7 +198,7 @@ describe('5: framing', () => {
     await acknowledged(raw, 'after');
     assert.ok(!raw.messages().some((m) => m.subscription_id === 'big' || m.subscription_id === 'sum'));
     raw.end();
-    await fails(1009, [encode(text, '', { length: 2 ** 40 })], [encode(binary, '', { length: 2 ** 62 })]);
+    await assertClosesWith(1009, [encode(text, '', { length: 2 ** 40 })], [encode(binary, '', { length: 2 ** 62 })]);
   });
   test('5.4: fragments are reassembled, including empty ones', async () => {
     const raw = await open();
@@ -212,13 +213,13 @@ describe('5: framing', () => {
     raw.end();
   });
   test('5.4: stray continuation frames and nested messages are rejected', async () => {
-    await fails(1002, [encode(cont, 'x')], [encode(cont, 'x', { fin: false })],
+    await assertClosesWith(1002, [encode(cont, 'x')], [encode(cont, 'x', { fin: false })],
       [encode(text, '{', { fin: false }), encode(text, '}')],
       [encode(binary, '{', { fin: false }), encode(binary, '}', { fin: false })],
       [encode(text, '{}'), encode(cont, '')]);
   });
   test('5.5: control frames must be short and unfragmented', async () => {
-    await fails(1002,
+    await assertClosesWith(1002,
       ...[close, ping, pong].flatMap((control) => [[encode(control, closePayload(1000, 'x'.repeat(124)))],
         [encode(control, closePayload(1000), { fin: false })],
         [encode(control, closePayload(1000), { lengthBytes: 2 })]]));
@@ -267,7 +268,7 @@ test('a slow reader receives every frame intact, including pongs', async () => {
     raw.frames.splice(0, raw.frames.length, ...raw.frames.filter((f) => f.op !== text));
     assert.equal(seen.size, ids.length);
   }, 30_000);
-  await raw.answers();
+  await raw.ping();
   const pongs = raw.frames.filter((f) => f.op === pong).map((f) => Number(f.payload.toString()));
   assert.ok(pongs.includes(1000) && pongs.every((p, i) => i === 0 || !(p <= pongs[i - 1])), 'in order');
   raw.end();
@@ -302,12 +303,12 @@ describe('7: closing', () => {
     }
   });
   test('7.4: invalid close codes are rejected', async () => {
-    await fails(1002, [encode(close, Buffer.from([3]))],
+    await assertClosesWith(1002, [encode(close, Buffer.from([3]))],
       ...[0, 1, 999, 1004, 1005, 1006, 1015, 1016, 1100, 2000, 2999, 5000, 65535].map(
         (code) => [encode(close, closePayload(code))]));
   });
   test('a close reason must be valid UTF-8', async () => {
-    await fails(1007, [encode(close, closePayload(1000, Buffer.from('ff', 'hex')))],
+    await assertClosesWith(1007, [encode(close, closePayload(1000, Buffer.from('ff', 'hex')))],
       [encode(close, closePayload(1000, Buffer.from('e282', 'hex')))]);
   });
   test('frames after a close frame are ignored', async () => {
@@ -363,14 +364,15 @@ describe('7: closing', () => {
 
 describe('8: text is UTF-8', () => {
   const overlong = ['c080', 'c1bf', 'e08080', 'e09fbf', 'f0808080', 'f08fbfbf'];
-  const never =
+  const invalid =
     ['80', 'bf', 'c3', 'ff', 'fe', 'f5808080', 'f8888080', 'eda080', 'edbfbf', 'f4908080', 'e28228', 'c328'];
   test('invalid UTF-8 in an unfragmented message is rejected', async () => {
-    await fails(1007, ...[...overlong, ...never].map((hex) => [encode(text, Buffer.from(`7b22${hex}227d`, 'hex'))]),
+    await assertClosesWith(1007,
+      ...[...overlong, ...invalid].map((hex) => [encode(text, Buffer.from(`7b22${hex}227d`, 'hex'))]),
       [encode(text, Buffer.from('e282', 'hex'))]);
   });
   test('UTF-8 is validated across fragments', async () => {
-    await fails(1007,
+    await assertClosesWith(1007,
       [encode(text, Buffer.from('e2', 'hex'), { fin: false }), encode(cont, Buffer.from('8228', 'hex'))],
       [encode(text, Buffer.from('e282', 'hex'), { fin: false }), encode(cont, '')]);
     for (const character of ['\u00e4', '\u0800', '\ud7ff', '\ue000', '\u{10000}', '\u{10ffff}']) {
@@ -388,7 +390,7 @@ describe('8: text is UTF-8', () => {
   });
   test('invalid UTF-8 is rejected before the message is complete', async () => {
     for (const hex of ['c0', 'ff', 'eda0', 'e09f', 'f490', 'f08f', 'e28228']) {
-      await fails(1007, [encode(text, Buffer.from(hex, 'hex'), { fin: false })],
+      await assertClosesWith(1007, [encode(text, Buffer.from(hex, 'hex'), { fin: false })],
         [encode(text, Buffer.from(hex, 'hex'), { length: 50 })]);
     }
   });
@@ -396,7 +398,7 @@ describe('8: text is UTF-8', () => {
     const raw = await open();
     raw.send(binary, Buffer.from('ff', 'hex'));
     assert.equal((await raw.message((m) => m.type === 'error')).code, 'UNSUPPORTED_DATA');
-    await raw.answers();
+    await raw.ping();
     raw.end();
   });
 });

@@ -7,10 +7,10 @@ import { Draw, withLiterals } from './lib/app/draw.js';
 import { sqlKinds } from './lib/app/grammar.js';
 import { drizzleKinds, kyselyKinds, type Kinds } from './lib/app/orms.js';
 import { drawSchema } from './lib/app/schema.js';
-import { answer, isCliff, load, work } from './lib/app/sides.js';
+import { runStatement, isCliff, load, measureWork } from './lib/app/sides.js';
 import { flushAll } from './lib/cold.js';
 import { Postgres } from './lib/pg.js';
-import { Beside } from './lib/pgbeside.js';
+import { ServerPair } from './lib/pgpair.js';
 import { Random, eventually } from './lib/random.js';
 
 const skip = Postgres.missing();
@@ -20,16 +20,16 @@ const OF_EACH_KIND = 2;
 // Derives a separate seed for each kind of statement, so that adding a kind does not change the other statements.
 const hashOf = (kind: string, seed: number) => [...kind].reduce((sum, c) => (sum * 31 + c.charCodeAt(0)) | 0, seed);
 
-let beside: Beside;
-before(async () => (beside = skip ? beside : await Beside.start()));
-after(() => beside?.stop());
+let servers: ServerPair;
+before(async () => (servers = skip ? servers : await ServerPair.start()));
+after(() => servers?.stop());
 
 for (const [seed, state] of [[1, 'hot'], [2, 'archived']] as const) {
   test(`queries on ${state} rows read about as few rows as in PostgreSQL`, { skip }, async () => {
-    const [schema, pair] = [drawSchema(seed, ROWS), await beside.connect(state)];
+    const [schema, pair] = [drawSchema(seed, ROWS), await servers.connect(state)];
     await load(pair, schema, (t) => (t === schema.people ? 'SHARED' : 'USER'));
     if (state === 'archived') {
-      await flushAll(beside.server.root(), schema.tables.map((t) => `${state}.${t.name}`));
+      await flushAll(servers.server.root(), schema.tables.map((t) => `${state}.${t.name}`));
     }
     const kinds: Kinds = { ...sqlKinds, ...drizzleKinds(schema), ...kyselyKinds() };
     const cliffs: string[] = [];
@@ -38,8 +38,8 @@ for (const [seed, state] of [[1, 'hot'], [2, 'archived']] as const) {
       for (let i = 0; i < OF_EACH_KIND; i++) {
         const s = await kinds[kind](draw);
         await eventually(async () => { // Retry, because indexes are loaded into memory in the background.
-          await answer(pair.here, s, i === 0);
-          const [ours, theirs] = await work(pair, s, i === 0);
+          await runStatement(pair.here, s, i === 0);
+          const [ours, theirs] = await measureWork(pair, s, i === 0);
           assert.ok(!isCliff(ours, theirs),
             `${kind}: ${ours.rows} rows, PostgreSQL ${theirs.rows}\n${[withLiterals(s), ...ours.plan].join('\n')}`);
         }, 5000).catch((e) => cliffs.push(e.message));

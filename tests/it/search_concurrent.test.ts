@@ -18,7 +18,7 @@ interface Row {
 const vector = (of: Random) => Array.from({ length: dim }, () => Number((of.next() - 0.5).toFixed(4)));
 
 let server: Server;
-let away: Promise<void> | undefined; // set during a restart; resolves when the server is up again
+let restarting: Promise<void> | undefined; // set during a restart; resolves when the server is up again
 before(async () => {
   server = await Server.start();
   await server.root().all(`CREATE NAMESPACE c;
@@ -27,7 +27,7 @@ before(async () => {
 });
 after(() => server.stop());
 
-const wasAway = (e: unknown) => away !== undefined || isNetworkError(e) || /40001/.test(String(e));
+const causedByRestart = (e: unknown) => restarting !== undefined || isNetworkError(e) || /40001/.test(String(e));
 
 // A client that writes to a table and checks the search results. Its ids, words and vectors are its own.
 class Writer {
@@ -37,7 +37,7 @@ class Writer {
   checks = 0;
   private misses = 0; // a vector index is approximate and may occasionally miss a row
   constructor(
-    private readonly who: Client,
+    private readonly client: Client,
     private readonly table: string,
     private readonly number: number,
   ) {
@@ -79,14 +79,14 @@ class Writer {
       { sql: `BEGIN; ${updates.join('; ')}; ${this.insert(3, new Map())}; ROLLBACK`, touched, rows: this.rows };
   }
   async step(): Promise<void> {
-    await away;
+    await restarting;
     const { sql, touched, rows } = this.change();
     let done = true;
     try {
-      await this.who.all(sql);
+      await this.client.all(sql);
     } catch (e) {
-      assert.ok(wasAway(e), e as Error);
-      done = await this.happened(touched, rows);
+      assert.ok(causedByRestart(e), e as Error);
+      done = await this.wasApplied(touched, rows);
     }
     for (const id of done ? touched : []) {
       rows.has(id) ? this.rows.set(id, rows.get(id)!) : this.rows.delete(id);
@@ -94,8 +94,8 @@ class Writer {
     await this.check(this.random.pick(touched));
   }
   // Returns true if a request that got no response was applied. Asserts that it was applied completely or not at all.
-  private async happened(touched: number[], rows: Map<number, Row>): Promise<boolean> {
-    const found = await this.ask(`SELECT id, body FROM ${this.table} WHERE id IN (${touched}) ORDER BY id`);
+  private async wasApplied(touched: number[], rows: Map<number, Row>): Promise<boolean> {
+    const found = await this.query(`SELECT id, body FROM ${this.table} WHERE id IN (${touched}) ORDER BY id`);
     const texts = (of: Map<number, Row>) => touched.filter((id) => of.has(id)).sort((a, b) => a - b)
       .map((id) => [String(id), `an everyday ${of.get(id)!.word}`]);
     const there = JSON.stringify(found.map(([id, body]) => [String(id), body]));
@@ -104,23 +104,23 @@ class Writer {
     return there === after;
   }
   // Runs a query, and retries it if it fails because of a restart.
-  private async ask(sql: string, params?: unknown[]): Promise<unknown[][]> {
+  private async query(sql: string, params?: unknown[]): Promise<unknown[][]> {
     for (;;) {
-      await away;
+      await restarting;
       try {
-        return await this.who.rows(sql, params);
+        return await this.client.rows(sql, params);
       } catch (e) {
-        assert.ok(wasAway(e), e as Error);
+        assert.ok(causedByRestart(e), e as Error);
       }
     }
   }
 
   private async nearest(row: Row, order: string): Promise<number> {
-    const [first] = await this.ask(`SELECT id FROM ${this.table} ORDER BY ${order} LIMIT 1`, [row.v]);
+    const [first] = await this.query(`SELECT id FROM ${this.table} ORDER BY ${order} LIMIT 1`, [row.v]);
     return Number(first![0]);
   }
   private async find(word: string): Promise<void> {
-    const found = await this.ask(`SELECT id FROM ${this.table} WHERE body @@ $1 ORDER BY id`, [word]);
+    const found = await this.query(`SELECT id FROM ${this.table} WHERE body @@ $1 ORDER BY id`, [word]);
     const wanted = [...this.rows].filter(([, row]) => row.word === word).map(([id]) => id).sort((a, b) => a - b);
     assert.deepEqual(found.map(([id]) => Number(id)), wanted, `rows that contain ${word}`);
   }
@@ -143,10 +143,10 @@ class Writer {
 
 async function restart(): Promise<void> {
   let back!: () => void;
-  away = new Promise((done) => (back = done));
+  restarting = new Promise((done) => (back = done));
   await (r.chance(0.7) ? server.kill() : server.stop());
   await server.start();
-  away = undefined;
+  restarting = undefined;
   back();
 }
 async function disturb(name: string): Promise<void> {
@@ -165,11 +165,11 @@ async function disturb(name: string): Promise<void> {
 test('writes are searchable immediately, despite concurrent maintenance and restarts', async () => {
   const root = server.root();
   const users = [await server.createUser('ann'), await server.createUser('bob')];
-  const writers = [root, root, root, ...users].map((who, i) =>
-    new Writer(who, who === root ? 'c.shared' : 'c.own', i + 1));
-  for (const who of [root, ...users]) { // enough rows for the vector index to be used
+  const writers = [root, root, root, ...users].map((client, i) =>
+    new Writer(client, client === root ? 'c.shared' : 'c.own', i + 1));
+  for (const client of [root, ...users]) { // enough rows for the vector index to be used
     const rows = Array.from({ length: 4500 }, (_, i) => `(${i}, 'an everyday thing', '[${vector(r)}]')`);
-    await who.ok(`INSERT INTO ${who === root ? 'c.shared' : 'c.own'} VALUES ${rows}`);
+    await client.ok(`INSERT INTO ${client === root ? 'c.shared' : 'c.own'} VALUES ${rows}`);
   }
   for (const name of ['shared', 'own']) {
     await root.all(`CREATE INDEX ${name}_words ON c.${name} USING text (body);

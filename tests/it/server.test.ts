@@ -134,7 +134,7 @@ describe('lifecycle', () => {
       const root = s.root();
       await root.all("CREATE NAMESPACE d; CREATE TABLE d.t (id BIGINT PRIMARY KEY) WITH (TYPE='USER')");
       const acked: number[] = [];
-      const refused: string[] = [];
+      const rejected: string[] = [];
       let id = 0;
       const writers = Array.from({ length: 8 }, async () => {
         for (;;) {
@@ -142,7 +142,7 @@ describe('lifecycle', () => {
           try {
             const r = await root.sql(`INSERT INTO d.t VALUES (${mine})`);
             if (r.status !== 'success') {
-              refused.push(r.error!.code);
+              rejected.push(r.error!.code);
               return;
             }
             acked.push(mine);
@@ -158,11 +158,11 @@ describe('lifecycle', () => {
       const end = await s.wait();
       assert.deepEqual(end, { code: 0, signal: null }, s.log());
       assert.equal((await socket.waitClosed()).code, 1001);
-      assert.ok(refused.every((c) => c === 'OVERLOADED'), refused.join());
+      assert.ok(rejected.every((c) => c === 'OVERLOADED'), rejected.join());
       await s.start();
-      const there = new Set((await s.root().rows('SELECT id FROM d.t')).map((r) => Number(r[0])));
+      const stored = new Set((await s.root().rows('SELECT id FROM d.t')).map((r) => Number(r[0])));
       assert.ok(acked.length > 10);
-      assert.deepEqual(acked.filter((a) => !there.has(a)), []);
+      assert.deepEqual(acked.filter((a) => !stored.has(a)), []);
       await s.stop();
     }
   });
@@ -172,11 +172,11 @@ describe('lifecycle', () => {
     const config = join(dir, 'server.toml');
     const s = await Server.start({ dir, config: { 'logging.level': 'info', 'logging.logs_path': join(dir, 'logs') } });
     const level = () => s.root().value("SELECT value FROM system.settings WHERE name = 'logging.level'");
-    const reload = async (text: string, told: RegExp) => {
+    const reload = async (text: string, expected: RegExp) => {
       writeFileSync(config, text);
       renameSync(log, `${log}.1`);
       process.kill(s.pid, 'SIGHUP');
-      await eventually(() => assert.match(existsSync(log) ? readFileSync(log, 'utf8') : '', told));
+      await eventually(() => assert.match(existsSync(log) ? readFileSync(log, 'utf8') : '', expected));
     };
     const before = readFileSync(config, 'utf8');
     await reload(before.replace('"info"', '"debug"') + '[server]\nworkers = 3\n',

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { createHmac } from 'node:crypto';
 import { after, before, test } from 'node:test';
-import { movedClock } from './lib/clock.js';
+import { adjustableClock } from './lib/clock.js';
 import { op, Raw } from './lib/frames.js';
 import { Client } from './lib/http.js';
 import { eventually, sleep } from './lib/random.js';
@@ -12,7 +12,7 @@ import type { Message } from './lib/ws.js';
 
 const secret = 'a-secret-that-only-this-test-knows-0123456789';
 const password = 'Long-Enough-7!';
-const clock = movedClock();
+const clock = adjustableClock();
 let aheadSeconds = 0;
 const advance = (seconds: number) => clock.set((aheadSeconds += seconds) / 3600);
 let server: Server;
@@ -49,7 +49,7 @@ async function open(bearer: string): Promise<Raw> {
   alive.unref();
   return raw;
 }
-async function works(raw: Raw, client: Client): Promise<void> {
+async function assertReceivesChanges(raw: Raw, client: Client): Promise<void> {
   const id = `s${Math.random()}`;
   raw.json({ type: 'subscribe', subscription: { id, sql: 'SELECT * FROM s.t' } });
   await raw.message((m) => m.type === 'subscription_ack' && m.subscription_id === id);
@@ -71,7 +71,7 @@ async function authenticate(raw: Raw, bearer: string): Promise<Message> {
 test('an expired token closes the connection with TOKEN_EXPIRED', async () => {
   const client = await server.createUser('ella');
   const raw = await open(token('ella', 60));
-  await works(raw, client);
+  await assertReceivesChanges(raw, client);
   advance(60);
   assert.equal((await raw.message((m) => m.type === 'error', 6000)).code, 'TOKEN_EXPIRED');
   assert.match(await raw.closes([1008]), /expired/i);
@@ -122,7 +122,7 @@ test('a role change invalidates the old token, and a new token continues the ses
   const raw = await open(client.token);
   const idle = await open(client.token);
   const thief = await open(client.token);
-  await works(raw, client);
+  await assertReceivesChanges(raw, client);
   await root.message("ALTER USER 'rosa' SET ROLE 'service'");
   for (const r of [raw, idle, thief]) {
     await r.message((m) => m.type === 'error' && m.code === 'AUTH_REQUIRED');
@@ -131,7 +131,7 @@ test('a role change invalidates the old token, and a new token continues the ses
   }
   const now = await server.login('rosa');
   assert.equal((await authenticate(raw, now.token)).role, 'service');
-  await works(raw, now);
+  await assertReceivesChanges(raw, now);
   const other = await server.createUser('rudi');
   thief.json({ type: 'authenticate', method: 'jwt', token: other.token });
   await thief.message((m) => m.type === 'auth_error');
@@ -148,7 +148,7 @@ test('a new token is accepted right after a role change, before the periodic ses
     await root.message(`ALTER USER 'rita' SET ROLE '${role}'`);
     const now = await server.login('rita');
     assert.equal((await authenticate(raw, now.token)).role, role);
-    await works(raw, now);
+    await assertReceivesChanges(raw, now);
     await sleep(1200); // the server checks sessions every second
     assert.ok(isOpen(raw));
     raw.end();
@@ -176,7 +176,7 @@ test('revoking a token closes its connections and no others', async () => {
   await a.closes([1008]);
   await b.closes([1008]);
   assert.ok(!a.messages().some((m) => m.type === 'subscription_ack'), 'not even the next message is served');
-  await works(c, second);
+  await assertReceivesChanges(c, second);
   c.end();
 });
 

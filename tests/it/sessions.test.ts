@@ -37,8 +37,8 @@ async function logIn(user: string, agent = 'a test'): Promise<Login> {
       { method: 'POST', headers: { authorization: `Bearer ${tokens.refresh_token}`, 'user-agent': 'a later test' } }),
   };
 }
-const ids = async (who: Client, where = 'true') =>
-  (await who.rows(`SELECT session_id FROM system.sessions WHERE ${where} ORDER BY opened_at`)).map(([id]) => id);
+const ids = async (client: Client, where = 'true') =>
+  (await client.rows(`SELECT session_id FROM system.sessions WHERE ${where} ORDER BY opened_at`)).map(([id]) => id);
 
 test('a session and its origin are visible to its user and to administrators', async () => {
   const ann = await logIn('ann', 'Mozilla/5.0 (X11)');

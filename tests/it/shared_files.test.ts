@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
-import { ended, flush, jobOf } from './lib/cold.js';
-import { download, filesBelow, reference, refused, storedName, uploaded, type Reference } from './lib/files.js';
+import { awaitJob, flush, jobOf } from './lib/cold.js';
+import { download, filesBelow, reference, uploadFails, storedName, uploadOk, type Reference } from './lib/files.js';
 import type { Client } from './lib/http.js';
 import { Server } from './lib/server.js';
 
@@ -13,12 +13,12 @@ let root: Client, ann: Client, bob: Client, eve: Client;
 
 const MEMBER = 'room IN (SELECT room FROM f.members WHERE user_id = CURRENT_USER())';
 
-async function post(who: Client, id: number, room: number, content: string): Promise<Reference> {
-  await uploaded(who, `INSERT INTO f.posts (id, room, photo) VALUES (${id}, ${room}, FILE('p'))`, { p: content });
+async function post(client: Client, id: number, room: number, content: string): Promise<Reference> {
+  await uploadOk(client, `INSERT INTO f.posts (id, room, photo) VALUES (${id}, ${room}, FILE('p'))`, { p: content });
   return await reference(root, `SELECT photo FROM f.posts WHERE id = ${id}`);
 }
-async function get(who: Client, ref: Reference): Promise<string | number> {
-  const reply = await download(who, server.url, 'f.posts', { sub: ref.sub, at: storedName(ref) });
+async function get(client: Client, ref: Reference): Promise<string | number> {
+  const reply = await download(client, server.url, 'f.posts', { sub: ref.sub, at: storedName(ref) });
   const text = await reply.text();
   return reply.ok ? text : reply.status;
 }
@@ -76,28 +76,28 @@ describe('files in tables with policies', () => {
 
   test('identical content is stored separately, and files of a rejected row do not count', async () => {
     const stored = () => filesBelow(join(server.dataDir, 'storage')).filter((path) => path.endsWith('-p.bin')).length;
-    const had = stored();
+    const countBefore = stored();
     await post(ann, 40, 1, 'same');
     await post(eve, 41, 2, 'same');
-    assert.equal(stored(), had + 2);
+    assert.equal(stored(), countBefore + 2);
     for (let i = 0; i < 3; i++) {
-      await refused('PERMISSION_DENIED', /violates/, eve,
+      await uploadFails('PERMISSION_DENIED', /violates/, eve,
         "INSERT INTO f.posts (id, room, photo) VALUES (42, 1, FILE('p'))", { p: 'x'.repeat(900) });
     }
   });
 
   test("files count toward the uploader's quota together with private files, also after a restore", async () => {
-    const full = (sql: string) =>
-      refused('FILE_QUOTA_EXCEEDED', /"eve" .* 904 bytes are in use/, eve, sql, { p: 'x'.repeat(100) });
+    const assertOverQuota = (sql: string) =>
+      uploadFails('FILE_QUOTA_EXCEEDED', /"eve" .* 904 bytes are in use/, eve, sql, { p: 'x'.repeat(100) });
     await post(eve, 50, 2, 'x'.repeat(500));
-    await uploaded(eve, "UPDATE f.own SET photo = FILE('p') WHERE id = 1", { p: 'x'.repeat(400) });
-    await full("UPDATE f.own SET photo = FILE('p') WHERE id = 11");
-    await full("UPDATE f.posts SET photo = FILE('p') WHERE id = 2");
+    await uploadOk(eve, "UPDATE f.own SET photo = FILE('p') WHERE id = 1", { p: 'x'.repeat(400) });
+    await assertOverQuota("UPDATE f.own SET photo = FILE('p') WHERE id = 11");
+    await assertOverQuota("UPDATE f.posts SET photo = FILE('p') WHERE id = 2");
     await post(ann, 51, 1, 'x'.repeat(900));
     for (const sql of ["BACKUP DATABASE f TO 'all'", 'DROP NAMESPACE f CASCADE', "RESTORE DATABASE f FROM 'all'"]) {
       const job = jobOf(await root.message(sql));
-      assert.equal(job ? (await ended(root, job)).status : 'completed', 'completed');
+      assert.equal(job ? (await awaitJob(root, job)).status : 'completed', 'completed');
     }
-    await full("UPDATE f.posts SET photo = FILE('p') WHERE id = 2");
+    await assertOverQuota("UPDATE f.posts SET photo = FILE('p') WHERE id = 2");
   });
 });

@@ -2,23 +2,23 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { Copy } from './lib/copy.js';
-import { download, reference, storedName, uploaded } from './lib/files.js';
+import { download, reference, storedName, uploadOk } from './lib/files.js';
 import type { Client } from './lib/http.js';
 import { eventually } from './lib/random.js';
 import { Server } from './lib/server.js';
 
 let server: Server;
-let root: Client, acme: Client, free: Client;
+let root: Client, acme: Client, unbound: Client;
 
 const MEMBER = 'room IN (SELECT room FROM b.members WHERE user_id = CURRENT_USER())';
 const ALL = 'SELECT id FROM b.posts ORDER BY id';
-const seen = async (who: Client, sql = ALL) => (await who.rows(sql)).flat();
+const seen = async (client: Client, sql = ALL) => (await client.rows(sql)).flat();
 
 describe('service accounts and policies', () => {
   before(async () => {
     server = await Server.start();
     root = server.root();
-    free = await server.createUser('free', 'service');
+    unbound = await server.createUser('free', 'service');
     await server.createUser('acme', 'service');
     await root.all(`ALTER USER 'acme' FOR 'acme-%';
       CREATE TABLE b.members (user_id TEXT, room INT, PRIMARY KEY (user_id, room));
@@ -38,13 +38,13 @@ describe('service accounts and policies', () => {
 
   test('bound and unbound accounts get different plans for the same statement', async () => {
     for (let i = 0; i < 8; i++) { // reaches every event loop
-      assert.deepEqual([await seen(free), await seen(acme)], [[1, 2], [1]]);
+      assert.deepEqual([await seen(unbound), await seen(acme)], [[1, 2], [1]]);
     }
     const role = "SELECT auth.role(), auth.jwt() ->> 'role'";
-    assert.deepEqual([await seen(free, role), await seen(acme, role)],
+    assert.deepEqual([await seen(unbound, role), await seen(acme, role)],
       [['service_role', 'service_role'], ['authenticated', 'authenticated']]);
     assert.deepEqual(await seen(root, `EXECUTE AS USER 'free' (${ALL})`), []);
-    assert.deepEqual(await seen(free, `EXECUTE AS USER 'free' (${ALL})`), []);
+    assert.deepEqual(await seen(unbound, `EXECUTE AS USER 'free' (${ALL})`), []);
     await acme.fail('INSERT INTO b.posts (id, room) VALUES (3, 2)', 'PERMISSION_DENIED', /violates/);
   });
 
@@ -58,16 +58,17 @@ describe('service accounts and policies', () => {
 
   test('policies apply to live queries and downloads', async () => {
     const queries = ['SELECT id FROM b.posts', 'SELECT id, count(*) FROM b.posts GROUP BY id'];
-    const copies = [free, acme].flatMap((who) => queries.map((sql) => new Copy(who, 'c', sql, 'auto')));
+    const copies = [unbound, acme].flatMap((client) => queries.map((sql) => new Copy(client, 'c', sql, 'auto')));
     await Promise.all(copies.map((c) => c.connect()));
-    await uploaded(free, "INSERT INTO b.posts VALUES (4, 2, NULL, FILE('p')), (5, 1, NULL, NULL)", { p: 'canary' });
+    await uploadOk(unbound, "INSERT INTO b.posts VALUES (4, 2, NULL, FILE('p')), (5, 1, NULL, NULL)", { p: 'canary' });
     await eventually(() => assert.deepEqual(copies.map((c) => [...c.rows.values()].map((r) => r.id).sort().join()),
       ['1,2,4,5', '1,2,4,5', '1,5', '1,5']));
     copies.forEach((c) => c.disconnect());
-    const ref = await reference(free, 'SELECT photo FROM b.posts WHERE id = 4');
-    for (const [who, status] of [[free, 200], [acme, 404]] as const) {
-      const link = await who.value('SELECT FILE_URL($1::FILE, 60)', [JSON.stringify(ref)]);
-      assert.equal((await download(who, server.url, 'b.posts', { sub: ref.sub, at: storedName(ref) })).status, status);
+    const ref = await reference(unbound, 'SELECT photo FROM b.posts WHERE id = 4');
+    for (const [client, status] of [[unbound, 200], [acme, 404]] as const) {
+      const link = await client.value('SELECT FILE_URL($1::FILE, 60)', [JSON.stringify(ref)]);
+      assert.equal((await download(client, server.url, 'b.posts', { sub: ref.sub, at: storedName(ref) })).status,
+        status);
       assert.equal((await fetch(new URL(String(link), server.url))).status, status);
     }
   });
@@ -86,7 +87,7 @@ describe('service accounts and policies', () => {
       await acme.fail(sql, 'PERMISSION_DENIED');
     }
     await acme.all(`INSERT INTO b.plain VALUES (1); CONSUME FROM b.other GROUP 'acme'`);
-    assert.equal((await free.rows('CONSUME FROM b.feed FROM EARLIEST')).length, 2);
+    assert.equal((await unbound.rows('CONSUME FROM b.feed FROM EARLIEST')).length, 2);
   });
 
   test("a policy lets a bound account write memberships, and FOR '%' unbinds the account", async () => {

@@ -2,14 +2,14 @@
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
-import { movedClock } from './lib/clock.js';
+import { adjustableClock } from './lib/clock.js';
 import { assertSameData, findLeader, startCluster } from './lib/cluster.js';
-import { ended, jobOf } from './lib/cold.js';
+import { awaitJob, jobOf } from './lib/cold.js';
 import { filesWith } from './lib/files.js';
 import type { Client } from './lib/http.js';
 import { eventually } from './lib/random.js';
 import { Server } from './lib/server.js';
-import { ask, bearer, clientOf, granted, lastToken, mailsTo, refused, type Session } from './lib/signup.js';
+import { callAuth, bearer, clientOf, authOk, lastToken, mailsTo, authFails, type Session } from './lib/signup.js';
 import { Socket } from './lib/ws.js';
 
 const [password, another] = ['Long-Enough-7!', 'Another-One-8!'];
@@ -18,7 +18,7 @@ const UUID = /^[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{1
 const NOTES = "CREATE TABLE default.notes (id INT PRIMARY KEY) WITH (TYPE = 'USER')";
 
 async function runJob(root: Client, sql: string): Promise<void> {
-  const job = await ended(root, jobOf(await root.message(sql))!);
+  const job = await awaitJob(root, jobOf(await root.message(sql))!);
   assert.equal(job.status, 'completed', JSON.stringify(job));
 }
 
@@ -27,28 +27,28 @@ test('sign-up is disabled by default, and login by email address works', async (
   t.after(() => server.stop());
   const email = 'ann@example.org';
   await server.root().ok(`CREATE USER ann WITH PASSWORD '${password}' EMAIL 'Ann@Example.org'`);
-  await refused(ask(server, 'signup', { email: 'new@example.org', password }), 403, 'forbidden');
-  await refused(ask(server, 'anonymous'), 403, 'forbidden');
-  await refused(ask(server, 'recover', { email }), 403, 'forbidden');
+  await authFails(callAuth(server, 'signup', { email: 'new@example.org', password }), 403, 'forbidden');
+  await authFails(callAuth(server, 'anonymous'), 403, 'forbidden');
+  await authFails(callAuth(server, 'recover', { email }), 403, 'forbidden');
   assert.deepEqual(await server.root().rows('SELECT user_id FROM system.users ORDER BY 1'), [['ann'], ['root']]);
-  assert.equal((await granted(server, 'login', { email: 'ANN@example.org', password })).user.id, 'ann');
-  await refused(ask(server, 'login', { email, password: another }), 401, 'unauthorized');
-  await refused(ask(server, 'login', { email: 'nobody@example.org', password }), 401, 'unauthorized');
-  assert.equal((await ask(server, 'login', { email, user: 'ann', password })).http, 400);
+  assert.equal((await authOk(server, 'login', { email: 'ANN@example.org', password })).user.id, 'ann');
+  await authFails(callAuth(server, 'login', { email, password: another }), 401, 'unauthorized');
+  await authFails(callAuth(server, 'login', { email: 'nobody@example.org', password }), 401, 'unauthorized');
+  assert.equal((await callAuth(server, 'login', { email, user: 'ann', password })).http, 400);
 
   // Once the topic exists, invited users can set their own passwords.
   await server.root().all(`CREATE NAMESPACE auth; CREATE TOPIC auth.mails; CREATE USER bob EMAIL 'bob@example.org'`);
-  await granted(server, 'recover', { email: 'bob@example.org' });
-  await granted(server, 'reset', { token: await lastToken(server, 'bob@example.org'), password });
+  await authOk(server, 'recover', { email: 'bob@example.org' });
+  await authOk(server, 'reset', { token: await lastToken(server, 'bob@example.org'), password });
   await server.login('bob');
 });
 
 describe('with email confirmation', () => {
-  const clock = movedClock();
+  const clock = adjustableClock();
   let server: Server;
   let root: Client;
   let hours = 0;
-  const later = (minutes: number) => clock.set(hours += minutes / 60);
+  const advanceMinutes = (minutes: number) => clock.set(hours += minutes / 60);
   before(async () => {
     server = await Server.start({ config: open, env: clock.env });
     root = server.root();
@@ -57,18 +57,18 @@ describe('with email confirmation', () => {
   after(() => server.stop());
 
   async function signUp(email: string): Promise<Session> {
-    await granted(server, 'signup', { email, password });
-    return await granted(server, 'confirm', { token: await lastToken(server, email), password });
+    await authOk(server, 'signup', { email, password });
+    return await authOk(server, 'confirm', { token: await lastToken(server, email), password });
   }
   async function resetToken(email: string): Promise<string> {
-    await granted(server, 'recover', { email });
+    await authOk(server, 'recover', { email });
     return await lastToken(server, email);
   }
 
   test('an account exists once its email is confirmed, and the token survives a crash', async () => {
     const email = 'ann@example.org';
-    assert.equal((await granted(server, 'signup', { email: 'Ann@Example.ORG', password })).session, null);
-    await refused(ask(server, 'login', { email, password }), 401, 'unauthorized');
+    assert.equal((await authOk(server, 'signup', { email: 'Ann@Example.ORG', password })).session, null);
+    await authFails(callAuth(server, 'login', { email, password }), 401, 'unauthorized');
     await server.kill();
     await server.start();
     const [mail, ...more] = await mailsTo(server, email);
@@ -76,45 +76,47 @@ describe('with email confirmation', () => {
     assert.match(mail.user_id, UUID);
     const forged = mail.token.slice(0, -1) + (mail.token.endsWith('0') ? '1' : '0');
     for (const token of [forged, mail.token.slice(0, 32), 'x'.repeat(64), '']) {
-      await refused(ask(server, 'confirm', { token, password }), 400, 'invalid_token');
+      await authFails(callAuth(server, 'confirm', { token, password }), 400, 'invalid_token');
     }
-    await refused(ask(server, 'reset', { token: mail.token, password }), 400, 'invalid_token');
-    const answers = await Promise.all([1, 2, 3, 4].map(() => ask(server, 'confirm', { token: mail.token, password })));
-    assert.deepEqual(answers.map(({ http }) => http).sort(), [200, 400, 400, 400]);
-    const { user } = await granted(server, 'login', { email, password });
+    await authFails(callAuth(server, 'reset', { token: mail.token, password }), 400, 'invalid_token');
+    const responses = await Promise.all([1, 2, 3, 4].map(() =>
+      callAuth(server, 'confirm', { token: mail.token, password })));
+    assert.deepEqual(responses.map(({ http }) => http).sort(), [200, 400, 400, 400]);
+    const { user } = await authOk(server, 'login', { email, password });
     assert.deepEqual([user.id, user.role, user.email, user.is_anonymous], [mail.user_id, 'user', email, undefined]);
   });
 
   test("an attacker's sign-up neither blocks an address nor sets its password", async () => {
     const email = 'victim@example.org';
-    await granted(server, 'signup', { email, password: another });
-    await granted(server, 'signup', { email });
+    await authOk(server, 'signup', { email, password: another });
+    await authOk(server, 'signup', { email });
     const token = await lastToken(server, email);
-    later(2);
-    await granted(server, 'signup', { email, password: another });
-    assert.equal((await ask(server, 'confirm', { token })).http, 400);
-    await refused(ask(server, 'confirm', { token, password: 'short' }), 400, 'weak_password');
-    await granted(server, 'confirm', { token, password });
-    await refused(ask(server, 'confirm', { token: await lastToken(server, email), password }), 409, 'user_exists');
-    await refused(ask(server, 'login', { email, password: another }), 401, 'unauthorized');
-    await granted(server, 'login', { email, password });
+    advanceMinutes(2);
+    await authOk(server, 'signup', { email, password: another });
+    assert.equal((await callAuth(server, 'confirm', { token })).http, 400);
+    await authFails(callAuth(server, 'confirm', { token, password: 'short' }), 400, 'weak_password');
+    await authOk(server, 'confirm', { token, password });
+    await authFails(callAuth(server, 'confirm', { token: await lastToken(server, email), password }), 409,
+      'user_exists');
+    await authFails(callAuth(server, 'login', { email, password: another }), 401, 'unauthorized');
+    await authOk(server, 'login', { email, password });
   });
 
   test("opening a link never upgrades an attacker's anonymous account", async () => {
-    const [stranger, owner] = [await granted(server, 'anonymous'), await granted(server, 'anonymous')];
+    const [attacker, owner] = [await authOk(server, 'anonymous'), await authOk(server, 'anonymous')];
     const tokenFor = async (email: string, { access_token }: Session) => {
-      await granted(server, 'signup', { email, password: another }, bearer(access_token));
+      await authOk(server, 'signup', { email, password: another }, bearer(access_token));
       return await lastToken(server, email);
     };
     const confirm = async (token: string, headers?: object) =>
-      (await granted(server, 'confirm', { token, password }, headers)).user.id;
-    const anonymous = [stranger.user.id, owner.user.id];
-    assert.ok(!anonymous.includes(await confirm(await tokenFor('gus@example.org', stranger))));
+      (await authOk(server, 'confirm', { token, password }, headers)).user.id;
+    const anonymous = [attacker.user.id, owner.user.id];
+    assert.ok(!anonymous.includes(await confirm(await tokenFor('gus@example.org', attacker))));
     // A link that the owner did not request does not give the owner's account that address.
-    const planted = await tokenFor('stranger@example.org', stranger);
+    const planted = await tokenFor('stranger@example.org', attacker);
     assert.ok(!anonymous.includes(await confirm(planted, bearer(owner.access_token))));
     // The owner also signs up within the same minute, and opens the wrong one of the two emails.
-    const wrong = await tokenFor('hal@example.org', stranger);
+    const wrong = await tokenFor('hal@example.org', attacker);
     assert.notEqual(await tokenFor('hal@example.org', owner), wrong);
     assert.equal(await confirm(wrong, bearer(owner.access_token)), owner.user.id);
   });
@@ -123,12 +125,12 @@ describe('with email confirmation', () => {
     const email = 'flooded@example.org';
     let owner!: Session;
     for (let i = 0; i < 7; i++) {
-      owner = await granted(server, 'anonymous');
-      await granted(server, 'signup', { email }, bearer(owner.access_token));
+      owner = await authOk(server, 'anonymous');
+      await authOk(server, 'signup', { email }, bearer(owner.access_token));
     }
     const mails = await mailsTo(server, email);
     assert.equal(mails.length, 5);
-    const { user } = await granted(server, 'confirm', { token: mails[0].token, password }, bearer(owner.access_token));
+    const { user } = await authOk(server, 'confirm', { token: mails[0].token, password }, bearer(owner.access_token));
     assert.equal(user.id, owner.user.id);
   });
 
@@ -136,12 +138,12 @@ describe('with email confirmation', () => {
     const wrong = ['', 'ann', '@example.org', 'ann@', 'a@b@c', 'a b@c.org', 'a@b.org\r\nBcc: c@d.org', '<a@b.org>',
       'a,b@c.org', 'a..b@c.org', 'ä@b.org', `${'a'.repeat(65)}@b.org`];
     for (const email of wrong) {
-      await refused(ask(server, 'signup', { email, password }), 400, 'invalid_email');
+      await authFails(callAuth(server, 'signup', { email, password }), 400, 'invalid_email');
     }
     const email = 'weak@example.org';
-    await refused(ask(server, 'signup', { email, password: 'demo123' }), 400, 'weak_password');
+    await authFails(callAuth(server, 'signup', { email, password: 'demo123' }), 400, 'weak_password');
     for (const more of [{ role: 'dba' }, { user: 'admin' }, { id: 'admin' }]) {
-      assert.equal((await ask(server, 'signup', { email, password, ...more })).http, 400);
+      assert.equal((await callAuth(server, 'signup', { email, password, ...more })).http, 400);
     }
     assert.deepEqual(await mailsTo(server, email), []);
   });
@@ -149,13 +151,14 @@ describe('with email confirmation', () => {
   test('no response reveals whether an address has an account', async () => {
     const email = 'bob@example.org';
     await signUp(email);
-    assert.deepEqual(await ask(server, 'signup', { email, password: another }),
-      await ask(server, 'signup', { email: 'not-bob@example.org', password: another }));
+    assert.deepEqual(await callAuth(server, 'signup', { email, password: another }),
+      await callAuth(server, 'signup', { email: 'not-bob@example.org', password: another }));
     assert.deepEqual((await mailsTo(server, email)).map(({ type }) => type), ['confirm', 'exists']);
-    await refused(ask(server, 'confirm', { token: await lastToken(server, email), password }), 400, 'invalid_token');
-    await refused(ask(server, 'login', { email, password: another }), 401, 'unauthorized');
+    await authFails(callAuth(server, 'confirm', { token: await lastToken(server, email), password }), 400,
+      'invalid_token');
+    await authFails(callAuth(server, 'login', { email, password: another }), 401, 'unauthorized');
     assert.deepEqual(
-      await ask(server, 'recover', { email }), await ask(server, 'recover', { email: 'nobody@example.org' }));
+      await callAuth(server, 'recover', { email }), await callAuth(server, 'recover', { email: 'nobody@example.org' }));
     assert.deepEqual(await mailsTo(server, 'nobody@example.org'), []);
   });
 
@@ -164,16 +167,16 @@ describe('with email confirmation', () => {
     const before = await signUp(email);
     const socket = await Socket.open(clientOf(server, before));
     const token = await resetToken(email);
-    await refused(ask(server, 'reset', { token, password: 'short' }), 400, 'weak_password');
-    const now = await granted(server, 'reset', { token, password: another });
+    await authFails(callAuth(server, 'reset', { token, password: 'short' }), 400, 'weak_password');
+    const now = await authOk(server, 'reset', { token, password: another });
     assert.equal(await clientOf(server, now).value('SELECT CURRENT_USER()'), before.user.id);
-    await refused(ask(server, 'reset', { token, password }), 400, 'invalid_token');
+    await authFails(callAuth(server, 'reset', { token, password }), 400, 'invalid_token');
     assert.equal((await clientOf(server, before).sql('SELECT 1')).http, 401);
-    await refused(ask(server, 'refresh', undefined, bearer(before.refresh_token)), 401, 'unauthorized');
+    await authFails(callAuth(server, 'refresh', undefined, bearer(before.refresh_token)), 401, 'unauthorized');
     await socket.find((m) => m.code === 'AUTH_REQUIRED');
     socket.drop();
-    await refused(ask(server, 'login', { email, password }), 401, 'unauthorized');
-    await granted(server, 'login', { email, password: another });
+    await authFails(callAuth(server, 'login', { email, password }), 401, 'unauthorized');
+    await authOk(server, 'login', { email, password: another });
     assert.equal(await root.value("SELECT count(*) FROM system.audit_log WHERE action = 'RESET_PASSWORD'"), '1');
   });
 
@@ -182,19 +185,19 @@ describe('with email confirmation', () => {
     await signUp(email);
     const first = await resetToken(email);
     assert.equal(await resetToken(email), first);
-    later(2);
+    advanceMinutes(2);
     const second = await resetToken(email);
-    await granted(server, 'reset', { token: first, password });
-    await refused(ask(server, 'reset', { token: second, password }), 400, 'invalid_token');
+    await authOk(server, 'reset', { token: first, password });
+    await authFails(callAuth(server, 'reset', { token: second, password }), 400, 'invalid_token');
     const unused = await resetToken(email);
-    await granted(server, 'signup', { email: 'late@example.org', password });
-    later(61);
-    await refused(ask(server, 'reset', { token: unused, password }), 400, 'invalid_token');
-    await refused(ask(server, 'confirm', { token: await lastToken(server, 'late@example.org'), password }),
+    await authOk(server, 'signup', { email: 'late@example.org', password });
+    advanceMinutes(61);
+    await authFails(callAuth(server, 'reset', { token: unused, password }), 400, 'invalid_token');
+    await authFails(callAuth(server, 'confirm', { token: await lastToken(server, 'late@example.org'), password }),
       400, 'invalid_token');
     const third = await resetToken(email);
-    later(59);
-    await granted(server, 'reset', { token: third, password });
+    advanceMinutes(59);
+    await authOk(server, 'reset', { token: third, password });
   });
 
   test('changing an account invalidates its reset token', async () => {
@@ -204,7 +207,7 @@ describe('with email confirmation', () => {
       const { user } = await signUp(`eve${i}@example.org`);
       const token = await resetToken(user.email!);
       await root.ok(change, [user.id]);
-      await refused(ask(server, 'reset', { token, password }), 400, 'invalid_token');
+      await authFails(callAuth(server, 'reset', { token, password }), 400, 'invalid_token');
     }
   });
 
@@ -213,36 +216,37 @@ describe('with email confirmation', () => {
       CREATE USER bot WITH PASSWORD '${password}' ROLE service EMAIL 'bot@example.org';
       CREATE USER guest WITH OAUTH '{}' EMAIL 'guest@example.org'`);
     for (const email of ['boss@example.org', 'bot@example.org', 'guest@example.org']) {
-      await granted(server, 'recover', { email });
+      await authOk(server, 'recover', { email });
       assert.deepEqual(await mailsTo(server, email), []);
     }
-    later(2);
-    await granted(server, 'signup', { email: 'boss@example.org', password: another });
+    advanceMinutes(2);
+    await authOk(server, 'signup', { email: 'boss@example.org', password: another });
     assert.deepEqual(await mailsTo(server, 'boss@example.org'), []);
     assert.match((await signUp('guest@example.org')).user.id, UUID); // signing up creates a separate account
   });
 
   test('an anonymous user keeps the id, rows and session after signing up', async () => {
     const email = 'finn@example.org';
-    const guest = await granted(server, 'anonymous');
+    const guest = await authOk(server, 'anonymous');
     const client = clientOf(server, guest);
     assert.match(guest.user.id, UUID);
     assert.deepEqual([guest.user.role, guest.user.email, guest.user.is_anonymous], ['user', null, true]);
     await client.ok('INSERT INTO notes VALUES (7)');
-    await refused(ask(server, 'login', { user: guest.user.id, password: '' }), 401, 'unauthorized');
+    await authFails(callAuth(server, 'login', { user: guest.user.id, password: '' }), 401, 'unauthorized');
     await client.fail(`ALTER USER CURRENT_USER SET PASSWORD '${password}' OLD PASSWORD ''`, 'PERMISSION_DENIED');
-    assert.equal((await ask(server, 'signup', { email, password }, bearer('no.such.token'))).http, 401);
-    await granted(server, 'signup', { email, password }, bearer(guest.access_token));
-    await granted(server, 'signup', { email: 'finn2@example.org', password }, bearer(guest.access_token));
-    await granted(server, 'confirm', { token: await lastToken(server, email), password });
+    assert.equal((await callAuth(server, 'signup', { email, password }, bearer('no.such.token'))).http, 401);
+    await authOk(server, 'signup', { email, password }, bearer(guest.access_token));
+    await authOk(server, 'signup', { email: 'finn2@example.org', password }, bearer(guest.access_token));
+    await authOk(server, 'confirm', { token: await lastToken(server, email), password });
     const token = await lastToken(server, 'finn2@example.org');
-    await refused(ask(server, 'confirm', { token, password }), 400, 'invalid_token');
-    const finn = await granted(server, 'login', { email, password });
+    await authFails(callAuth(server, 'confirm', { token, password }), 400, 'invalid_token');
+    const finn = await authOk(server, 'login', { email, password });
     assert.deepEqual([finn.user.id, finn.user.is_anonymous], [guest.user.id, undefined]);
     assert.deepEqual(await clientOf(server, finn).rows('SELECT id FROM notes'), [[7]]);
-    assert.equal((await granted(server, 'refresh', undefined, bearer(guest.refresh_token))).user.email, email);
-    await refused(
-      ask(server, 'signup', { email: 'finn3@example.org', password }, bearer(finn.access_token)), 409, 'user_exists');
+    assert.equal((await authOk(server, 'refresh', undefined, bearer(guest.refresh_token))).user.email, email);
+    await authFails(
+      callAuth(server, 'signup', { email: 'finn3@example.org', password }, bearer(finn.access_token)), 409,
+        'user_exists');
   });
 
   test('service accounts that are bound with FOR cannot access auth.mails', async () => {
@@ -267,8 +271,8 @@ describe('with email confirmation', () => {
     const [email, pending] = ['canary-one@example.org', 'canary-two@example.org'];
     const { user } = await signUp(email);
     await resetToken(email);
-    const guest = await granted(server, 'anonymous');
-    await granted(server, 'signup', { email: pending, password }, bearer(guest.access_token));
+    const guest = await authOk(server, 'anonymous');
+    await authOk(server, 'signup', { email: pending, password }, bearer(guest.access_token));
     const token = await lastToken(server, pending);
     const holding = () => filesWith(server.dataDir, (content) => content.includes('canary-'));
     assert.notDeepEqual(holding(), []);
@@ -276,7 +280,7 @@ describe('with email confirmation', () => {
       await runJob(root, `DROP USER '${id}' IMMEDIATELY`);
     }
     await eventually(() => assert.deepEqual(holding(), []));
-    await refused(ask(server, 'confirm', { token, password }), 400, 'invalid_token');
+    await authFails(callAuth(server, 'confirm', { token, password }), 400, 'invalid_token');
     assert.notEqual((await signUp(email)).user.id, user.id);
   });
 });
@@ -285,8 +289,8 @@ describe('without email confirmation', () => {
   let server: Server;
   let root: Client;
   const signUp = async (email: string, headers?: object) =>
-    (await granted(server, 'signup', { email, password }, headers)).session!;
-  const idOf = async (email: string) => (await ask(server, 'login', { email, password })).user?.id;
+    (await authOk(server, 'signup', { email, password }, headers)).session!;
+  const idOf = async (email: string) => (await callAuth(server, 'login', { email, password })).user?.id;
   before(async () => {
     server = await Server.start({
       config: {
@@ -300,9 +304,9 @@ describe('without email confirmation', () => {
 
   test('only one of several concurrent sign-ups with the same address succeeds', async () => {
     const emails = ['ann@example.org', 'Ann@example.org', 'ANN@example.org', 'ann@EXAMPLE.org'];
-    const answers = await Promise.all(emails.map((email) => ask(server, 'signup', { email, password })));
-    assert.deepEqual(answers.map(({ http }) => http).sort(), [200, 409, 409, 409]);
-    const session = answers.find(({ http }) => http === 200)!.session!;
+    const responses = await Promise.all(emails.map((email) => callAuth(server, 'signup', { email, password })));
+    assert.deepEqual(responses.map(({ http }) => http).sort(), [200, 409, 409, 409]);
+    const session = responses.find(({ http }) => http === 200)!.session!;
     assert.equal(await clientOf(server, session).value('SELECT CURRENT_USER()'), await idOf(emails[0]));
     await root.fail("CREATE USER other EMAIL 'ANN@example.org'", undefined, /another account already has this email/);
     await root.fail("ALTER USER root SET EMAIL 'ANN@example.org'", undefined, /another account already has this email/);
@@ -322,34 +326,34 @@ describe('without email confirmation', () => {
 
   test('addresses are restored from a backup, on the same server and on a new one', async (t) => {
     const { id } = (await signUp('cem@example.org')).user;
-    const guest = await granted(server, 'anonymous');
+    const guest = await authOk(server, 'anonymous');
     await runJob(root, "BACKUP DATABASE TO 'backups/all'");
     await root.ok("ALTER USER $1 SET EMAIL 'since@example.org'", [id]);
     await signUp('cem@example.org');
     await runJob(root, "RESTORE DATABASE FROM 'backups/all'");
     assert.deepEqual([await idOf('cem@example.org'), await idOf('since@example.org')], [id, undefined]);
-    const fresh = await Server.start();
-    t.after(() => fresh.stop());
-    await runJob(fresh.root(), `RESTORE DATABASE FROM '${join(server.dir, 'backups/all')}'`);
-    assert.equal((await granted(fresh, 'login', { email: 'cem@example.org', password })).user.id, id);
+    const target = await Server.start();
+    t.after(() => target.stop());
+    await runJob(target.root(), `RESTORE DATABASE FROM '${join(server.dir, 'backups/all')}'`);
+    assert.equal((await authOk(target, 'login', { email: 'cem@example.org', password })).user.id, id);
     assert.equal(
-      await fresh.root().value('SELECT auth_type FROM system.users WHERE user_id = $1', [guest.user.id]), 'anonymous');
+      await target.root().value('SELECT auth_type FROM system.users WHERE user_id = $1', [guest.user.id]), 'anonymous');
   });
 
   test('sign-ups are limited per IP address and hour', async () => {
     const from = (ip: string) => ({ 'x-forwarded-for': ip });
-    await granted(server, 'anonymous', undefined, from('203.0.113.1'));
+    await authOk(server, 'anonymous', undefined, from('203.0.113.1'));
     await signUp('dora@example.org', from('203.0.113.1'));
-    await granted(server, 'recover', { email: 'dora@example.org' }, from('203.0.113.1'));
-    await refused(ask(server, 'anonymous', undefined, from('203.0.113.1')), 429, 'rate_limited');
-    await granted(server, 'anonymous', undefined, from('203.0.113.2'));
-    await granted(server, 'login', { email: 'dora@example.org', password }, from('203.0.113.1'));
+    await authOk(server, 'recover', { email: 'dora@example.org' }, from('203.0.113.1'));
+    await authFails(callAuth(server, 'anonymous', undefined, from('203.0.113.1')), 429, 'rate_limited');
+    await authOk(server, 'anonymous', undefined, from('203.0.113.2'));
+    await authOk(server, 'login', { email: 'dora@example.org', password }, from('203.0.113.1'));
   });
 
   test('an explicit refresh token takes precedence over the cookie of another login', async () => {
-    const [mine, other] = [await granted(server, 'anonymous'), await granted(server, 'anonymous')];
+    const [mine, other] = [await authOk(server, 'anonymous'), await authOk(server, 'anonymous')];
     const headers = { ...bearer(mine.refresh_token), cookie: `kalamdb_refresh=${other.refresh_token}` };
-    assert.equal((await granted(server, 'refresh', undefined, headers)).user.id, mine.user.id);
+    assert.equal((await authOk(server, 'refresh', undefined, headers)).user.id, mine.user.id);
   });
 
   test('CREATEROLE lets a service account create and drop its own users, and nothing more', async () => {
@@ -362,11 +366,11 @@ describe('without email confirmation', () => {
     await root.ok('ALTER USER acme WITH CREATEROLE');
     await acme.ok(`CREATE USER 'acme-1' WITH PASSWORD '${password}' EMAIL 'one@acme.example'`);
     assert.equal(await idOf('one@acme.example'), 'acme-1');
-    const beyond = ['CREATE USER other', 'CREATE USER IF NOT EXISTS stranger', 'DROP USER stranger',
+    const forbidden = ['CREATE USER other', 'CREATE USER IF NOT EXISTS stranger', 'DROP USER stranger',
       'DROP USER IF EXISTS nobody', "CREATE USER 'acme-2' ROLE service", "CREATE USER 'acme-2' ROLE dba",
       "CREATE USER 'acme-2' WITH OAUTH '{}'", "DROP USER 'acme-bot'", "ALTER USER 'acme-1' SET ROLE dba",
       `ALTER USER 'acme-1' SET PASSWORD '${another}'`, "RESTORE USER 'acme-1'"];
-    for (const sql of beyond) {
+    for (const sql of forbidden) {
       await acme.fail(sql, 'PERMISSION_DENIED');
     }
     await acme.fail("EXECUTE AS USER 'acme-1' (CREATE USER 'acme-2')");
@@ -387,19 +391,19 @@ test('in a cluster, any node handles any step, and a token survives a leader cha
   const email = 'ann@example.org';
   await eventually(() => mailsTo(one, email)); // wait until the first leader has created the topic
   await leader.root().ok(NOTES);
-  const guest = await granted(one, 'anonymous');
+  const guest = await authOk(one, 'anonymous');
   await clientOf(two, guest).ok('INSERT INTO notes VALUES (7)');
-  await granted(two, 'signup', { email, password }, bearer(guest.access_token));
-  await granted(one, 'confirm', { token: await lastToken(two, email), password });
-  await granted(two, 'recover', { email });
+  await authOk(two, 'signup', { email, password }, bearer(guest.access_token));
+  await authOk(one, 'confirm', { token: await lastToken(two, email), password });
+  await authOk(two, 'recover', { email });
   await assertSameData(nodes);
 
   await leader.kill();
   await findLeader([one, two]);
-  await eventually(() => granted(one, 'login', { email, password }), 30_000);
+  await eventually(() => authOk(one, 'login', { email, password }), 30_000);
   const token = await lastToken(one, email);
-  const ann = await granted(two, 'reset', { token, password: another });
-  await refused(ask(one, 'reset', { token, password }), 400, 'invalid_token');
+  const ann = await authOk(two, 'reset', { token, password: another });
+  await authFails(callAuth(one, 'reset', { token, password }), 400, 'invalid_token');
   for (const node of [one, two]) {
     assert.deepEqual(await clientOf(node, ann).rows('SELECT id FROM notes'), [[7]]);
     assert.equal((await clientOf(node, guest).sql('SELECT 1')).http, 401);

@@ -30,10 +30,10 @@ interface Fault {
   what: string; // identifies the failure; excludes details that vary between occurrences
   text: string;
 }
-interface Answer {
+interface Outcome {
   text: string;
   ok: boolean;
-  broken: boolean; // true if the server reported an internal error
+  internalError: boolean; // true if the server reported an internal error
 }
 
 // Finds the cause of a crash in the log. `line` is the error without its numbers, and `text` is the log from there on.
@@ -69,7 +69,7 @@ class Target {
     return new Target(server, { dba, user });
   }
 
-  private async ask(client: Client, body: unknown): Promise<Answer> {
+  private async execute(client: Client, body: unknown): Promise<Outcome> {
     const reply = await fetch(`${client.url}/v1/api/sql`, {
       method: 'POST',
       headers: { 'content-type': 'application/json', authorization: `Bearer ${client.token}` },
@@ -77,23 +77,23 @@ class Target {
       signal: AbortSignal.timeout(LATE_MS),
     });
     const text = await reply.text();
-    return { text, ok: reply.ok, broken: reply.status === 500 };
+    return { text, ok: reply.ok, internalError: reply.status === 500 };
   }
 
   // Subscribes to a live query and returns its first message. The subscription stays open until there are LIVE newer
   // ones.
-  private async follow(client: Client, sql: string): Promise<Answer> {
+  private async follow(client: Client, sql: string): Promise<Outcome> {
     const socket = await Socket.open(client, { keep: false });
     const first = await new Promise<Message>((done, fail) => {
       const late = AbortSignal.timeout(LATE_MS);
       late.addEventListener('abort', () => fail(late.reason));
-      socket.ws.once('close', (code, why) => fail(new Error(`the socket was closed: ${code} ${why}`)));
+      socket.ws.once('close', (code, closeReason) => fail(new Error(`the socket was closed: ${code} ${closeReason}`)));
       socket.onMessage = done;
       socket.subscribe('live', sql);
     });
     this.followed.push(socket);
     this.followed.splice(0, this.followed.length - LIVE).forEach((old) => old.drop());
-    return { text: JSON.stringify(first), ok: first.type !== 'error', broken: first.code === 'INTERNAL_ERROR' };
+    return { text: JSON.stringify(first), ok: first.type !== 'error', internalError: first.code === 'INTERNAL_ERROR' };
   }
 
   /** Sends a statement. Returns whether it succeeded, or a Fault if the server misbehaved. */
@@ -102,10 +102,11 @@ class Target {
       .replace('SOME_CHANGE', () => this.changes[as].shift() ?? '1');
     const client = this.clients[as];
     try {
-      const { text, ok, broken } = await (live ? this.follow(client, own) : this.ask(client, { sql: own, params }));
+      const { text, ok, internalError } = await (live ? this.follow(client, own)
+        : this.execute(client, { sql: own, params }));
       const change = /"change_id":"(\d+)"/.exec(text);
       this.changes[as] = change ? [...this.changes[as].slice(-4), change[1]] : this.changes[as];
-      return broken ? this.logged(text) : ok;
+      return internalError ? this.logged(text) : ok;
     } catch (e) {
       if ((e as Error).name === 'TimeoutError') {
         return { what: 'late', text: `no response after ${LATE_MS} ms` };
@@ -119,10 +120,10 @@ class Target {
 
   // Builds a Fault from an internal error. An ordinary user receives only the request id, so the details are read from
   // the log.
-  private logged(answer: string): Fault {
-    const id = /request id (\w+)/.exec(answer)?.[1] ?? 'no id';
+  private logged(outcome: string): Fault {
+    const id = /request id (\w+)/.exec(outcome)?.[1] ?? 'no id';
     const lines = readFileSync(this.server.logFile, 'utf8').split('\n').filter((line) => line.includes(id));
-    const text = [answer, ...lines].join('\n');
+    const text = [outcome, ...lines].join('\n');
     return { what: text.replaceAll(id, '').replace(/[\d.]+/g, ''), text };
   }
 
@@ -147,12 +148,12 @@ class Target {
 }
 
 // Runs the statements in order on a new server. Returns true if they reproduce the failure `what`.
-async function again(statements: readonly Statement[], what: string, source: Statements): Promise<boolean> {
+async function reproduces(statements: readonly Statement[], what: string, source: Statements): Promise<boolean> {
   const target = await Target.start(source);
   try {
     for (const statement of statements) {
-      const answer = await target.send(statement);
-      if (typeof answer === 'object' && answer.what === what) {
+      const outcome = await target.send(statement);
+      if (typeof outcome === 'object' && outcome.what === what) {
         return true;
       }
     }
@@ -169,11 +170,11 @@ const printed = (statements: readonly Statement[]) => statements.map(({ as, live
 // Reproduces and shrinks a failure, and returns a report. `of` is the statement that failed, `before` lists the
 // statements sent so far in order, and `concurrent` lists those that were running.
 async function describe(
-  { what, text }: Fault, of: Statement, before: Statement[], beside: Statement[], source: Statements,
+  { what, text }: Fault, of: Statement, before: Statement[], concurrent: Statement[], source: Statements,
 ): Promise<string> {
-  const fails = (list: readonly Statement[]) => again(list, what, source);
+  const fails = (list: readonly Statement[]) => reproduces(list, what, source);
   const end = Date.now() + SHRINK_MS;
-  for (const list of [[of], ...beside.map((s) => [s]), before.slice(-30), before.slice(-300), before]) {
+  for (const list of [[of], ...concurrent.map((s) => [s]), before.slice(-30), before.slice(-300), before]) {
     if (Date.now() < end && (await fails(list))) {
       return `${text}\nreproduced on a new server:\n${printed(await shortest(list, fails, end))}`;
     }
@@ -199,11 +200,11 @@ async function round(random: Random): Promise<string[]> {
   const target = await Target.start(statements);
   const { server } = target;
   await server.root().all("CREATE NAMESPACE timed; CREATE TABLE timed.t (id BIGINT, v TEXT) WITH (TYPE = 'USER')");
-  const neighbour = await server.createUser('neighbour');
+  const neighbor = await server.createUser('neighbour');
   const quietUntil = Date.now() + 500;
-  const quiet = await timed(neighbour, 0, () => Date.now() < quietUntil);
+  const quiet = await timed(neighbor, 0, () => Date.now() < quietUntil);
 
-  const found = new Map<string, { fault: Fault; of: Statement; before: Statement[]; beside: Statement[] }>();
+  const found = new Map<string, { fault: Fault; of: Statement; before: Statement[]; concurrent: Statement[] }>();
   const sent: Statement[] = [];
   const open = new Set<Statement>();
   let [count, succeeded] = [0, 0];
@@ -214,13 +215,13 @@ async function round(random: Random): Promise<string[]> {
         sent.push(statement);
         sent.splice(0, sent.length - KEPT);
         open.add(statement);
-        const answer = await target.send(statement);
+        const outcome = await target.send(statement);
         count++;
-        if (typeof answer === 'object' && !found.has(answer.what)) {
-          found.set(answer.what, { fault: answer, of: statement, before: [...sent], beside: [...open] });
+        if (typeof outcome === 'object' && !found.has(outcome.what)) {
+          found.set(outcome.what, { fault: outcome, of: statement, before: [...sent], concurrent: [...open] });
         }
         open.delete(statement);
-        succeeded += answer === true ? 1 : 0;
+        succeeded += outcome === true ? 1 : 0;
         if (!going()) {
           break;
         }
@@ -228,7 +229,7 @@ async function round(random: Random): Promise<string[]> {
     }
   });
   const [longest] = await Promise.all([
-    timed(neighbour, 1_000_000, going).catch((e: Error) => e), ...connections
+    timed(neighbor, 1_000_000, going).catch((e: Error) => e), ...connections
   ]);
   console.log(`${count} statements, ${succeeded} of them without an error; the neighbor's INSERTs took up to ` +
     `${longest} ms, ${quiet} ms before`);
@@ -243,8 +244,8 @@ async function round(random: Random): Promise<string[]> {
     }
   }
   await target.remove();
-  for (const { fault, of, before, beside } of found.values()) {
-    faults.push(await describe(fault, of, before, beside, statements));
+  for (const { fault, of, before, concurrent } of found.values()) {
+    faults.push(await describe(fault, of, before, concurrent, statements));
   }
   return faults;
 }

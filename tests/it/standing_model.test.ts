@@ -4,7 +4,7 @@
 // multiplies the number of rounds.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { movedClock } from './lib/clock.js';
+import { adjustableClock } from './lib/clock.js';
 import { assertSameData, findLeader, startCluster } from './lib/cluster.js';
 import type { Client } from './lib/http.js';
 import { eventually, type Random, scaled, seeded } from './lib/random.js';
@@ -18,7 +18,7 @@ interface Query {
   name: string;
   sql: string;
   users: string[]; // users whose partitions the query reads; '' is the shared partition
-  ending: string;
+  forClause: string;
 }
 
 function randomQuery(r: Random, name: string): Query {
@@ -34,7 +34,7 @@ function randomQuery(r: Random, name: string): Query {
   const user = table === 'm.own' && r.chance(0.5) ? r.pick(USERS) : undefined;
   const allPartitions = table === 'm.shared' ? [''] : USERS;
   const users = user ? [user] : allPartitions;
-  return { name, sql, users, ending: user ? `FOR USER '${user}'` : '' };
+  return { name, sql, users, forClause: user ? `FOR USER '${user}'` : '' };
 }
 
 function randomWrite(r: Random): string {
@@ -53,37 +53,37 @@ function randomWrite(r: Random): string {
   return r.chance(0.2) ? `BEGIN; ${as(one())}; ${as(one())}; ${r.pick(['COMMIT', 'ROLLBACK'])}` : as(one());
 }
 
-async function compare(root: Client, heard: Listener, queries: Query[]): Promise<void> {
+async function compare(root: Client, listener: Listener, queries: Query[]): Promise<void> {
   const sorted = (rows: Iterable<object>) => [...rows].map((row) => JSON.stringify(row)).sort();
   await untilCurrent(root);
   for (const q of queries) {
     for (const user of q.users) {
       const fresh = sorted(await root.objects(user ? `EXECUTE AS USER '${user}' (${q.sql})` : q.sql));
-      const same = () => JSON.stringify(sorted(heard.answer(q.name, user).values())) === JSON.stringify(fresh);
+      const same = () => JSON.stringify(sorted(listener.resultOf(q.name, user).values())) === JSON.stringify(fresh);
       for (const end = Date.now() + 20_000; !same() && Date.now() < end;) {
-        await heard.news(); // timers may not have fired yet
+        await listener.poll(); // timers may not have fired yet
       }
-      assert.deepEqual(sorted(heard.answer(q.name, user).values()), fresh, `${q.name} of '${user}': ${q.sql}`);
+      assert.deepEqual(sorted(listener.resultOf(q.name, user).values()), fresh, `${q.name} of '${user}': ${q.sql}`);
     }
   }
 }
 
 // Runs the rounds. `disrupt` runs concurrently with the writes of each round, and returns the server to continue with.
-async function play(
-  r: Random, first: Server, rounds: number, upset: (round: number, at: Server) => Promise<Server>): Promise<void> {
+async function runRounds(
+  r: Random, first: Server, rounds: number, disrupt: (round: number, at: Server) => Promise<Server>): Promise<void> {
   let server = first;
   await server.root().all(`CREATE NAMESPACE m; CREATE TABLE m.own ${COLUMNS} WITH (TYPE = 'USER');
     CREATE TABLE m.shared ${COLUMNS} WITH (TYPE = 'SHARED'); CREATE INDEX ON m.own (n);
     CREATE TOPIC m.t WITH (retention_seconds = 0, user_queries = 50);
     ${USERS.map((u) => `CREATE USER '${u}' WITH PASSWORD 'Long-Enough-7!'`).join(';')}`);
-  const heard = new Listener(server.root(), 'm.t');
+  const listener = new Listener(server.root(), 'm.t');
   let queries: Query[] = [];
   for (let round = 0; round < rounds; round++) {
     const root = server.root();
     const fresh = Array.from({ length: round === 0 ? 12 : 4 }, (_, i) => randomQuery(r, `q${round}_${i}`));
-    const gone = queries.slice(0, queries.length > 16 ? 4 : 0);
-    const changes = [...fresh.map((q) => `ALTER TOPIC m.t ADD QUERY IF NOT EXISTS ${q.name} (${q.sql}) ${q.ending}`),
-      ...gone.map((q) => `ALTER TOPIC m.t DROP QUERY IF EXISTS ${q.name} ${q.ending}`)];
+    const dropped = queries.slice(0, queries.length > 16 ? 4 : 0);
+    const changes = [...fresh.map((q) => `ALTER TOPIC m.t ADD QUERY IF NOT EXISTS ${q.name} (${q.sql}) ${q.forClause}`),
+      ...dropped.map((q) => `ALTER TOPIC m.t DROP QUERY IF EXISTS ${q.name} ${q.forClause}`)];
     const others = [r.pick(['STORAGE FLUSH TABLE m.own', 'STORAGE FLUSH TABLE m.shared',
       `ALTER TABLE m.own ADD COLUMN c${round} INT`, `ALTER TABLE m.shared ADD COLUMN c${round} INT`])];
     const lists = [changes, others, ...[0, 1, 2].map(() => Array.from({ length: 20 }, () => randomWrite(r)))];
@@ -91,7 +91,7 @@ async function play(
     let sent = 0, written = 0, next: Promise<Server> | undefined;
     await Promise.all(lists.map(async (list) => {
       for (const sql of list) {
-        next = sent++ === breakAt ? upset(round, server) : next;
+        next = sent++ === breakAt ? disrupt(round, server) : next;
         const reply = await root.sql(sql).catch(() => undefined); // the server may have been killed
         written += Number(reply?.status === 'success');
       }
@@ -100,20 +100,20 @@ async function play(
     assert.ok(written >= (breakAt - lists.length) / 2,
       `only ${written} of the ${breakAt} statements before the disruption succeeded`);
     server = await next!;
-    heard.client = server.root();
+    listener.client = server.root();
     await eventually(async () => await server.root().all(changes.join(';')), 30_000);
-    queries = [...queries.slice(gone.length), ...fresh];
-    await heard.news();
-    await compare(server.root(), heard, queries);
+    queries = [...queries.slice(dropped.length), ...fresh];
+    await listener.poll();
+    await compare(server.root(), listener, queries);
     await untilJobsDone(server.root()); // A job fails if five crashes in a row interrupt it.
   }
 }
 
 test('messages match SELECT on a server with three writers, across crashes and clock changes', async () => {
-  const clock = movedClock();
+  const clock = adjustableClock();
   const server = await Server.start({ env: clock.env, config: { 'execution.writers': 3 } });
   try {
-    await play(seeded('one'), server, scaled(6), async (round) => {
+    await runRounds(seeded('one'), server, scaled(6), async (round) => {
       if (round % 3 === 1) {
         await server.kill();
         await server.start();
@@ -129,7 +129,7 @@ test('messages match SELECT on a server with three writers, across crashes and c
 test('messages match SELECT in a cluster of three nodes whose leader is killed', async () => {
   const nodes = await startCluster();
   try {
-    await play(seeded('three'), await findLeader(nodes), scaled(2), async (round, leader) => {
+    await runRounds(seeded('three'), await findLeader(nodes), scaled(2), async (round, leader) => {
       if (round === 0) {
         return leader;
       }

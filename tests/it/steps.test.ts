@@ -1,6 +1,6 @@
-// Tests the native execution of joins and subqueries (docs/queries.md): how many rows they read, what happens when the
-// budget is exceeded, and that all tables are read from one snapshot. postgres_access_paths.test.ts compares their
-// results with PostgreSQL's.
+// Tests the native execution of joins and subqueries (docs/guides/query-performance.md): how many rows they read, what
+// happens when the budget is exceeded, and that all tables are read from one snapshot. postgres_access_paths.test.ts
+// compares their results with PostgreSQL's.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Client } from './lib/http.js';
@@ -32,7 +32,7 @@ after(() => Promise.all([server.stop(), native.stop()]));
 
 const analyze = async (sql: string, c = db) => (await c.rows(`EXPLAIN ANALYZE ${sql}`)).join('\n');
 const rowsRead = (plan: string) => Number(/Rows read: (\d+)/.exec(plan)![1]);
-const givenUp = async () =>
+const fallbackCount = async () =>
   (await scrape(server.url, { authorization: `Bearer ${db.token}` })).get('queries_given_up_total');
 const connect = () => Wire.connect(server, { user: 'ada', password: PASSWORD });
 
@@ -56,12 +56,12 @@ test('rows that cannot be within the LIMIT are not joined', async () => {
 });
 
 test('a table without an index is read a few times, not for each outer row', async () => {
-  for (const [sql, answer] of [
+  for (const [sql, expected] of [
     ['SELECT count(*) FROM parents p LEFT JOIN children c ON c.loose = p.id WHERE p.id <= 100', '500'],
     ['SELECT sum((SELECT count(*) FROM children c WHERE c.loose + 1 = p.id)) FROM parents p WHERE id <= 100', '495'],
     ['SELECT count(*) FROM parents p WHERE NOT EXISTS (SELECT FROM children WHERE loose = p.id + 990)', '990'],
   ] as const) {
-    assert.equal(await native.root().value(sql), answer);
+    assert.equal(await native.root().value(sql), expected);
     const plan = await analyze(sql, native.root());
     assert.match(plan, /read whole and kept/);
     // vectorized scans are cheap, so more of them run before the table is materialized
@@ -98,23 +98,23 @@ const skewed = `SELECT p.id, c.id AS child FROM parents p LEFT JOIN children c O
 const sorted = (rows: unknown[][]) => rows.map(String).sort();
 
 test('a query that exceeds its budget restarts in DuckDB without returning a row twice', async () => {
-  const before = await givenUp();
+  const before = await fallbackCount();
   assert.deepEqual(sorted(await db.rows(skewed)), ['1,1', '50,5000']);
-  assert.equal(await givenUp(), before + 1);
+  assert.equal(await fallbackCount(), before + 1);
   assert.match(await analyze(skewed), /Gave up, then DuckDB \(spent \d+ of a budget of \d+\)/);
   assert.match(server.log(), /fell back to DuckDB: SELECT p\.id/);
 });
 
 test("the fallback to DuckDB sees a transaction's changes, and works inside a write", async () => {
   const c = await connect();
-  await c.ask('CREATE TABLE found (id BIGINT PRIMARY KEY, child BIGINT)');
-  const before = await givenUp();
-  await c.ask('BEGIN; INSERT INTO children VALUES (5001, NULL, NULL, 0)');
+  await c.exec('CREATE TABLE found (id BIGINT PRIMARY KEY, child BIGINT)');
+  const before = await fallbackCount();
+  await c.exec('BEGIN; INSERT INTO children VALUES (5001, NULL, NULL, 0)');
   assert.deepEqual(sorted(await c.rows(skewed)), ['1,1', '49,5001', '50,5000', '50,5001']);
-  await c.ask('ROLLBACK');
-  await c.ask(`INSERT INTO found ${skewed}`);
+  await c.exec('ROLLBACK');
+  await c.exec(`INSERT INTO found ${skewed}`);
   assert.deepEqual(sorted(await c.rows('SELECT id, child FROM found')), ['1,1', '50,5000']);
-  assert.equal(await givenUp(), before + 2);
+  assert.equal(await fallbackCount(), before + 2);
   c.close();
 });
 

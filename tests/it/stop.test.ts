@@ -58,9 +58,9 @@ async function postHalf(client: Client, path: string, type: string, begin: strin
   });
   sent.on('error', () => undefined); // the server closes the connection before the body is complete
   sent.write(begin);
-  const [answer] = await once(sent, 'response') as [IncomingMessage];
-  const text = Buffer.concat(await answer.toArray()).toString();
-  return [answer.statusCode!, text];
+  const [response] = await once(sent, 'response') as [IncomingMessage];
+  const text = Buffer.concat(await response.toArray()).toString();
+  return [response.statusCode!, text];
 }
 
 test('pending requests get status 503 at shutdown', { timeout: 60_000 }, async () => {
@@ -70,13 +70,13 @@ test('pending requests get status 503 at shutdown', { timeout: 60_000 }, async (
     INSERT INTO s.t SELECT i, NULL FROM generate_series(1, 5000) AS g(i)`);
   const endless = "FROM s.t a, s.t b, s.t c, s.t d WHERE (a.id + b.id + c.id + d.id)::TEXT = 'x'";
   const poll = () => root.post('/v1/api/topics/consume', { topic_id: 's.news', group_id: 'g', timeout_seconds: 20 })
-    .then(async (answer) => [answer.status, await answer.text()]);
-  const asked = {
+    .then(async (response) => [response.status, await response.text()]);
+  const pending = {
     poll: poll(),
     query: root.post('/v1/api/sql', { sql: `SELECT count(*) ${endless}` })
-      .then(async (answer) => [answer.status, await answer.text()]),
+      .then(async (response) => [response.status, await response.text()]),
     write: root.post('/v1/api/sql', { sql: `INSERT INTO s.t (id) SELECT a.id ${endless}` })
-      .then(async (answer) => [answer.status, await answer.text()]),
+      .then(async (response) => [response.status, await response.text()]),
     copy: postHalf(root, '/v1/api/copy?sql=COPY%20s.t%20(id)%20FROM%20STDIN', 'text/csv', '9001\n'),
     upload: postHalf(root, '/v1/api/sql', 'multipart/form-data; boundary=b',
       '--b\r\ncontent-disposition: form-data; name="sql"\r\n\r\nSELECT 1'),
@@ -85,16 +85,16 @@ test('pending requests get status 503 at shutdown', { timeout: 60_000 }, async (
     await (await fetch(`${server.url}/metrics`)).text(), /http_requests_in_progress 6\n/));
   const stopped = server.stop();
   const begun = Date.now();
-  assert.match(String((await asked.poll)[1]), /shutting down/);
+  assert.match(String((await pending.poll)[1]), /shutting down/);
   assert.ok(Date.now() - begun < 8000, 'a long poll is answered without waiting for the grace period');
   // The server waits ten seconds for the other requests. Suspend it, so that the endless statements use no CPU time.
   process.kill(server.pid, 'SIGSTOP');
   await sleep(9000); // most of the ten seconds
   process.kill(server.pid, 'SIGCONT');
   await stopped;
-  for (const [what, answer] of Object.entries(asked)) {
-    const [status, text] = await answer;
-    assert.equal(status, 503, `${what}: ${text}`);
-    assert.match(String(text), /shutting down/, what);
+  for (const [kind, response] of Object.entries(pending)) {
+    const [status, text] = await response;
+    assert.equal(status, 503, `${kind}: ${text}`);
+    assert.match(String(text), /shutting down/, kind);
   }
 });

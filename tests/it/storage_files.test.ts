@@ -29,18 +29,18 @@ describe('files in storages', { concurrency: false }, () => {
   });
   after(() => server.stop());
 
-  for (const ending of ['parquet', 'csv', 'csv.gz', 'tsv', 'json', 'jsonl.zst']) {
-    test(`rows survive a round trip through ${ending}`, async () => {
+  for (const extension of ['parquet', 'csv', 'csv.gz', 'tsv', 'json', 'jsonl.zst']) {
+    test(`rows survive a round trip through ${extension}`, async () => {
       let reader = 'read_csv';
-      if (ending.startsWith('j')) {
+      if (extension.startsWith('j')) {
         reader = 'read_json';
-      } else if (ending === 'parquet') {
+      } else if (extension === 'parquet') {
         reader = 'read_parquet';
       }
-      const name = `back_${ending.replace('.', '_')}`;
-      assert.equal((await root.ok(`COPY s.t TO STORAGE 'lake' 'all/t.${ending}'`)).message, 'Copied 3 row(s)');
+      const name = `back_${extension.replace('.', '_')}`;
+      assert.equal((await root.ok(`COPY s.t TO STORAGE 'lake' 'all/t.${extension}'`)).message, 'Copied 3 row(s)');
       await root.ok(`CREATE TABLE s.${name} (${columns}) WITH (TYPE = 'SHARED')`);
-      await root.ok(`INSERT INTO s.${name} SELECT * FROM ${reader}(STORAGE 'lake', '/all/t.${ending}')`);
+      await root.ok(`INSERT INTO s.${name} SELECT * FROM ${reader}(STORAGE 'lake', '/all/t.${extension}')`);
       assert.deepEqual(await root.rows(all(`s.${name}`)), await root.rows(all('s.t')));
     });
   }
@@ -80,8 +80,8 @@ describe('files in storages', { concurrency: false }, () => {
 
   test('COPY .. FROM STORAGE loads a table', async () => {
     await root.ok(`CREATE TABLE s.into (${columns}) WITH (TYPE = 'SHARED')`);
-    for (const ending of ['csv', 'tsv', 'json', 'parquet']) {
-      assert.equal((await root.ok(`COPY s.into FROM STORAGE 'lake' 'all/t.${ending}'`)).row_count, 3, ending);
+    for (const extension of ['csv', 'tsv', 'json', 'parquet']) {
+      assert.equal((await root.ok(`COPY s.into FROM STORAGE 'lake' 'all/t.${extension}'`)).row_count, 3, extension);
       assert.deepEqual(await root.rows(all('s.into')), await root.rows(all('s.t')));
       await root.ok('DELETE FROM s.into WHERE TRUE');
     }
@@ -97,12 +97,12 @@ describe('files in storages', { concurrency: false }, () => {
   test('decimals keep every digit, or the file is rejected', async () => {
     const wanted = [['1', '1234567890123456789012345678.0123456789'], ['2', '0.1000000000']];
     await root.all('CREATE TABLE s.exact (id BIGINT PRIMARY KEY, price DECIMAL(38, 10))');
-    for (const ending of ['csv', 'json', 'jsonl', 'parquet']) {
+    for (const extension of ['csv', 'json', 'jsonl', 'parquet']) {
       await root.ok(`INSERT INTO s.exact VALUES (1, ${wanted[0]![1]}), (2, 0.1)`);
-      await root.ok(`COPY s.exact TO STORAGE 'lake' 'exact.${ending}'`);
+      await root.ok(`COPY s.exact TO STORAGE 'lake' 'exact.${extension}'`);
       await root.ok('DELETE FROM s.exact WHERE TRUE');
-      await root.ok(`COPY s.exact FROM STORAGE 'lake' 'exact.${ending}'`);
-      assert.deepEqual(await root.rows('SELECT id, price FROM s.exact ORDER BY id'), wanted, ending);
+      await root.ok(`COPY s.exact FROM STORAGE 'lake' 'exact.${extension}'`);
+      assert.deepEqual(await root.rows('SELECT id, price FROM s.exact ORDER BY id'), wanted, extension);
       await root.ok('DELETE FROM s.exact WHERE TRUE');
     }
     assert.deepEqual(await root.rows("SELECT price FROM read_json(STORAGE 'lake', 'exact.json', all_text => true)"),

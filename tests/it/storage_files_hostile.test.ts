@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import {mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync} from 'node:fs';
 import {join} from 'node:path';
 import {after, before, describe, test} from 'node:test';
-import {ended, flush, jobOf} from './lib/cold.js';
+import {awaitJob, flush, jobOf} from './lib/cold.js';
 import type {Client} from './lib/http.js';
 import {startS3, type ObjectStore} from './lib/objectstores.js';
 import {Random, scaled} from './lib/random.js';
@@ -28,7 +28,8 @@ describe('hostile files and paths in storages', {concurrency : false}, () => {
     });
     after(() => server.stop());
 
-    const tidy = () => assert.deepEqual(readdirSync(join(server.dataDir, 'tmp')).filter((f) => /^files-/.test(f)), []);
+    const assertNoTempFiles = () =>
+      assert.deepEqual(readdirSync(join(server.dataDir, 'tmp')).filter((f) => /^files-/.test(f)), []);
 
     test('no path can escape the storage', async () => {
         writeFileSync(join(dir, 'secret.csv'), 'a\n1\n');
@@ -49,7 +50,7 @@ describe('hostile files and paths in storages', {concurrency : false}, () => {
         await root.ok(
             "COPY (SELECT 2 AS a) TO STORAGE 'lake' 'link.csv' (OVERWRITE)"); // replaces the link, not its target
         assert.equal(readFileSync(join(dir, 'secret.csv'), 'utf8'), 'a\n1\n');
-        tidy();
+        assertNoTempFiles();
     });
 
     test("the server's own files cannot be reached through any storage", async () => {
@@ -84,12 +85,12 @@ describe('hostile files and paths in storages', {concurrency : false}, () => {
         }
         await root.fail("SELECT * FROM read_parquet(STORAGE 'local', '**/*.parquet')", undefined, /no file in storage/);
         const backup = await root.message("BACKUP DATABASE own TO STORAGE 'lake' 'monday'");
-        assert.equal((await ended(root, jobOf(backup)!)).status, 'completed');
+        assert.equal((await awaitJob(root, jobOf(backup)!)).status, 'completed');
         await root.fail(
             "SELECT * FROM read_json(STORAGE 'lake', 'monday/backup.json')", 'INVALID_INPUT', /server's own/);
         await root.fail("SELECT * FROM read_parquet(STORAGE 'lake', 'monday/**')", undefined, /no file in storage/);
         assert.equal(await ann.value('SELECT count(*) FROM own.t'), '1');
-        tidy();
+        assertNoTempFiles();
     });
 
     test('a corrupt file causes an error, not a crash', async () => {
@@ -120,7 +121,7 @@ describe('hostile files and paths in storages', {concurrency : false}, () => {
             assert.ok(reply.http < 500, `${name} ${JSON.stringify(reply.error)}`);
         }
         assert.equal(await root.value("SELECT count(*) FROM read_parquet(STORAGE 'lake', 'good.parquet')"), '5000');
-        tidy();
+        assertNoTempFiles();
     });
 
     test('a bucket can be read and written like a directory, and its credentials are never shown', async () => {
@@ -140,6 +141,6 @@ describe('hostile files and paths in storages', {concurrency : false}, () => {
         for (const secret of Object.values(store.credentials as Record<string, string>)) {
             assert.ok(!(plan + JSON.stringify(gone) + readFileSync(server.logFile, 'utf8')).includes(secret));
         }
-        tidy();
+        assertNoTempFiles();
     });
 });

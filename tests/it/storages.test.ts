@@ -8,7 +8,7 @@ import { promisify } from 'node:util';
 import { filesWith } from './lib/files.js';
 import { longTest } from './lib/long.js';
 import { azureSas, startAzure, startGcs, startS3, type ObjectStore } from './lib/objectstores.js';
-import { ended, jobOf } from './lib/cold.js';
+import { awaitJob, jobOf } from './lib/cold.js';
 import type { Client, Row } from './lib/http.js';
 import { eventually, long } from './lib/random.js';
 import { build, Server } from './lib/server.js';
@@ -69,9 +69,9 @@ for (const [type, start] of Object.entries(kinds)) {
       assert.deepEqual([status, readable, writable, listable, deletable, total_bytes, error],
         ['healthy', true, true, true, true, null, null]);
 
-      const refused = await root.sql(`ALTER STORAGE cold SET CREDENTIALS ${quote(store.wrong)}`);
-      assert.match(refused.error?.message ?? '', /Storage connectivity check failed .*cannot write/);
-      assert.ok(!JSON.stringify(refused).includes(store.wrongSecret));
+      const rejected = await root.sql(`ALTER STORAGE cold SET CREDENTIALS ${quote(store.wrong)}`);
+      assert.match(rejected.error?.message ?? '', /Storage connectivity check failed .*cannot write/);
+      assert.ok(!JSON.stringify(rejected).includes(store.wrongSecret));
       await root.ok(`ALTER STORAGE cold SET NAME 'Cold' SET CREDENTIALS ${quote(store.credentials)}`);
       await server.restart();
       assert.equal((await check(root, 'cold')).status, 'healthy');
@@ -89,7 +89,7 @@ for (const [type, start] of Object.entries(kinds)) {
     it('stores a backup that can be restored', async () => {
       const root = server.root();
       const run = async (sql: string) => {
-        const job = await ended(root, jobOf(await root.message(sql))!);
+        const job = await awaitJob(root, jobOf(await root.message(sql))!);
         assert.equal(job.status, 'completed', JSON.stringify(job));
       };
       const address = `${{ s3: 's3', gcs: 'gs', azure: 'az' }[store.type]}://${store.bucket}/vault/monday`;
@@ -150,10 +150,10 @@ for (const [type, start] of Object.entries(kinds)) {
         return path;
       });
       await root.ok('INSERT INTO w.t VALUES (2)');
-      const moment = await root.value('SELECT CAST(NOW() AS TEXT)');
+      const timestamp = await root.value('SELECT CAST(NOW() AS TEXT)');
       await root.ok('DELETE FROM w.t WHERE TRUE');
-      const message = await root.message(`RESTORE TABLE w.t FROM '${from}' TO TIMESTAMP '${moment}'`);
-      const job = await ended(root, jobOf(message)!);
+      const message = await root.message(`RESTORE TABLE w.t FROM '${from}' TO TIMESTAMP '${timestamp}'`);
+      const job = await awaitJob(root, jobOf(message)!);
       assert.equal(job.status, 'completed', JSON.stringify(job));
       assert.deepEqual(await root.rows('SELECT id FROM w.t ORDER BY id'), [[1], [2]]);
       await root.all('DROP BACKUP SCHEDULE always; DROP NAMESPACE w; DROP STORAGE vault');
@@ -173,8 +173,9 @@ for (const [type, start] of Object.entries(kinds)) {
       assert.match(wrong.error?.message ?? '', /Storage connectivity check failed/);
       const nowhere = await root.sql(create('bad', { ...store, bucket: 'no-such-bucket' }));
       assert.match(nowhere.error?.message ?? '', /Create the bucket first/);
-      const misspelt = await root.sql(create('bad', { ...store, config: { ...store.config, endpiont: 'https://x' } }));
-      assert.match(misspelt.error?.message ?? '', /CONFIG has an unknown key "endpiont"/);
+      const misspelled = await root.sql(create('bad',
+        { ...store, config: { ...store.config, endpiont: 'https://x' } }));
+      assert.match(misspelled.error?.message ?? '', /CONFIG has an unknown key "endpiont"/);
       assert.equal((await root.rows("SELECT * FROM system.storages WHERE storage_id = 'bad'")).length, 0);
     });
   });
@@ -183,9 +184,9 @@ for (const [type, start] of Object.entries(kinds)) {
 describe('storages', () => {
   it('a GCS storage requests a new token when Google revokes one', async () => {
     const store = await startGcs();
-    store.gcs.withdrawEvery = 500;
+    store.gcs.revokeEvery = 500;
     await runSuite(store, true);
-    assert.ok(store.gcs.tokensGiven > 4 && store.gcs.tokensGiven < 50, `${store.gcs.tokensGiven} tokens`);
+    assert.ok(store.gcs.tokensIssued > 4 && store.gcs.tokensIssued < 50, `${store.gcs.tokensIssued} tokens`);
     assert.equal(store.gcs.objects.size, 0);
     await store.stop();
   });
@@ -220,14 +221,14 @@ describe('storages', () => {
     const server = await Server.start({ env: secret });
     const root = server.root();
     const credentials = { access_key_id: 'a', secret_access_key: 'b' };
-    for (const [endpoint, why] of [
+    for (const [endpoint, expected] of [
       ['http://storage.example.com', /allow_http/],
       ['ftp://storage.example.com', /https:\/\//],
       ['https://user:password@storage.example.com', /https:\/\/host/],
     ] as const) {
       const reply = await root.sql(
         `CREATE STORAGE x TYPE s3 BUCKET 'bucket' CREDENTIALS ${quote(credentials)} CONFIG ${quote({ endpoint })}`);
-      assert.match(JSON.stringify(reply.error), why);
+      assert.match(JSON.stringify(reply.error), expected);
     }
     await server.stop();
   });

@@ -28,23 +28,23 @@ const searches = ['invoice', 'rare', 'invoice draft', 'rare or x2', '"sent invoi
   'running*', 'run*', 'cafe', 'caf*', 'resume', 'résumé', 'résum*', 'invoices*'];
 
 // Runs a search through the text index, and returns the number of rows read according to EXPLAIN ANALYZE.
-async function looked(table: string, search: string): Promise<number> {
+async function rowsRead(table: string, search: string): Promise<number> {
   const sql = `EXPLAIN ANALYZE SELECT id FROM ${table} WHERE body @@ '${search}'`;
   const plan = (await server.root().rows(sql)).join('\n');
   assert.match(plan, /Access: text index \w+: /);
   return Number(/Rows read: (\d+)/.exec(plan)?.[1]);
 }
-async function change(r: Random, who: Client): Promise<void> {
+async function change(r: Random, client: Client): Promise<void> {
   const id = () => r.int(3000);
   const dice = r.next();
   if (dice < 0.5) {
     const rows = Array.from({ length: r.range(1, 400) }, () => `(${id()}, ${text(r)}, ${text(r)})`);
-    await who.ok(`INSERT INTO x.t VALUES ${rows.join(', ')} ON CONFLICT (id) DO UPDATE SET body = EXCLUDED.body`)
+    await client.ok(`INSERT INTO x.t VALUES ${rows.join(', ')} ON CONFLICT (id) DO UPDATE SET body = EXCLUDED.body`)
       .catch((e: Error) => assert.match(e.message, /a second time/));
   } else if (dice < 0.7) {
-    await who.ok(`UPDATE x.t SET body = ${text(r)} WHERE id < ${id()} AND id % 7 = ${r.int(7)}`);
+    await client.ok(`UPDATE x.t SET body = ${text(r)} WHERE id < ${id()} AND id % 7 = ${r.int(7)}`);
   } else if (dice < 0.85) {
-    await who.ok(`DELETE FROM x.t WHERE id > ${id()} AND id % 5 = ${r.int(5)}`);
+    await client.ok(`DELETE FROM x.t WHERE id > ${id()} AND id % 5 = ${r.int(5)}`);
   } else if (dice < 0.93) {
     await flush(server.root(), 'x.t');
   } else {
@@ -52,16 +52,16 @@ async function change(r: Random, who: Client): Promise<void> {
   }
 }
 // Compares a random search with the same search wrapped in IS TRUE, which prevents the use of the index.
-async function compare(r: Random, who: Client): Promise<void> {
+async function compare(r: Random, client: Client): Promise<void> {
   const column = r.pick(['title', 'body']);
   const words = `'${r.pick(searches)}'`;
   const search = r.chance(0.2) ? `websearch_to_tsquery('english', ${words})` : words;
   const more = r.pick(['', ` AND id < ${r.int(3000)}`, ` AND ${column} @@ 'invoice'`]);
   const order = r.pick(['', ' ORDER BY id DESC LIMIT 5', ' ORDER BY RANK() DESC, id LIMIT 20']);
-  const ask = (condition: string, rank: string) =>
-    who.rows(`SELECT id FROM x.t WHERE ${condition}${more}${order.replace('RANK()', rank)}`);
+  const select = (condition: string, rank: string) =>
+    client.rows(`SELECT id FROM x.t WHERE ${condition}${more}${order.replace('RANK()', rank)}`);
   const rank = `RANK(${column}, ${search})`;
-  assert.deepEqual(await ask(`${column} @@ ${search}`, rank), await ask(`(${column} @@ ${search}) IS TRUE`, rank),
+  assert.deepEqual(await select(`${column} @@ ${search}`, rank), await select(`(${column} @@ ${search}) IS TRUE`, rank),
     `${column} @@ ${search}${more}${order}`);
 }
 
@@ -69,17 +69,17 @@ test('searches with the index return the same rows as a scan', async () => {
   const r = seeded('text index');
   const users = [server.root(), await server.createUser('ann')];
   for (let i = 0; i < scaled(40); i++) {
-    const who = r.pick(users);
-    await change(r, who);
+    const client = r.pick(users);
+    await change(r, client);
     for (let n = 0; n < 6; n++) {
-      await compare(r, who);
+      await compare(r, client);
     }
     if (i % 40 === 39) {
       await (r.chance(0.5) ? server.kill() : server.stop());
       await server.restart();
     }
   }
-  await eventually(async () => assert.ok(await looked('x.t', 'nothing') <= 256));
+  await eventually(async () => assert.ok(await rowsRead('x.t', 'nothing') <= 256));
 });
 
 test('searched rows are indexed automatically, separately for each user', async () => {
@@ -87,15 +87,15 @@ test('searched rows are indexed automatically, separately for each user', async 
   const [ann, eve] = [await server.createUser('anne'), await server.createUser('eve')];
   await root.all(`CREATE TABLE x.u (id INT PRIMARY KEY, body TEXT) WITH (TYPE = 'USER');
     CREATE INDEX ON x.u USING text (body)`);
-  for (const who of [root, ann]) {
-    await who.ok(`INSERT INTO x.u SELECT i, CASE WHEN i % 500 = 0 THEN 'a rare one' ELSE 'an invoice' END
+  for (const client of [root, ann]) {
+    await client.ok(`INSERT INTO x.u SELECT i, CASE WHEN i % 500 = 0 THEN 'a rare one' ELSE 'an invoice' END
       FROM generate_series(1, 2000) s(i)`);
   }
-  await eventually(async () => assert.equal(await looked('x.u', 'rare'), 4));
+  await eventually(async () => assert.equal(await rowsRead('x.u', 'rare'), 4));
   await root.ok(`INSERT INTO x.u VALUES (5000, 'a rare row that no index knows yet')`);
   await root.ok('DELETE FROM x.u WHERE id = 500');
-  assert.equal(await looked('x.u', 'rare'), 4);
-  const found = (who: Client) => who.rows(`SELECT id FROM x.u WHERE body @@ 'rare'`);
+  assert.equal(await rowsRead('x.u', 'rare'), 4);
+  const found = (client: Client) => client.rows(`SELECT id FROM x.u WHERE body @@ 'rare'`);
   assert.deepEqual(await found(root), [[1000], [1500], [2000], [5000]]);
   assert.deepEqual(await found(ann), [[500], [1000], [1500], [2000]]);
   assert.deepEqual(await found(eve), []);
@@ -108,7 +108,7 @@ test('a word that is truncated in the index is found in full and by prefix', asy
     CREATE INDEX ON x.long USING text (body) WITH (language = 'simple');
     INSERT INTO x.long SELECT i, CASE i WHEN 7 THEN 'an ${long}' ELSE 'an apple' END
       FROM generate_series(1, 1000) s(i)`);
-  await eventually(async () => assert.equal(await looked('x.long', 'nothing'), 0));
+  await eventually(async () => assert.equal(await rowsRead('x.long', 'nothing'), 0));
   const search = `SELECT id FROM x.long WHERE to_tsvector('simple', body) @@ $1`;
   assert.deepEqual(await root.rows(search, [long]), [[7]]);
   assert.deepEqual(await root.rows(search, [`${long.slice(0, 100)}:*`]), [[7]]);
@@ -122,7 +122,7 @@ test('rows that were archived before the index was created are indexed', async (
       FROM generate_series(1, 2000) s(i)`);
   await flush(root, 'x.archived');
   await root.ok('CREATE INDEX ON x.archived USING text (body)');
-  await eventually(async () => assert.equal(await looked('x.archived', 'rare'), 4));
+  await eventually(async () => assert.equal(await rowsRead('x.archived', 'rare'), 4));
   assert.deepEqual(await root.rows(`SELECT id FROM x.archived WHERE body @@ 'rare'`), [[500], [1000], [1500], [2000]]);
 });
 
@@ -134,7 +134,7 @@ test('an index is rebuilt when most of its rows have been deleted', async () => 
   for (let round = 0; round < 6; round++) {
     await root.ok(`UPDATE x.old SET body = 'word round${round}' WHERE id > 0`);
     assert.equal((await root.rows(`SELECT count(*) FROM x.old WHERE body @@ 'round${round}'`))[0]![0], '6000');
-    await eventually(async () => assert.equal(await looked('x.old', 'nothing'), 0));
+    await eventually(async () => assert.equal(await rowsRead('x.old', 'nothing'), 0));
     assert.equal((await root.rows(`SELECT id FROM x.old WHERE body @@ 'word'`)).length, 6000);
   }
   assert.match(server.log(), /rebuilding text index \w+ of table "x\.old" because most of its rows were deleted/);
@@ -146,7 +146,7 @@ test('archived rows are found until they are deleted or updated', async () => {
     CREATE INDEX ON x.kept USING text (body);
     INSERT INTO x.kept SELECT i, 'an apple' FROM generate_series(1, 1000) s(i)`);
   const apples = () => root.value(`SELECT count(*) FROM x.kept WHERE body @@ 'apple'`);
-  await eventually(async () => assert.equal(await looked('x.kept', 'nothing'), 0));
+  await eventually(async () => assert.equal(await rowsRead('x.kept', 'nothing'), 0));
   await flush(root, 'x.kept');
   assert.equal(await apples(), '1000');
   await root.ok('DELETE FROM x.kept WHERE id <= 10');
@@ -159,7 +159,7 @@ test('deleted rows do not hide the archived rows after them', async () => {
   await root.all(`CREATE TABLE x.gap (id INT PRIMARY KEY, body TEXT) WITH (TYPE = 'USER');
     CREATE INDEX ON x.gap USING text (body);
     INSERT INTO x.gap SELECT i, 'an apple' FROM generate_series(1, 1000) s(i)`);
-  await eventually(async () => assert.equal(await looked('x.gap', 'nothing'), 0));
+  await eventually(async () => assert.equal(await rowsRead('x.gap', 'nothing'), 0));
   await root.ok('DELETE FROM x.gap WHERE id <= 10');
   await flush(root, 'x.gap');
   assert.equal(await root.value(`SELECT count(*) FROM x.gap WHERE body @@ 'apple'`), '990');

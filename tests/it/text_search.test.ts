@@ -16,7 +16,7 @@ const text = (r: Random) =>
 function search(r: Random): string {
   const one = () => r.pick(['', '', '', '-']) + (r.chance(0.3) ? `"${text(r)}"` : r.pick(words));
   const all = Array.from({ length: r.range(1, 4) }, one).join(r.pick([' ', ' ', ' or ']));
-  return all.replace(/-(?=\d)/g, ''); // signed numbers differ; see docs/differences.md
+  return all.replace(/-(?=\d)/g, ''); // signed numbers differ; see docs/reference/differences.md
 }
 function formula(r: Random, depth = 0): string {
   if (depth > 3 || r.chance(0.35)) {

@@ -42,17 +42,17 @@ after(async () => {
 });
 
 // the last row id that was assigned
-let made = 0;
+let lastId = 0;
 /** Runs random writes, one at a time, until the server dies. */
 async function write(user: Client): Promise<void> {
   const ids: number[] = [];
   for (;;) {
     const dice = random.next();
     const id = ids.length > 0 ? random.pick(ids) : 0;
-    const fresh = Array.from({ length: random.range(1, 5) }, () => ++made);
+    const newIds = Array.from({ length: random.range(1, 5) }, () => ++lastId);
     let sql: string;
     if (id === 0 || dice < 0.4) {
-      sql = `INSERT INTO c.own VALUES ${fresh.map((n) => `(${n}, 0)`).join(', ')}`;
+      sql = `INSERT INTO c.own VALUES ${newIds.map((n) => `(${n}, 0)`).join(', ')}`;
     } else if (dice < 0.8) {
       sql = `UPDATE c.own SET v = v + 1 WHERE id = ${id}`;
     } else {
@@ -63,7 +63,7 @@ async function write(user: Client): Promise<void> {
       assert.ok(reply === undefined || reply.http >= 500, `${sql}: ${JSON.stringify(reply?.error)}`);
       return;
     }
-    ids.push(...(sql.startsWith('INSERT') ? fresh : []));
+    ids.push(...(sql.startsWith('INSERT') ? newIds : []));
   }
 }
 async function clear(): Promise<void> {
@@ -76,7 +76,7 @@ interface Message {
   partition_id: number;
   offset: number;
 }
-const place = (m: Message) => `${m.partition_id}:${m.offset}`;
+const position = (m: Message) => `${m.partition_id}:${m.offset}`;
 const acknowledged = new Map<string, Set<string>>([['one by one', new Set()], ['up to', new Set()]]);
 
 async function acknowledge(group: string, consumer_id: string, messages: Message[]): Promise<void> {
@@ -87,7 +87,7 @@ async function acknowledge(group: string, consumer_id: string, messages: Message
       const upto_offset = mine.at(-1)?.offset;
       const body = { topic_id: 'c.log', group_id: group, consumer_id, partition_id: p, upto_offset };
       if (mine.length > 0 && (await root.post('/v1/api/topics/ack', body)).ok) {
-        mine.forEach((m) => done.add(place(m)));
+        mine.forEach((m) => done.add(position(m)));
       }
     }
     return;
@@ -96,7 +96,7 @@ async function acknowledge(group: string, consumer_id: string, messages: Message
     const reply = await root.sql(`BEGIN; INSERT INTO c.answers VALUES (${m.partition_id}, ${m.offset});
       ACK c.log GROUP '${group}' CONSUMER '${consumer_id}' PARTITION ${m.partition_id} OFFSET ${m.offset}; COMMIT`);
     if (reply.status === 'success') {
-      done.add(place(m));
+      done.add(position(m));
     }
   }
 }
@@ -112,14 +112,14 @@ async function consume(group: string, consumer_id: string, drain = false): Promi
     if (messages === undefined || (drain && messages.length === 0)) {
       return;
     }
-    const again = messages.map(place).filter((p) => before.has(p));
-    assert.deepEqual(again, [], `${group}: delivered after its acknowledgement`);
+    const redelivered = messages.map(position).filter((p) => before.has(p));
+    assert.deepEqual(redelivered, [], `${group}: delivered after its acknowledgement`);
     await acknowledge(group, consumer_id, messages);
   }
 }
 
 // The table's contents according to the messages. Maps "<user> <id>" to the column v.
-const told = new Map<string, number>();
+const replayed = new Map<string, number>();
 const next = new Array<number>(partitions).fill(0);
 async function read(): Promise<void> {
   for (let p = 0; p < partitions; p++) {
@@ -132,15 +132,15 @@ async function read(): Promise<void> {
         assert.equal(Number(m.offset), next[p]++, 'offsets without a gap');
         const row = JSON.parse(m.payload as string) as { id: string; v: number };
         const key = `${m.user_id} ${row.id}`;
-        const v = told.get(key);
-        const what = `${m.op} ${m.payload as string} after ${v}`;
-        assert.ok(m.op === 'insert' ? v === undefined : v !== undefined, what);
+        const v = replayed.get(key);
+        const context = `${m.op} ${m.payload as string} after ${v}`;
+        assert.ok(m.op === 'insert' ? v === undefined : v !== undefined, context);
         if (m.op === 'insert') {
-          assert.equal(row.v, 0, what);
+          assert.equal(row.v, 0, context);
         } else {
-          assert.equal(row.v, m.op === 'update' ? v! + 1 : v, what);
+          assert.equal(row.v, m.op === 'update' ? v! + 1 : v, context);
         }
-        m.op === 'delete' ? told.delete(key) : told.set(key, row.v);
+        m.op === 'delete' ? replayed.delete(key) : replayed.set(key, row.v);
       }
     }
   }
@@ -151,7 +151,7 @@ async function check(): Promise<void> {
   for (const user of users) {
     (await user.rows('SELECT id, v FROM c.own')).forEach(([id, v]) => rows.set(`${user.user} ${id}`, v as number));
   }
-  assert.deepEqual([...told].sort(), [...rows].sort(), 'replaying the messages gives the rows of the tables');
+  assert.deepEqual([...replayed].sort(), [...rows].sort(), 'replaying the messages gives the rows of the tables');
   const short = await root.objects('CONSUME FROM c.short FROM EARLIEST LIMIT 1000');
   short.forEach((m, i) => assert.equal(Number(m.offset), Number(short[0].offset) + i, 'CLEAR leaves no gap'));
 }
@@ -188,7 +188,7 @@ test(`topic messages stay consistent across ${kills} crashes`, { timeout: 900_00
   for (const group of acknowledged.keys()) {
     await eventually(async () => {
       await consume(group, 'a', true);
-      assert.equal(await behind(group), 0, group);
+      assert.equal(await countUnacknowledged(group), 0, group);
     }, 30_000);
   }
   const answers = (await root.rows('SELECT part, place FROM c.answers')).map(([p, o]) => `${p}:${o}`);
@@ -200,7 +200,7 @@ test(`topic messages stay consistent across ${kills} crashes`, { timeout: 900_00
 });
 
 // Returns the number of messages that the group has not acknowledged.
-async function behind(group: string): Promise<number> {
+async function countUnacknowledged(group: string): Promise<number> {
   let n = 0;
   for (let p = 0; p < partitions; p++) {
     const [at] = await root.objects(`ACK c.log GROUP '${group}' PARTITION ${p} UPTO OFFSET 0`);

@@ -27,9 +27,9 @@ after(async () => {
 // Returns the size of RocksDB's table files. Its log files are excluded, because they remain until more data is
 // written.
 function diskMB(): number {
-  const folder = join(server.dataDir, 'rocksdb');
-  const tables = readdirSync(folder).filter((name) => name.endsWith('.sst'));
-  const sizes = tables.map((name) => lstatSync(join(folder, name), { throwIfNoEntry: false })?.size ?? 0);
+  const directory = join(server.dataDir, 'rocksdb');
+  const tables = readdirSync(directory).filter((name) => name.endsWith('.sst'));
+  const sizes = tables.map((name) => lstatSync(join(directory, name), { throwIfNoEntry: false })?.size ?? 0);
   return sizes.reduce((a, b) => a + b, 0) / MB;
 }
 const rssMB = () => Number(/VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${server.pid}/status`, 'utf8'))![1]) / 1024;
@@ -66,7 +66,7 @@ longTest(`memory stays flat under ${seconds} seconds of load`, { timeout: second
   await root.all(`CREATE TOPIC s.load PARTITIONS 4 WITH (retention_bytes = ${16 * MB});
     ALTER TOPIC s.load ADD SOURCE s.rows ON INSERT`);
   const text = noise(200_000);
-  let [written, taken, done] = [0, 0, false];
+  let [written, consumed, done] = [0, 0, false];
   const writer = async () => {
     while (!done) {
       const rows = Array.from({ length: 100 }, () => `('${text.slice(Math.random() * 190_000).slice(0, 3000)}')`);
@@ -76,31 +76,31 @@ longTest(`memory stays flat under ${seconds} seconds of load`, { timeout: second
   };
   const consumer = async (group_id: string, consumer_id: string) => {
     while (!done) {
-      const who = { topic_id: 's.load', group_id, consumer_id };
-      const reply = await root.post('/v1/api/topics/consume', { ...who, limit: 500, timeout_seconds: 1 });
+      const identity = { topic_id: 's.load', group_id, consumer_id };
+      const reply = await root.post('/v1/api/topics/consume', { ...identity, limit: 500, timeout_seconds: 1 });
       const { messages } = (await reply.json()) as { messages: { partition_id: number; offset: number }[] };
       for (const partition_id of new Set(messages.map((m) => m.partition_id))) {
         const upto_offset = Math.max(...messages.filter((m) => m.partition_id === partition_id).map((m) => m.offset));
-        await (await root.post('/v1/api/topics/ack', { ...who, partition_id, upto_offset })).text();
+        await (await root.post('/v1/api/topics/ack', { ...identity, partition_id, upto_offset })).text();
       }
-      taken += messages.length;
+      consumed += messages.length;
     }
   };
   const work = [writer(), writer(), ...['a', 'b'].flatMap((group) => [consumer(group, '1'), consumer(group, '2')])];
   // Wait until buffers and caches have warmed up.
-  await eventually(() => assert.ok(written > 15_000 && taken > 0, `${written} rows`), 60_000);
-  const figures: number[] = [];
+  await eventually(() => assert.ok(written > 15_000 && consumed > 0, `${written} rows`), 60_000);
+  const samples: number[] = [];
   for (let i = 0; i < 10; i++) {
     await sleep(seconds * 100); // sampling interval
-    figures.push(Math.round(rssMB()));
+    samples.push(Math.round(rssMB()));
     if (seconds >= 60) {
-      console.log(`${Math.round((i + 1) * seconds / 10)} s: ${figures.at(-1)} MB of memory, ` +
-        `${Math.round(diskMB())} MB on disk, ${written} messages written, ${taken} taken`);
+      console.log(`${Math.round((i + 1) * seconds / 10)} s: ${samples.at(-1)} MB of memory, ` +
+        `${Math.round(diskMB())} MB on disk, ${written} messages written, ${consumed} taken`);
     }
   }
   done = true;
   await Promise.all(work);
-  const [first, last] = [Math.max(...figures.slice(0, 3)), Math.min(...figures.slice(-3))];
-  assert.ok(last < first * 1.1 + 10, `memory grows: ${figures.join(', ')} MB`);
-  assert.ok(taken > written / 10, `${taken} of ${written} messages taken`);
+  const [first, last] = [Math.max(...samples.slice(0, 3)), Math.min(...samples.slice(-3))];
+  assert.ok(last < first * 1.1 + 10, `memory grows: ${samples.join(', ')} MB`);
+  assert.ok(consumed > written / 10, `${consumed} of ${written} messages taken`);
 });

@@ -54,20 +54,20 @@ test('a reply and its acknowledgment are committed together', async () => {
     ids.push((await root.objects('PUBLISH TO chat.tasks VALUE $1', [value]))[0].offset);
   }
   assert.deepEqual(ids, ['0', '1']);
-  const consume = (who: string) =>
-    root.objects(`CONSUME FROM chat.tasks GROUP 'g' CONSUMER '${who}' FROM EARLIEST LIMIT 1`);
+  const consume = (consumer: string) =>
+    root.objects(`CONSUME FROM chat.tasks GROUP 'g' CONSUMER '${consumer}' FROM EARLIEST LIMIT 1`);
   assert.equal((await consume('a'))[0].payload, 'one');
   assert.equal((await consume('b'))[0].payload, 'two');
-  const answer = (who: string, offset: number, id: number) =>
+  const respond = (consumer: string, offset: number, id: number) =>
     root.sql(`BEGIN; EXECUTE AS USER 'ann' (INSERT INTO chat.messages (id, content) VALUES (${id}, 'done'));
-      ACK chat.tasks GROUP 'g' CONSUMER '${who}' OFFSET ${offset}; COMMIT`);
-  assert.equal((await answer('a', 0, 1)).http, 200);
-  const stolen = await answer('a', 1, 2);
+      ACK chat.tasks GROUP 'g' CONSUMER '${consumer}' OFFSET ${offset}; COMMIT`);
+  assert.equal((await respond('a', 0, 1)).http, 200);
+  const stolen = await respond('a', 1, 2);
   assert.deepEqual([stolen.http, stolen.error!.sqlstate], [400, '55P03'], 'consumer b holds this message');
-  assert.equal((await answer('b', 2, 3)).error!.sqlstate, '55P03', 'not handed out yet');
+  assert.equal((await respond('b', 2, 3)).error!.sqlstate, '55P03', 'not handed out yet');
   const rows = await root.objects("EXECUTE AS USER 'ann' (SELECT id FROM chat.messages WHERE id < 10)");
   assert.deepEqual(rows, [{ id: '1' }]);
-  const many = await Promise.all(Array.from({ length: 20 }, (_, i) => answer('b', 1, 2 + i)));
+  const many = await Promise.all(Array.from({ length: 20 }, (_, i) => respond('b', 1, 2 + i)));
   assert.equal(many.filter((reply) => reply.http === 200).length, 1, 'a message gets only one reply');
   const late = many.find((reply) => reply.http !== 200)!.error!;
   assert.match(late.message, /offset 1 is acknowledged already/);
@@ -111,14 +111,14 @@ interface Message {
   op: string;
   delivery_count: number;
 }
-interface Answer {
+interface ConsumeResponse {
   messages: Message[];
   next_offset: number;
   has_more: boolean;
 }
-const call = async (what: string, body: object) => {
-  const reply = await root.post(`/v1/api/topics/${what}`, body);
-  return { status: reply.status, body: (await reply.json()) as Answer & Record<string, unknown> };
+const call = async (endpoint: string, body: object) => {
+  const reply = await root.post(`/v1/api/topics/${endpoint}`, body);
+  return { status: reply.status, body: (await reply.json()) as ConsumeResponse & Record<string, unknown> };
 };
 const text = (m: Message) => Buffer.from(m.payload, 'base64').toString();
 
@@ -232,12 +232,12 @@ test('a topic that is dropped during a poll, and invalid HTTP requests, return e
     ['ack', { topic_id: 'chat.http', group_id: 'nobody', upto_offset: 3 }, 404],
     ['ack', { topic_id: 'chat.http', group_id: 'h', offset: 500 }, 404],
   ];
-  for (const [what, body, status] of wrong) {
-    assert.equal((await root.post(`/v1/api/topics/${what}`, body)).status, status, JSON.stringify(body));
+  for (const [endpoint, body, status] of wrong) {
+    assert.equal((await root.post(`/v1/api/topics/${endpoint}`, body)).status, status, JSON.stringify(body));
   }
   const ann = await server.login('ann', 'Secret123!x');
-  const refused = await ann.post('/v1/api/topics/consume', { topic_id: 'chat.http', group_id: 'g' });
-  assert.deepEqual([refused.status, ((await refused.json()) as Record<string, unknown>).code], [403, 'FORBIDDEN']);
+  const denied = await ann.post('/v1/api/topics/consume', { topic_id: 'chat.http', group_id: 'g' });
+  assert.deepEqual([denied.status, ((await denied.json()) as Record<string, unknown>).code], [403, 'FORBIDDEN']);
 });
 
 test('UPTO acknowledges all messages that a consumer holds, and reports when there are none', async () => {
@@ -260,7 +260,7 @@ test('UPTO acknowledges all messages that a consumer holds, and reports when the
 test('consumers of different accounts are distinct, even with the same name', async () => {
   await root.all(`CREATE TOPIC chat.mail; ${"PUBLISH TO chat.mail VALUE 'v';".repeat(4)}`);
   const accounts = [await server.createUser('mailer', 'service'), await server.createUser('biller', 'service')];
-  const post = async (as: Client, what: string, more: object) => (await (await as.post(`/v1/api/topics/${what}`,
+  const post = async (as: Client, endpoint: string, more: object) => (await (await as.post(`/v1/api/topics/${endpoint}`,
     { topic_id: 'chat.mail', group_id: 'g', ...more })).json()) as { messages: { offset: number }[] };
   const got = [];
   for (const [i, consumer_id] of ['1', '1', undefined, 'mailer'].entries()) {
@@ -276,12 +276,12 @@ test('consumers of different accounts are distinct, even with the same name', as
 test('a consumer that keeps renewing a lease keeps the message, even across a restart', async () => {
   await root.all(`CREATE TOPIC chat.long WITH (visibility_timeout_seconds = 1);
     ${"PUBLISH TO chat.long VALUE 'v';".repeat(3)}`);
-  const who = { topic_id: 'chat.long', group_id: 'g', consumer_id: 'slow' };
-  const other = { ...who, consumer_id: 'other', timeout_seconds: 0 };
+  const consumer = { topic_id: 'chat.long', group_id: 'g', consumer_id: 'slow' };
+  const other = { ...consumer, consumer_id: 'other', timeout_seconds: 0 };
   const held = [0, 1, 2].map((offset) => ({ partition_id: 0, offset }));
-  const renew = async (messages = held) => (await call('renew', { ...who, messages })).body;
+  const renew = async (messages = held) => (await call('renew', { ...consumer, messages })).body;
   const none = { visibility_timeout_seconds: 1, lost: [] };
-  assert.equal((await call('consume', { ...who, start: 'Earliest' })).body.messages.length, 3);
+  assert.equal((await call('consume', { ...consumer, start: 'Earliest' })).body.messages.length, 3);
   // Renews the leases and checks that the other consumer receives nothing. If a pause outlasted the renewed leases,
   // consumes the messages again and returns false.
   const keep = async (): Promise<boolean> => {
@@ -289,7 +289,7 @@ test('a consumer that keeps renewing a lease keeps the message, even across a re
     assert.deepEqual(await renew(), none);
     const { messages } = (await call('consume', other)).body;
     if (messages.length > 0 && performance.now() - begun >= 1000) {
-      assert.equal((await call('consume', { ...who, timeout_seconds: 15 })).body.messages.length, 3);
+      assert.equal((await call('consume', { ...consumer, timeout_seconds: 15 })).body.messages.length, 3);
       return false;
     }
     assert.deepEqual(messages, []);
@@ -302,14 +302,14 @@ test('a consumer that keeps renewing a lease keeps the message, even across a re
     await server.restart();
   } while (!(await keep()));
   await server.restart();
-  assert.deepEqual((await call('ack', { ...who, offset: 1 })).status, 200, 'the ack is accepted');
+  assert.deepEqual((await call('ack', { ...consumer, offset: 1 })).status, 200, 'the ack is accepted');
   assert.equal((await call('consume', { ...other, limit: 1 })).body.messages[0].offset, 0);
   assert.deepEqual(await renew(), { ...none, lost: held.slice(0, 2) }, 'held by another consumer, or acknowledged');
-  assert.equal((await call('renew', { ...who, messages: [{ partition_id: 5, offset: 0 }] })).status, 404);
-  assert.equal((await call('ack', { ...who, offset: 3 })).status, 404, 'not handed out yet');
+  assert.equal((await call('renew', { ...consumer, messages: [{ partition_id: 5, offset: 0 }] })).status, 404);
+  assert.equal((await call('ack', { ...consumer, offset: 3 })).status, 404, 'not handed out yet');
 });
 
-async function breakOffAnswer(path: string, topic: string, request: unknown) {
+async function abortResponse(path: string, topic: string, request: unknown) {
   await root.message(`CREATE TOPIC ${topic} WITH (visibility_timeout_seconds = 3600)`);
   const large = 'x'.repeat(500_000);
   for (let i = 0; i < 12; i++) {
@@ -331,9 +331,9 @@ async function breakOffAnswer(path: string, topic: string, request: unknown) {
 }
 
 test('messages whose response cannot be sent go to the next consumer', async () => {
-  await breakOffAnswer('topics/consume', 'chat.lost',
+  await abortResponse('topics/consume', 'chat.lost',
     { topic_id: 'chat.lost', group_id: 'g', start: 'Earliest', limit: 12 });
-  await breakOffAnswer('sql', 'chat.lost_sql', { sql: "CONSUME FROM chat.lost_sql GROUP 'g' FROM EARLIEST LIMIT 12" });
+  await abortResponse('sql', 'chat.lost_sql', { sql: "CONSUME FROM chat.lost_sql GROUP 'g' FROM EARLIEST LIMIT 12" });
   await root.message("CREATE TABLE chat.zero (v INT PRIMARY KEY) WITH (TYPE = 'SHARED')");
   await root.ok('INSERT INTO chat.zero VALUES (0)');
   const failed = await root.sql("CONSUME FROM chat.lost_sql GROUP 'unread' FROM EARLIEST; SELECT 1 / v FROM chat.zero");

@@ -23,15 +23,15 @@ after(async () => {
   await server.stop();
 });
 
-interface Answer {
+interface ConsumeResponse {
   messages?: { offset: number; key: string }[];
   error?: string;
 }
-async function consume(as: Client, group_id: string, more: object = {}): Promise<Answer & { http: number }> {
+async function consume(as: Client, group_id: string, more: object = {}): Promise<ConsumeResponse & { http: number }> {
   const reply = await as.post('/v1/api/topics/consume', { topic_id: 'h.log', group_id, start: 'Earliest', ...more });
-  return { http: reply.status, ...((await reply.json()) as Answer) };
+  return { http: reply.status, ...((await reply.json()) as ConsumeResponse) };
 }
-const keys = (answer: Answer) => answer.messages?.map((m) => m.key);
+const keys = (response: ConsumeResponse) => response.messages?.map((m) => m.key);
 
 test('a row that is too large as JSON does not block consumer groups', async () => {
   // Each of these characters takes six bytes in JSON.
@@ -41,10 +41,10 @@ test('a row that is too large as JSON does not block consumer groups', async () 
   assert.deepEqual(keys(await consume(root, 'http')), ['1', '3', '4']);
   assert.deepEqual((await root.rows("CONSUME FROM h.log GROUP 'sql' FROM EARLIEST")).map((r) => r[3]), ['1', '3', '4']);
   const failed = await root.objects('CONSUME FROM h.failed FROM EARLIEST');
-  const told = failed.map((m) => ({ user: m.user_id, ...(JSON.parse(m.payload as string) as object) }));
+  const deadLetters = failed.map((m) => ({ user: m.user_id, ...(JSON.parse(m.payload as string) as object) }));
   const expected = { user: 'ann', topic_id: 'h.log', partition_id: 0, deliveries: 0, reason: 'too large as JSON',
     payload: null };
-  assert.deepEqual(told,
+  assert.deepEqual(deadLetters,
     ['http', 'sql'].flatMap((group_id) => [1, 3].map((offset) => ({ ...expected, group_id, offset }))));
 });
 
@@ -57,7 +57,7 @@ test('messages that are too large for one response are delivered separately', as
 });
 
 test('a consumer that loses its role while waiting receives no more messages', async () => {
-  for (const [name, loses] of [['bob', "ALTER USER 'bob' SET ROLE 'user'"], ['cleo', "DROP USER 'cleo'"]] as const) {
+  for (const [name, revoke] of [['bob', "ALTER USER 'bob' SET ROLE 'user'"], ['cleo', "DROP USER 'cleo'"]] as const) {
     const service = await server.createUser(name, 'service');
     const socket = await Socket.open(service, { path: '/v1/ws?compress=false' });
     socket.send({ type: 'consume', consume: { id: 'c', topic_id: 'h.log', group_id: `${name} pushed` } });
@@ -65,7 +65,7 @@ test('a consumer that loses its role while waiting receives no more messages', a
     const polled = consume(service, name, { start: 'Latest', timeout_seconds: 20 });
     const begun = () => root.value('SELECT count(*) FROM system.topic_groups WHERE group_id = $1', [name]);
     await eventually(async () => assert.equal(await begun(), '1'));
-    await root.message(loses);
+    await root.message(revoke);
     await ann.ok(`INSERT INTO h.own VALUES (${name === 'bob' ? 20 : 21}, 'secret')`);
     const { http, messages } = await polled;
     assert.deepEqual([http, messages], [403, undefined]);

@@ -49,16 +49,16 @@ class Worker {
     await eventually(() => assert.ok(this.got.length >= n, `${this.got.length} of ${n} messages`), ms);
     return this.got;
   }
-  async ack(m: TopicMessage, how: object = { upto_offset: m.offset }): Promise<Record<string, unknown>> {
+  async ack(m: TopicMessage, target: object = { upto_offset: m.offset }): Promise<Record<string, unknown>> {
     const from = this.socket.messages.length;
-    this.socket.send({ type: 'ack', id: 'w', partition_id: m.partition_id, ...how });
+    this.socket.send({ type: 'ack', id: 'w', partition_id: m.partition_id, ...target });
     return this.socket.find((a) => a.type === 'ack_done', from);
   }
 }
 const publish = (topic: string, ...values: string[]) =>
   root.all(values.map((v) => `PUBLISH TO ${topic} VALUE '${v}'`).join(';'));
 // Waits long enough for an unexpected message to arrive.
-const rest = (ms = 150) => new Promise((done) => setTimeout(done, ms));
+const settle = (ms = 150) => new Promise((done) => setTimeout(done, ms));
 
 test("two workers of a group share the messages, and a killed worker's messages go to the other", async () => {
   // The leases outlast the test, so only the disconnection can release the messages.
@@ -90,17 +90,17 @@ test('a worker never holds more than its credit, and acknowledgments survive a r
   const worker = await Worker.start('work.credit', { max_in_flight: 2 });
   await publish('work.credit', 'a', 'b', 'c', 'd', 'e');
   const [a, b] = (await worker.has(2)) as [TopicMessage, TopicMessage];
-  await rest();
+  await settle();
   assert.deepEqual(worker.got.map(text), ['a', 'b']);
   assert.deepEqual(await worker.ack(b, { offset: b.offset }),
     { type: 'ack_done', id: 'w', partition_id: 0, acknowledged_offset: -1 });
   await worker.has(3);
-  await rest();
+  await settle();
   assert.deepEqual(worker.got.map(text), ['a', 'b', 'c']);
   assert.equal((await worker.ack(a)).acknowledged_offset, 1);
   await worker.has(4);
-  const nobody = await worker.ack({ ...a, partition_id: 7 });
-  assert.match(nobody.error as string, /has no partition 7/);
+  const invalid = await worker.ack({ ...a, partition_id: 7 });
+  assert.match(invalid.error as string, /has no partition 7/);
   await server.restart();
   const next = await Worker.start('work.credit');
   assert.deepEqual((await next.has(3)).map(text), ['c', 'd', 'e']);

@@ -46,8 +46,8 @@ test("system.topic_groups shows each group's lag, consumers and oldest unacknowl
     `SELECT extract(epoch FROM now() - min(oldest_unacknowledged_at)) AS age FROM system.topic_groups`);
   assert.ok(Number(age) >= 0 && Number(age) < 60 + (Date.now() - begun) / 1000, String(age));
   await server.restart();
-  const later = (await groups())[0]!;
-  assert.deepEqual([later.lag, later.in_flight].map(Number), [30 - acked, 0], 'only the leases are lost');
+  const afterRestart = (await groups())[0]!;
+  assert.deepEqual([afterRestart.lag, afterRestart.in_flight].map(Number), [30 - acked, 0], 'only the leases are lost');
 });
 
 test('listing topics requires the service role, and system.topic_groups an administrator', async () => {
@@ -58,9 +58,9 @@ test('listing topics requires the service role, and system.topic_groups an admin
   assert.deepEqual([topic.topic_id, topic.partitions, topic.messages], ['app.jobs', 3, '30']);
   assert.deepEqual([topic.groups, Number(topic.lag) > 0], [2, true]);
   assert.equal((await worker.objects('DESCRIBE TOPIC app.jobs'))[0]!.visibility_timeout_seconds, 60);
-  for (const [who, sql] of [[worker, 'SELECT * FROM system.topic_groups'], [ann, 'SHOW TOPICS'],
+  for (const [client, sql] of [[worker, 'SELECT * FROM system.topic_groups'], [ann, 'SHOW TOPICS'],
     [ann, 'DESCRIBE TOPIC app.jobs'], [ann, 'SELECT * FROM system.topics']] as [Client, string][]) {
-    assert.equal((await who.sql(sql)).error?.code, 'PERMISSION_DENIED', sql);
+    assert.equal((await client.sql(sql)).error?.code, 'PERMISSION_DENIED', sql);
   }
 });
 
@@ -134,13 +134,13 @@ test('kalam follows a topic, and leaves no group behind', async () => {
 test('an HTTP client can read without a group, and wait for new messages', async () => {
   await root.message('CREATE TOPIC app.looked');
   await root.ok("PUBLISH TO app.looked VALUE 'old'");
-  const look = async (more: object) =>
+  const peek = async (more: object) =>
     (await (await root.post('/v1/api/topics/consume', { topic_id: 'app.looked', partition_id: 0, ...more })).json()) as
       { messages: { offset: number }[]; next_offset: number };
   for (let i = 0; i < 2; i++) {
-    assert.deepEqual((await look({ start: 'Earliest' })).messages.map((m) => m.offset), [0], 'it is not leased');
+    assert.deepEqual((await peek({ start: 'Earliest' })).messages.map((m) => m.offset), [0], 'it is not leased');
   }
-  const waiting = look({ start: 'Latest', timeout_seconds: 15 });
+  const waiting = peek({ start: 'Latest', timeout_seconds: 15 });
   const publishing = setInterval(() => void root.ok("PUBLISH TO app.looked VALUE 'new'"), 50);
   const { messages, next_offset } = await waiting;
   clearInterval(publishing);
@@ -183,7 +183,7 @@ test('metrics count messages and report the lag of groups', async () => {
     return families.flatMap((f) => f.samples).filter((s) => s.name === name);
   };
   const counts = async () => await Promise.all(['published', 'consumed', 'acknowledged'].map(
-    async (what) => (await value(`kalamdb_topic_${what}_total`))[0]!.value));
+    async (counter) => (await value(`kalamdb_topic_${counter}_total`))[0]!.value));
   const before = await counts();
   await root.message('CREATE TOPIC app.measured PARTITIONS 2');
   for (let i = 0; i < 4; i++) {

@@ -94,12 +94,12 @@ test('parameters are numbered across the request, or given per statement', async
     await ann.rows('SELECT o.v, p.v FROM t.own o JOIN t.pool p USING (id) WHERE id = $1', [70]), [['1', '2']]);
   const post = async (body: object) => (await (await ann.post('/v1/api/sql', body)).json()) as Reply;
   const insert = (id: number) => ({ sql: 'INSERT INTO t.own VALUES ($1, $2)', params: [id, 0] });
-  const kept = await post(
+  const committed = await post(
     { transaction: true, statements: [insert(71), { sql: 'SELECT v FROM t.own WHERE id = $1', params: [71] }] });
-  assert.equal(kept.results.length, 2);
-  assert.deepEqual(kept.results[1]!.rows, [['0']]);
-  const refused = await post({ transaction: true, statements: [insert(72), insert(71)] });
-  assert.match(refused.error!.message, /^Statement 2 failed: Primary key violation/);
+  assert.equal(committed.results.length, 2);
+  assert.deepEqual(committed.results[1]!.rows, [['0']]);
+  const rejected = await post({ transaction: true, statements: [insert(72), insert(71)] });
+  assert.match(rejected.error!.message, /^Statement 2 failed: Primary key violation/);
   assert.deepEqual(await ann.rows('SELECT id FROM t.own WHERE id >= $1 ORDER BY id', [70]), [['70'], ['71']]);
   await ann.all('DELETE FROM t.own WHERE id >= 70; DELETE FROM t.pool WHERE id = 70');
 });

@@ -12,7 +12,7 @@ let server: Server;
 before(async () => void (server = await Server.start()));
 after(async () => server.stop());
 
-interface Answer {
+interface RawResponse {
   status: number;
   headers: Record<string, string>;
   body: Buffer;
@@ -20,14 +20,14 @@ interface Answer {
 
 /** Sends a request and returns the raw response, without following redirects or decompressing the body. */
 function get(path: string, headers: Record<string, string> = {}, { method = 'GET', of = server } = {}) {
-  return new Promise<Answer>((done, fail) => {
-    const asked = request(of.url + path, { method, headers }, (response) => {
+  return new Promise<RawResponse>((done, fail) => {
+    const outgoing = request(of.url + path, { method, headers }, (response) => {
       const parts: Buffer[] = [];
       response.on('data', (part: Buffer) => parts.push(part)).on('end', () => done({
         status: response.statusCode!, headers: response.headers as Record<string, string>, body: Buffer.concat(parts),
       }));
     });
-    asked.on('error', fail).end();
+    outgoing.on('error', fail).end();
   });
 }
 
@@ -41,9 +41,9 @@ test('the page is compressed, has an ETag, and is revalidated on each load', asy
   assert.equal(page.headers['cache-control'], 'no-cache');
   assert.match(gunzipSync(page.body).toString(), /<title>KalamDB<\/title>/);
 
-  for (const refused of ['gzip;q=0', 'gzip; q=0', 'br, gzip;q=0.000, identity;q=1']) {
-    const plain = await get('/ui/', { 'accept-encoding': refused });
-    assert.equal(plain.headers['content-encoding'], undefined, refused);
+  for (const acceptEncoding of ['gzip;q=0', 'gzip; q=0', 'br, gzip;q=0.000, identity;q=1']) {
+    const plain = await get('/ui/', { 'accept-encoding': acceptEncoding });
+    assert.equal(plain.headers['content-encoding'], undefined, acceptEncoding);
     assert.deepEqual(plain.body, gunzipSync(page.body));
   }
   assert.equal((await get('/ui/', { 'accept-encoding': 'gzip;q=0.5, *;q=0' })).headers['content-encoding'], 'gzip');
@@ -78,14 +78,14 @@ test('every response has a strict Content-Security-Policy', async () => {
 });
 
 test('legacy URLs redirect to the current pages, under any path prefix', async () => {
-  const leads = async (path: string) => {
+  const redirectOf = async (path: string) => {
     const { status, headers } = await get(path);
     return [status, new URL(headers.location!, `http://proxy/db${path}`).href];
   };
-  assert.deepEqual(await leads('/ui'), [308, 'http://proxy/db/ui/']);
-  assert.deepEqual(await leads('/ui/sql'), [302, 'http://proxy/db/ui/#/sql']);
-  assert.deepEqual(await leads('/ui/logging/jobs'), [302, 'http://proxy/db/ui/#/jobs']);
-  assert.deepEqual(await leads('/ui/streaming/topics/12'), [302, 'http://proxy/db/ui/#/topics']);
+  assert.deepEqual(await redirectOf('/ui'), [308, 'http://proxy/db/ui/']);
+  assert.deepEqual(await redirectOf('/ui/sql'), [302, 'http://proxy/db/ui/#/sql']);
+  assert.deepEqual(await redirectOf('/ui/logging/jobs'), [302, 'http://proxy/db/ui/#/jobs']);
+  assert.deepEqual(await redirectOf('/ui/streaming/topics/12'), [302, 'http://proxy/db/ui/#/topics']);
   for (const path of ['/ui/nothing', '/ui/sqlite', '/ui/../secret', '/ui/%2e%2e/secret', `/ui/sql${'/x'.repeat(50)}`]) {
     assert.equal((await get(path)).status, 404, path);
   }
@@ -93,12 +93,12 @@ test('legacy URLs redirect to the current pages, under any path prefix', async (
 });
 
 test('server.ui_path serves a directory, and server.ui = false disables the console', async () => {
-  const folder = makeTempDir();
-  mkdirSync(join(folder, 'assets'));
-  writeFileSync(join(folder, 'index.html'), 'mine');
-  writeFileSync(join(folder, 'assets/a.js'), 'let a;');
-  writeFileSync(join(folder, '.secret'), 'no');
-  const other = await Server.start({ config: { 'server.ui_path': folder } });
+  const directory = makeTempDir();
+  mkdirSync(join(directory, 'assets'));
+  writeFileSync(join(directory, 'index.html'), 'mine');
+  writeFileSync(join(directory, 'assets/a.js'), 'let a;');
+  writeFileSync(join(directory, '.secret'), 'no');
+  const other = await Server.start({ config: { 'server.ui_path': directory } });
   assert.equal((await get('/ui/', {}, { of: other })).body.toString(), 'mine');
   const script = await get('/ui/assets/a.js', gzip, { of: other });
   assert.deepEqual([script.headers['content-type'], gunzipSync(script.body).toString()],

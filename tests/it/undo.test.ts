@@ -1,14 +1,14 @@
 // Tests individual cases of UNDO and SHOW CHANGE. history_model.test.ts covers random histories.
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
-import { movedClock } from './lib/clock.js';
+import { adjustableClock } from './lib/clock.js';
 import { startOneOrThree } from './lib/cluster.js';
 import { flush } from './lib/cold.js';
 import { Copy, canonical } from './lib/copy.js';
-import { uploaded } from './lib/files.js';
+import { uploadOk } from './lib/files.js';
 import type { Client, Reply } from './lib/http.js';
 import { Agent } from './lib/mcp.js';
-import { ask } from './lib/pgbeside.js';
+import { runQuery } from './lib/pgpair.js';
 import { eventually } from './lib/random.js';
 import { Server } from './lib/server.js';
 import { PASSWORD, Wire } from './lib/wire.js';
@@ -25,26 +25,27 @@ before(async () => {
 after(async () => await Promise.all(servers.map((s) => s.stop())));
 
 const notFound = ['SQL_EXECUTION_ERROR', /change \d+ not found/] as const;
-let made = 0;
+let lastId = 0;
 async function table(columns = 'id INT PRIMARY KEY, v TEXT', options = "TYPE = 'USER', HISTORY = '1 day'") {
-  const name = `u.t${++made}`;
+  const name = `u.t${++lastId}`;
   await root.ok(`CREATE TABLE ${name} (${columns}) WITH (${options})`);
   return name;
 }
 /** Runs the statements in one transaction and returns its change id. */
-async function change(who: Client, ...statements: string[]): Promise<string> {
-  const reply = await who.sql(statements.length > 1 ? `BEGIN; ${statements.join('; ')}; COMMIT` : statements[0]);
+async function change(client: Client, ...statements: string[]): Promise<string> {
+  const reply = await client.sql(statements.length > 1 ? `BEGIN; ${statements.join('; ')}; COMMIT` : statements[0]);
   const { change_id } = reply as Reply & { change_id?: string };
   assert.ok(change_id, `${statements}: ${JSON.stringify(reply.error)}`);
   return change_id;
 }
-const agentOf = (who: Client, options?: string) => Agent.create(who, `agent${++made}`, options);
+const agentOf = (client: Client, options?: string) => Agent.create(client, `agent${++lastId}`, options);
 const write = async (agent: Agent, ...statements: string[]) => (await agent.write(statements)).change_id!;
 /** Runs UNDO and returns one string per row, such as "1 restored" or "2 skipped: <reason>". */
-const undo = async (who: Client, what: string) => (await who.rows(`UNDO ${what}`)).map(([, key, outcome, detail]) =>
+const undo = async (client: Client, target: string) =>
+  (await client.rows(`UNDO ${target}`)).map(([, key, outcome, detail]) =>
   `${key === null ? '-' : Object.values(JSON.parse(key as string))} ${outcome}${detail ? `: ${detail}` : ''}`);
-const rows = async (who: Client, t: string, columns = 'id, v') =>
-  (await who.rows(`SELECT ${columns} FROM ${t} ORDER BY ${columns}`)).map((r) => r.join(' ')).join(', ');
+const rows = async (client: Client, t: string, columns = 'id, v') =>
+  (await client.rows(`SELECT ${columns} FROM ${t} ORDER BY ${columns}`)).map((r) => r.join(' ')).join(', ');
 
 describe('undoing one change', () => {
   test('a change can be shown, undone with notifications to subscribers, and redone', async () => {
@@ -131,7 +132,7 @@ describe('undoing one change', () => {
 
   test('restores a file', async () => {
     const t = await table('id INT PRIMARY KEY, f FILE');
-    await uploaded(ann, `INSERT INTO ${t} VALUES (1, FILE("f"))`, { f: 'content' });
+    await uploadOk(ann, `INSERT INTO ${t} VALUES (1, FILE("f"))`, { f: 'content' });
     const reference = await rows(ann, t, 'id, CAST(f AS TEXT)');
     assert.deepEqual(await undo(ann, await change(ann, `DELETE FROM ${t} WHERE TRUE`)), ['1 returned']);
     assert.equal(await rows(ann, t, 'id, CAST(f AS TEXT)'), reference);
@@ -202,9 +203,10 @@ describe('constraints', () => {
   });
 
   test('reports that a table was dropped', async () => {
-    const [t, gone] = [await table(), await table()];
-    const id = await change(ann, `INSERT INTO ${t} VALUES (1, 'a')`, `INSERT INTO ${gone} VALUES (1, 'a'), (2, 'b')`);
-    await root.ok(`DROP TABLE ${gone}`);
+    const [t, dropped] = [await table(), await table()];
+    const id = await change(ann, `INSERT INTO ${t} VALUES (1, 'a')`,
+      `INSERT INTO ${dropped} VALUES (1, 'a'), (2, 'b')`);
+    await root.ok(`DROP TABLE ${dropped}`);
     assert.deepEqual(await undo(ann, id), ['1 removed', '- skipped: 2 row(s): the table was dropped']);
     await root.ok(`DROP TABLE ${t}`);
     await ann.fail(`UNDO ${id}`, ...notFound);
@@ -215,9 +217,9 @@ describe('permissions', () => {
   test("users cannot access each other's changes; an administrator uses EXECUTE AS USER", async () => {
     const t = await table();
     const id = await change(ann, `INSERT INTO ${t} VALUES (1, 'a')`);
-    for (const who of [bob, root]) {
-      await who.fail(`UNDO ${id}`, ...notFound);
-      await who.fail(`SHOW CHANGE ${id}`, ...notFound);
+    for (const client of [bob, root]) {
+      await client.fail(`UNDO ${id}`, ...notFound);
+      await client.fail(`SHOW CHANGE ${id}`, ...notFound);
     }
     assert.equal((await root.rows("EXECUTE AS USER 'ann' (SHOW CHANGE $1)", [id])).length, 1);
     assert.deepEqual(await root.rows("EXECUTE AS USER 'ann' (UNDO $1)", [id]), [[t, '{"id":1}', 'removed', null]]);
@@ -342,7 +344,7 @@ describe('the UNDO statement', () => {
     const id = await change(ann, `INSERT INTO ${t} VALUES (1, 'a')`);
     const wire = await Wire.connect(servers[0], { user: 'ann', password: PASSWORD });
     const brief = async (sql: string, simple = false) => {
-      const a = await ask(wire, { sql, values: simple ? [] : [id], simple });
+      const a = await runQuery(wire, { sql, values: simple ? [] : [id], simple });
       return a.error?.M ?? `${a.columns?.map((c) => c.name)} | ${a.rows.map((r) => r[2])} | ${a.tags}`;
     };
     assert.equal(await brief('SHOW CHANGE $1'), 'table_name,key,operation,before,after | insert | SHOW');
@@ -350,14 +352,14 @@ describe('the UNDO statement', () => {
     await brief('ROLLBACK', true);
     assert.equal(await brief('UNDO $1'), 'table_name,key,outcome,detail | removed | UNDO');
     assert.equal(await brief(`UNDO ${id}`, true), 'table_name,key,outcome,detail | skipped | UNDO');
-    const described = await ask(wire,
+    const described = await runQuery(wire,
       { sql: 'UNDO ALL BY TOKEN $1 SINCE $2', values: [(await agentOf(ann)).id, '1 hour ago'] });
     assert.deepEqual([described.error, described.columns?.length], [undefined, 4]);
     wire.close();
   });
 
   test('does not find a change that is older than the HISTORY period', async () => {
-    const clock = movedClock();
+    const clock = adjustableClock();
     const server = await Server.start({ env: clock.env });
     await server.root().ok("CREATE TABLE t (id INT PRIMARY KEY) WITH (TYPE = 'USER', HISTORY = '1 hour')");
     const id = await change(server.root(), 'INSERT INTO t VALUES (1)');

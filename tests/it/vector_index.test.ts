@@ -7,7 +7,7 @@ import assert from 'node:assert/strict';
 import { existsSync, readFileSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
-import { check, compact, flush } from './lib/cold.js';
+import { checkData, compact, flush } from './lib/cold.js';
 import type { Client } from './lib/http.js';
 import { assertTiming, eventually, scaled, seeded } from './lib/random.js';
 import { Server } from './lib/server.js';
@@ -30,16 +30,17 @@ const cosine = (a: Vector, b: Vector) => 1 - dot(a, b) / Math.sqrt(dot(a, a) * d
 class Model {
   readonly rows = new Map<number, { v: Vector; kind: number }>();
   next = 0;
-  constructor(readonly who: Client, readonly table: string, readonly stored = vector, readonly asked = vector) {}
+  constructor(readonly client: Client, readonly table: string, readonly storedVector = vector,
+    readonly queryVector = vector) {}
 
   async insert(count: number): Promise<void> {
     for (let i = 0; i < count; i += 1000) {
-      const made = Array.from({ length: Math.min(1000, count - i) }, () => this.put(this.next++));
-      await this.who.ok(`INSERT INTO ${this.table} VALUES ${made}`);
+      const values = Array.from({ length: Math.min(1000, count - i) }, () => this.put(this.next++));
+      await this.client.ok(`INSERT INTO ${this.table} VALUES ${values}`);
     }
   }
   private put(id: number): string {
-    const row = { v: this.stored(), kind: id % 5 };
+    const row = { v: this.storedVector(), kind: id % 5 };
     this.rows.set(id, row);
     return `(${id}, ${row.kind}, '[${row.v}]')`;
   }
@@ -48,11 +49,11 @@ class Model {
     for (let i = 0; i < count; i++) {
       const id = random.pick(ids);
       if (random.chance(0.5)) {
-        await this.who.ok(`DELETE FROM ${this.table} WHERE id = ${id}`);
+        await this.client.ok(`DELETE FROM ${this.table} WHERE id = ${id}`);
         this.rows.delete(id);
       } else if (this.rows.has(id)) {
-        const v = this.stored();
-        await this.who.ok(`UPDATE ${this.table} SET e = '[${v}]' WHERE id = ${id}`);
+        const v = this.storedVector();
+        await this.client.ok(`UPDATE ${this.table} SET e = '[${v}]' WHERE id = ${id}`);
         this.rows.get(id)!.v = v;
       }
     }
@@ -60,18 +61,18 @@ class Model {
 
   // Returns the average fraction of the ten nearest rows that a search finds. Asserts that each result contains only
   // existing rows, in order of distance.
-  async recall(where = '', keeps: (row: { kind: number }, id: number) => boolean = () => true): Promise<number> {
+  async recall(where = '', matches: (row: { kind: number }, id: number) => boolean = () => true): Promise<number> {
     let hits = 0;
     for (let i = 0; i < 20; i++) {
-      const q = this.asked();
-      const want = [...this.rows].filter(([id, r]) => keeps(r, id)).map(([id, r]) => ({ id, d: cosine(r.v, q) }))
+      const q = this.queryVector();
+      const want = [...this.rows].filter(([id, r]) => matches(r, id)).map(([id, r]) => ({ id, d: cosine(r.v, q) }))
         .sort((a, b) => a.d - b.d).slice(0, k);
-      const got = await this.who.rows(
+      const got = await this.client.rows(
         `SELECT id, e <=> $1 FROM ${this.table} ${where} ORDER BY e <=> $1 LIMIT ${k}`, [q]);
       assert.equal(got.length, want.length);
       got.forEach(([id, d], at) => {
         const row = this.rows.get(Number(id));
-        assert.ok(row && keeps(row, Number(id)), `row ${id} exists and meets the condition`);
+        assert.ok(row && matches(row, Number(id)), `row ${id} exists and meets the condition`);
         assert.ok(Math.abs(Number(d) - cosine(row.v, q)) < 1e-5);
         assert.ok(at === 0 || Number(got[at - 1]![1]) <= Number(d));
       });
@@ -80,16 +81,16 @@ class Model {
     return hits / 20 / k;
   }
   async rowsRead(near = vector()): Promise<number> {
-    const plan = (await this.who.rows(
+    const plan = (await this.client.rows(
       `EXPLAIN ANALYZE SELECT id FROM ${this.table} ORDER BY e <=> $1 LIMIT ${k}`, [near])).join('\n');
     assert.match(plan, /vector index/);
     return Number(/Rows read: (\d+)/.exec(plan)![1]);
   }
   // Waits until the graph has caught up. It is updated in the background after a search encounters unindexed rows.
-  async followed(): Promise<void> {
+  async untilIndexed(): Promise<void> {
     await eventually(async () => assert.ok(await this.rowsRead() < 400), 30_000);
   }
-  async finds(): Promise<void> {
+  async assertRecall(): Promise<void> {
     assert.ok(await this.recall() >= 0.95);
     assert.ok(await this.recall('WHERE kind = 2', (r) => r.kind === 2) >= 0.95);
     assert.equal(await this.recall('WHERE id < 60', (_, id) => id < 60), 1, 'a selective filter gives exact results');
@@ -117,7 +118,7 @@ test('an index over many rows is used, and reflects each change immediately', as
   assert.match(await root.message('CREATE INDEX near ON v.shared USING hnsw (e vector_cosine_ops) WITH (m = 12)'),
     /'near' created/);
   assert.ok(await shared.rowsRead() < 100);
-  await shared.finds();
+  await shared.assertRecall();
   // A new row is its own nearest neighbor as soon as it is written, and is no longer found once it is deleted.
   const v = vector();
   const first = async () => Number((await root.rows('SELECT id FROM v.shared ORDER BY e <=> $1 LIMIT 1', [v]))[0]![0]);
@@ -132,7 +133,7 @@ test('an index over many rows is used, and reflects each change immediately', as
   }
   assert.ok(await shared.rowsRead(v) < 100);
   await shared.change(300);
-  await shared.finds();
+  await shared.assertRecall();
   // The index is not used for another distance operator or for descending order.
   for (const order of ['e <-> $1', 'e <=> $1 DESC']) {
     const plan = String(await root.rows(`EXPLAIN SELECT id FROM v.shared ORDER BY ${order} LIMIT 5`, [v]));
@@ -149,13 +150,13 @@ test('rows with equal embeddings do not hide other rows', async () => {
   const same = new Model(root, 'v.same', () => random.chance(0.2) ? random.pick(few) : spread(), spread);
   await same.insert(n);
   await root.ok('CREATE INDEX same_e ON v.same USING HNSW (e vector_cosine_ops)');
-  await same.followed();
-  await same.finds();
+  await same.untilIndexed();
+  await same.assertRecall();
   assert.ok(await same.rowsRead(few[0]) < 400);
   await same.change(10);
   await server.restart();
-  await same.followed();
-  await same.finds();
+  await same.untilIndexed();
+  await same.assertRecall();
   const others = files().length - 1;
   await root.ok('DROP TABLE v.same');
   await eventually(async () => assert.equal(files().length, others));
@@ -163,14 +164,14 @@ test('rows with equal embeddings do not hide other rows', async () => {
 
 test('the index catches up with many new rows, and finds archived rows', async () => {
   await shared.insert(1_500);
-  await shared.finds();
-  await shared.followed();
+  await shared.assertRecall();
+  await shared.untilIndexed();
   await flush(server.root(), 'v.shared');
   await shared.change(60);
-  await shared.finds();
+  await shared.assertRecall();
   await flush(server.root(), 'v.shared');
   await compact(server.root(), 'v.shared');
-  await shared.finds();
+  await shared.assertRecall();
   assert.ok(await shared.rowsRead() < 400);
 });
 
@@ -181,7 +182,7 @@ test('a search with a slow filter does not block index maintenance', async () =>
   await eventually(async () =>
     assert.match(String(await root.rows("SELECT state FROM system.queries WHERE query_id = 'slow'")), /running/));
   await shared.insert(600); // the graph is extended while the search runs
-  await shared.followed();
+  await shared.untilIndexed();
   await root.message("KILL QUERY 'slow'");
   assert.notEqual((await slow).status, 200);
 });
@@ -196,33 +197,33 @@ test('deleted rows are skipped once, not by every search', async () => {
     const text = await plan();
     assertTiming(Number(/Time: ([\d.]+) ms/.exec(text)![1]) < 5, text);
   }, 30_000);
-  await shared.finds();
+  await shared.assertRecall();
 });
 
 test('the index survives a restart, a crash, and a corrupt or missing file', async () => {
   assert.equal(files().length, 1);
-  for (const how of ['restart', 'kill'] as const) {
-    if (how === 'kill') {
+  for (const mode of ['restart', 'kill'] as const) {
+    if (mode === 'kill') {
       await shared.change(50);
       await server.kill();
       await server.start();
     } else {
       await server.restart();
     }
-    await shared.finds();
-    await shared.followed();
-    await shared.finds();
+    await shared.assertRecall();
+    await shared.untilIndexed();
+    await shared.assertRecall();
   }
   await server.stop();
-  assert.match(check(server.dataDir), /all is well/);
+  assert.match(checkData(server.dataDir), /all is well/);
   const file = join(server.dataDir, 'vectors', files()[0]!);
   const bytes = readFileSync(file);
   bytes[bytes.length >> 1]! ^= 1;
   writeFileSync(file, bytes);
   await server.start();
-  await shared.finds();
-  await shared.followed();
-  await shared.finds();
+  await shared.assertRecall();
+  await shared.untilIndexed();
+  await shared.assertRecall();
 });
 
 test('a USER table has a graph for each user who has many rows', async () => {
@@ -233,7 +234,7 @@ test('a USER table has a graph for each user who has many rows', async () => {
   assert.equal(await server.root().message('ALTER TABLE v.own CREATE VECTOR INDEX e USING COSINE'),
     'Vector index enabled on v.own.e (Cosine)');
   assert.ok(await mine.rowsRead() < 100);
-  await mine.finds();
+  await mine.assertRecall();
   assert.equal(await few.recall(), 1);
   assert.equal((await server.root().rows('SELECT id FROM v.own ORDER BY e <=> $1 LIMIT 5', [vector()])).length, 0);
   const before = files().length;
@@ -249,7 +250,7 @@ test('an index build that outlasts the statement timeout finishes in the backgro
   await rows.insert(n);
   await root.message('CREATE INDEX ON v.t USING hnsw (e vector_cosine_ops)');
   assert.ok(await rows.recall() >= 0.95);
-  await rows.followed();
+  await rows.untilIndexed();
   assert.ok(await rows.recall() >= 0.95);
   await brief.stop();
 });

@@ -5,14 +5,14 @@ import { flush } from './lib/cold.js';
 import { startS3 } from './lib/objectstores.js';
 import { eventually, seeded } from './lib/random.js';
 import { Server } from './lib/server.js';
-import { TroubledStore } from './lib/trouble.js';
+import { FaultyStore } from './lib/faultystore.js';
 
 const random = seeded('vector remote');
 const literal = (value: unknown) => `'${JSON.stringify(value)}'`;
 
 test('a search that waits for a remote file does not block other searches', { timeout: 300_000 }, async () => {
   const store = await startS3();
-  const proxy = await TroubledStore.start(String(store.config.endpoint));
+  const proxy = await FaultyStore.start(String(store.config.endpoint));
   const server = await Server.start({
     env: { KALAMDB_STORAGE_CREDENTIALS_SECRET: 'a-secret-of-at-least-32-bytes-for-tests' },
     config: { 'storage.cache_bytes': 0, 'storage.cold_cache_bytes': 0, 'storage.resident_bytes': 0 },
@@ -34,7 +34,7 @@ test('a search that waits for a remote file does not block other searches', { ti
     INSERT INTO v.other SELECT i FROM generate_series(1, 1000) s(i)`);
   await flush(root, 'v.other');
   // Evicts the cached file of v.t by reading another table's file.
-  const forget = () => root.value('SELECT sum(id) FROM v.other');
+  const evictCache = () => root.value('SELECT sum(id) FROM v.other');
   await insert(1, 0, 5000);
   await flush(root, 'v.t');
   await insert(0, 1, 500);
@@ -45,21 +45,21 @@ test('a search that waits for a remote file does not block other searches', { ti
     return proxy.reads - before;
   };
   await eventually(async () => assert.equal(await reads('[0, 1, 0]'), 0), 60_000);
-  await forget();
+  await evictCache();
   assert.ok(await reads('[1, 0, 0]') > 0);
-  await forget();
+  await evictCache();
 
-  await proxy.make({ kind: 'stall' });
+  await proxy.inject({ kind: 'stall' });
   let waits = true;
-  const { length: asked } = proxy.requests;
+  const { length: requestsBefore } = proxy.requests;
   const far = nearest('[1, 0, 0]').finally(() => (waits = false));
-  await eventually(() => assert.ok(proxy.requests.length > asked));
+  await eventually(() => assert.ok(proxy.requests.length > requestsBefore));
   for (let i = 0; i < 5; i++) { // inserts enough rows that the graph is extended during the stall
     await insert(0, 1, 400);
     assert.ok((await nearest('[0, 1, 0]')).every((id) => id >= 5000));
   }
   assert.ok(waits);
-  await proxy.calm();
+  await proxy.heal();
   assert.ok((await far).every((id) => id < 5000));
   await server.stop();
   await proxy.stop();

@@ -25,19 +25,19 @@ const distances: Record<string, (a: Vector, b: Vector) => number> = {
 };
 
 let server: Server;
-const people: { who: Client; notes: Note[] }[] = [];
+const people: { client: Client; notes: Note[] }[] = [];
 before(async () => {
   server = await Server.start();
   const root = server.root();
   await root.all(`CREATE NAMESPACE m; CREATE TABLE m.notes (id BIGINT PRIMARY KEY, topic INT, e EMBEDDING(${dim}))
     WITH (TYPE = 'USER')`);
   for (const name of ['ann', 'bob']) {
-    const who = await server.createUser(name);
+    const client = await server.createUser(name);
     const notes = Array.from({ length: n }, (_, id): Note => (
       { id, topic: id % 7, v: id % 50 === 49 ? null : vector() }));
     const values = notes.map((x) => `(${x.id}, ${x.topic}, ${x.v ? `'[${x.v}]'` : 'NULL'})`);
-    await who.ok(`INSERT INTO m.notes VALUES ${values}`);
-    people.push({ who, notes });
+    await client.ok(`INSERT INTO m.notes VALUES ${values}`);
+    people.push({ client, notes });
   }
 });
 after(() => server.stop());
@@ -45,13 +45,13 @@ after(() => server.stop());
 const nearest = (notes: Note[], op: string, q: Vector, k: number) =>
   notes.filter((x) => x.v).map((x) => ({ id: x.id, d: distances[op]!(x.v!, q) })).sort((a, b) => a.d - b.d).slice(0, k);
 
-async function check(where: string, keeps: (x: Note) => boolean): Promise<void> {
-  for (const { who, notes } of people) {
+async function check(where: string, matches: (x: Note) => boolean): Promise<void> {
+  for (const { client, notes } of people) {
     for (const op of Object.keys(distances)) {
       const q = vector();
-      const want = nearest(notes.filter(keeps), op, q, 10);
+      const want = nearest(notes.filter(matches), op, q, 10);
       for (const param of [q, JSON.stringify(q)]) {
-        const got = await who.rows(
+        const got = await client.rows(
           `SELECT id, e ${op} $1 AS d FROM m.notes ${where} ORDER BY e ${op} $1 LIMIT 10`, [param]);
         assert.deepEqual(got.map((r) => Number(r[0])), want.map((x) => x.id), `${op} ${where}`);
         got.forEach((r, i) => assert.ok(Math.abs(Number(r[1]) - want[i]!.d) < 1e-5, `${r[1]} is ${want[i]!.d}`));
@@ -65,10 +65,10 @@ for (const tier of ['in memory', 'archived', 'both']) {
     if (tier === 'archived') {
       await flushAll(server.root(), ['m.notes']);
     } else if (tier === 'both') {
-      for (const { who, notes } of people) {
+      for (const { client, notes } of people) {
         notes[3]!.v = vector();
-        await who.ok(`UPDATE m.notes SET e = '[${notes[3]!.v}]' WHERE id = 3`);
-        await who.ok('DELETE FROM m.notes WHERE id < 3');
+        await client.ok(`UPDATE m.notes SET e = '[${notes[3]!.v}]' WHERE id = 3`);
+        await client.ok('DELETE FROM m.notes WHERE id < 3');
         notes.splice(0, 3);
       }
     }
@@ -78,24 +78,24 @@ for (const tier of ['in memory', 'archived', 'both']) {
 }
 
 test('distance functions and operators agree, with and without a join', async () => {
-  const { who } = people[0]!;
+  const { client } = people[0]!;
   const pairs = [['cosine_distance', '<=>', 1], ['l2_distance', '<->', 1], ['inner_product', '<#>', -1],
     ['dot_product', '<#>', -1]] as const;
   const q = vector();
   for (const [call, op, sign] of pairs) {
     const columns = `${call}(e, $1), e ${op} $1`;
-    const [alone] = await who.rows(`SELECT ${columns} FROM m.notes WHERE id = 9`, [q]);
-    const [joined] = await who.rows(
+    const [alone] = await client.rows(`SELECT ${columns} FROM m.notes WHERE id = 9`, [q]);
+    const [joined] = await client.rows(
       `SELECT ${columns} FROM m.notes JOIN (SELECT 1 AS one) x ON one = 1 WHERE id = 9`, [q]);
     assert.equal(alone![0], sign * Number(alone![1]));
     assert.deepEqual(joined, alone);
   }
-  await who.fail('SELECT id FROM m.notes ORDER BY e <=> $1 LIMIT 1', undefined, /dimension mismatch/i, [[1, 2]]);
+  await client.fail('SELECT id FROM m.notes ORDER BY e <=> $1 LIMIT 1', undefined, /dimension mismatch/i, [[1, 2]]);
 });
 
 test('distances are correct for elements whose squares overflow or underflow a float', async () => {
-  const { who } = people[0]!;
-  const one = (sql: string) => who.value(`SELECT ${sql}`);
+  const { client } = people[0]!;
+  const one = (sql: string) => client.value(`SELECT ${sql}`);
   assert.equal(await one(`'[1e25, 0]'::embedding(2) <=> '[0, 1e25]'`), 1);
   assert.equal(await one(`'[1e-30, 0]'::embedding(2) <=> '[-1e-30, 0]'`), 2);
   assert.equal(await one(`'[3e-30, 0]'::embedding(2) <-> '[0, 4e-30]'`), 5e-30);
@@ -103,13 +103,13 @@ test('distances are correct for elements whose squares overflow or underflow a f
 });
 
 test('a live query tracks the nearest rows', async () => {
-  const { who } = people[1]!;
+  const { client } = people[1]!;
   const q = vector();
-  const socket = await Socket.open(who);
+  const socket = await Socket.open(client);
   socket.subscribe('near', `SELECT id FROM m.notes ORDER BY e <=> '[${q}]' LIMIT 3`);
   await socket.find((m) => m.type === 'subscription_ack');
   const from = socket.messages.length;
-  await who.ok(`INSERT INTO m.notes VALUES (123456, 1, '[${q}]')`);
+  await client.ok(`INSERT INTO m.notes VALUES (123456, 1, '[${q}]')`);
   await socket.find((m) => m.type === 'change' && JSON.stringify(m).includes('123456'), from);
   await socket.close();
 });

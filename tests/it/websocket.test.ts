@@ -31,7 +31,7 @@ after(async () => {
 const { text, binary, close, ping } = op;
 
 const signedIn = () => Raw.signedIn(server.port, user.token);
-async function works(raw: Raw): Promise<void> {
+async function assertCanSubscribe(raw: Raw): Promise<void> {
   const id = `s${Math.random()}`;
   raw.json({ type: 'subscribe', subscription: { id, sql: 'SELECT * FROM w.t', options: {} } });
   await raw.message((m) => m.type === 'initial_data_batch' && m.subscription_id === id);
@@ -79,7 +79,7 @@ describe('authentication', () => {
       const raw = await Raw.open(server.port);
       raw.json({ type: 'authenticate', method: 'jwt', token: user.token, protocol });
       assert.equal((await raw.message((m) => m.type === 'auth_success')).user, 'uma');
-      await works(raw);
+      await assertCanSubscribe(raw);
       raw.end();
     }
   });
@@ -154,7 +154,7 @@ describe('authentication', () => {
       protocol: { serialization: 'json', compression: 'gzip' }
     });
     await raw.message((m) => m.type === 'auth_success');
-    await works(raw);
+    await assertCanSubscribe(raw);
     raw.end();
   });
 });
@@ -169,7 +169,7 @@ describe('frames', () => {
     const e = await big.message((m) => m.type === 'error');
     assert.equal(e.code, 'MESSAGE_TOO_LARGE');
     assert.equal(e.subscription_id, 'protocol');
-    await works(big);
+    await assertCanSubscribe(big);
     big.end();
     const huge = await signedIn();
     huge.send(text, 'x', { length: 2 ** 40 });
@@ -189,7 +189,7 @@ describe('frames', () => {
     const e = await raw.message((m) => m.type === 'error');
     assert.equal(e.code, 'UNSUPPORTED_DATA');
     assert.equal(e.subscription_id, 'protocol');
-    await works(raw);
+    await assertCanSubscribe(raw);
     raw.end();
   });
   test('malformed messages get an error or close the connection', async () => {
@@ -235,7 +235,7 @@ describe('frames', () => {
           raw.messages().filter((m) => m.type === 'error' && m.subscription_id === 'big').length, n + 1, rest));
     }
     raw.send(text, '{"type":"ping","nonce":123456789012345678901234567890}');
-    await works(raw);
+    await assertCanSubscribe(raw);
     raw.end();
   });
   test('a JSON ping gets no response but keeps the connection open, and a silent client is disconnected', async () => {
@@ -249,7 +249,7 @@ describe('frames', () => {
     assert.equal(raw.messages().length, before);
     assert.equal(raw.ended || raw.frames.some((f) => f.op === close), false);
     assert.ok(quiet.frames.some((f) => f.op === ping), 'the server pings a silent client');
-    await works(raw);
+    await assertCanSubscribe(raw);
     raw.end();
     await quiet.closes([1000], 4000);
   });
@@ -283,18 +283,19 @@ describe('outgoing messages and limits', () => {
       assert.equal(plain.raw.find((r) => r.text.includes('yyyy'))!.binary, false, path);
       await plain.close();
     }
-    for (const [path, asked, given] of [
+    for (const [path, requested, negotiated] of [
       ['/v1/ws', 'gzip', 'gzip'], ['/v1/ws', undefined, 'none'], ['/v1/ws?compress=true', 'none', 'none'],
       ['/v1/ws?compress=true', undefined, 'gzip'], ['/v1/ws?compress=false', 'gzip', 'none']]) {
-      const told = await Socket.open(user, { header: false, path });
-      const protocol = { serialization: 'json', compression: asked };
-      told.send({ type: 'authenticate', method: 'jwt', token: user.token, protocol });
+      const negotiating = await Socket.open(user, { header: false, path });
+      const protocol = { serialization: 'json', compression: requested };
+      negotiating.send({ type: 'authenticate', method: 'jwt', token: user.token, protocol });
       assert.deepEqual(
-        (await told.find((m) => m.type === 'auth_success')).protocol, { ...protocol, compression: given });
-      told.subscribe('s', 'SELECT * FROM w.t', {});
-      await told.take(2, 's');
-      assert.equal(told.raw.find((r) => r.text.includes('yyyy'))!.binary, given === 'gzip', `${path} ${asked}`);
-      await told.close();
+        (await negotiating.find((m) => m.type === 'auth_success')).protocol, { ...protocol, compression: negotiated });
+      negotiating.subscribe('s', 'SELECT * FROM w.t', {});
+      await negotiating.take(2, 's');
+      assert.equal(negotiating.raw.find((r) => r.text.includes('yyyy'))!.binary, negotiated === 'gzip',
+        `${path} ${requested}`);
+      await negotiating.close();
     }
     await user.ok('DELETE FROM w.t WHERE TRUE');
   });

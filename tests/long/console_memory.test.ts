@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Page } from 'playwright-core';
-import { enter, startServer } from '../../ui/test/lib/ui.js';
+import { logIn, startServer } from '../../ui/test/lib/ui.js';
 
 const CHANGES = 10_800;
 const ROWS = 500;
@@ -57,7 +57,7 @@ async function makeFeed(): Promise<void> {
 
 test("the data page's memory use does not grow while a table changes", async () => {
   await makeFeed();
-  const { page, check } = await enter(server, 'data/m.feed');
+  const { page, check } = await logIn(server, 'data/m.feed');
   await page.getByText(`${ROWS} rows`).waitFor();
   await page.getByRole('grid').focus();
   while (Number(await page.getByRole('grid').getAttribute('aria-rowcount')) <= ROWS) {
@@ -69,7 +69,7 @@ test("the data page's memory use does not grow while a table changes", async () 
 
 test("the SQL editor's memory use does not grow while a live query receives events", async () => {
   await makeFeed();
-  const { page, check } = await enter(server, 'sql');
+  const { page, check } = await logIn(server, 'sql');
   await page.getByRole('textbox', { name: 'SQL' }).click();
   await page.keyboard.insertText('SELECT * FROM m.feed ORDER BY id');
   await page.getByRole('switch', { name: 'Live' }).click();

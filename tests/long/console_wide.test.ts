@@ -5,7 +5,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Page } from 'playwright-core';
 import { cell } from '../../ui/test/lib/grid.js';
-import { enter, startServer } from '../../ui/test/lib/ui.js';
+import { logIn, startServer } from '../../ui/test/lib/ui.js';
 import { assertTiming } from '../it/lib/random.js';
 
 interface TraceEvent {
@@ -42,7 +42,7 @@ test('a table with 1,000 columns scrolls about as smoothly as one with three', a
     CREATE TABLE w.wide (id INT PRIMARY KEY, ${names.map((name) => `${name} INT`).join()});
     INSERT INTO w.three SELECT n, n, n FROM generate_series(1, 10000) AS g(n);
     INSERT INTO w.wide (id, c1, c500, c999) SELECT n, n, -n, 7 * n FROM generate_series(1, 10000) AS g(n)`);
-  const { page, check } = await enter(server, 'data/w.three');
+  const { page, check } = await logIn(server, 'data/w.three');
   await page.getByText('10,000 rows').waitFor();
   const plain = await scroll(page);
   await page.goto(`${server.url}/ui/#/data/w.wide`);

@@ -18,7 +18,7 @@ const LATE_MS = 60_000; // A response that takes this long indicates a stage tha
 
 // The second user runs on its own thread, so that generating statements and reading results does not delay it. It posts
 // the durations of its INSERTs at the end of the run.
-const neighbour = `
+const neighborScript = `
   const { parentPort, workerData: { url, token, end } } = require('node:worker_threads');
   (async () => {
     const durations = [];
@@ -45,7 +45,7 @@ test('no statement crashes the server or delays another user', { timeout: RUN_MS
   });
   const { url, token } = await server.createUser('neighbour');
   let end = Date.now() + RUN_MS;
-  const worker = new Worker(neighbour, { eval: true, workerData: { url, token, end } });
+  const worker = new Worker(neighborScript, { eval: true, workerData: { url, token, end } });
   const timed = once(worker, 'message');
   t.after(async () => { // After a failure, the other clients stop too.
     end = 0;

@@ -5,9 +5,9 @@ import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { assertSameData, makeLeader, SECRET, startCluster, untilWhole } from '../it/lib/cluster.js';
-import { check, ended, flush, jobOf } from '../it/lib/cold.js';
-import { reference, storedName, uploaded } from '../it/lib/files.js';
+import { assertSameData, makeLeader, SECRET, startCluster, untilHealthy } from '../it/lib/cluster.js';
+import { checkData, awaitJob, flush, jobOf } from '../it/lib/cold.js';
+import { reference, storedName, uploadOk } from '../it/lib/files.js';
 import type { Client } from '../it/lib/http.js';
 import { Agent } from '../it/lib/mcp.js';
 import { eventually, sleep } from '../it/lib/random.js';
@@ -55,7 +55,7 @@ async function fill(server: Server): Promise<void> {
       INSERT INTO app.types (id) VALUES (2);
       INSERT INTO app.notes (body, code) SELECT '${user.user} ' || g, g FROM generate_series(1, 500) AS s(g);
       INSERT INTO app.rooms VALUES (${i}, '${user.user}'); INSERT INTO app.posts VALUES (${i}, ${i})`);
-    await uploaded(user, 'INSERT INTO app.files VALUES (1, FILE("f"))', { f: `a file of ${user.user}` });
+    await uploadOk(user, 'INSERT INTO app.files VALUES (1, FILE("f"))', { f: `a file of ${user.user}` });
   }
   await flush(root, 'app.types');
   await flush(root, 'app.notes');
@@ -85,7 +85,7 @@ async function assertConstraintsHold(server: Server): Promise<void> {
 }
 
 async function runJob(root: Client, sql: string): Promise<void> {
-  const job = await ended(root, jobOf(await root.message(sql))!);
+  const job = await awaitJob(root, jobOf(await root.message(sql))!);
   assert.equal(job.status, 'completed', JSON.stringify(job));
 }
 
@@ -95,7 +95,7 @@ for (const end of ['stop', 'kill'] as const) {
     await fill(server);
     const root = server.root(), ann = await server.login('ann');
     const token = String((await ann.rows("CREATE TOKEN 'agent' WITH (SCOPE = 'read, write')"))[0].at(-1));
-    const moment = await root.value('SELECT NOW()::TEXT');
+    const timestamp = await root.value('SELECT NOW()::TEXT');
     const expected = await contents(server);
     await new Agent(() => server.url, token).write('DELETE FROM app.notes WHERE id = 20');
     const change = await ann.value('SELECT change_id FROM system.changes ORDER BY change_id DESC LIMIT 1');
@@ -103,7 +103,7 @@ for (const end of ['stop', 'kill'] as const) {
     server.binary = serverBinary;
     await server.start();
 
-    assert.equal(await ann.value(`SELECT count(*) FROM app.notes AS OF '${moment}'`), '490');
+    assert.equal(await ann.value(`SELECT count(*) FROM app.notes AS OF '${timestamp}'`), '490');
     await ann.ok(`UNDO ${change}`);
     const withoutSeq = (all: unknown[]) => JSON.stringify(all).replace(/"\d{18,}"/g, '');
     assert.equal(withoutSeq(await contents(server)), withoutSeq(expected));
@@ -112,7 +112,7 @@ for (const end of ['stop', 'kill'] as const) {
     (await Wire.connect(server, { user: 'ann' })).close();
     await assertConstraintsHold(server);
     await server.stop();
-    assert.match(check(server.dataDir), /: all is well$/);
+    assert.match(checkData(server.dataDir), /: all is well$/);
   });
 }
 
@@ -132,7 +132,7 @@ test("an earlier version's backup is restored with the same values", async () =>
 test('a cluster is upgraded one node at a time, and a node can become leader or be downgraded meanwhile', async (t) => {
   const nodes = await startCluster({ binary: previous });
   t.after(() => Promise.all(nodes.map((node) => node.kill())));
-  await untilWhole(nodes);
+  await untilHealthy(nodes);
   await makeLeader(nodes[0]);
   await fill(nodes[0]);
   await nodes[0].root().ok('INSERT INTO app.typing VALUES (1)');
@@ -168,7 +168,7 @@ test('a cluster is upgraded one node at a time, and a node can become leader or 
     await nodes[i].stop();
     nodes[i].binary = binary;
     await nodes[i].start();
-    await untilWhole(nodes);
+    await untilHealthy(nodes);
     // The earlier version transfers leadership without waiting for a restarted node to receive the STREAM rows, so wait
     // for them here.
     await eventually(async () => {

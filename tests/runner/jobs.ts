@@ -44,9 +44,9 @@ function countCmocka(output: string): Counts {
 
 // Node's summary omits skipped suites, so the skips are counted by the mark that begins their lines.
 function countNodeTests(output: string): Counts {
-  const figure = (name: string) => Number(new RegExp(`^ℹ ${name} (\\d+)$`, 'm').exec(output)?.[1] ?? 0);
-  const skipped = occurrences(output, /^ *﹣ /gm) + figure('todo');
-  return { passed: figure('pass'), failed: figure('fail') + figure('cancelled'), skipped };
+  const summaryCount = (name: string) => Number(new RegExp(`^ℹ ${name} (\\d+)$`, 'm').exec(output)?.[1] ?? 0);
+  const skipped = occurrences(output, /^ *﹣ /gm) + summaryCount('todo');
+  return { passed: summaryCount('pass'), failed: summaryCount('fail') + summaryCount('cancelled'), skipped };
 }
 
 function filesIn(directory: string, pattern: RegExp): string[] {

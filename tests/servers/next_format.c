@@ -28,25 +28,25 @@ unsigned next_kl_format_newest(void) { return real_kl_format_newest() + 1; }
 
 static bool is_upgraded(void) { return kl_format() > real_kl_format_newest(); }
 
-static void put_mark(struct kl_buf *out) {
+static void put_prefix(struct kl_buf *out) {
     if (is_upgraded()) {
         kl_buf_puts(out, NEXT);
     }
 }
 
-static struct kl_slice behind_mark(struct kl_slice bytes) {
+static struct kl_slice strip_prefix(struct kl_slice bytes) {
     return kl_slice_starts_with(bytes, KL_S(NEXT)) ? kl_slice_from(bytes, strlen(NEXT)) : bytes;
 }
 
 /* ---- entries ---- */
 
 enum kl_rc next_kl_commit_log_entry(const struct kl_commit *commits, size_t n, struct kl_buf *out, struct kl_err *err) {
-    put_mark(out);
+    put_prefix(out);
     return real_kl_commit_log_entry(commits, n, out, err);
 }
 
 enum kl_rc next_kl_entry_open(struct kl_slice entry, struct kl_entry *ret, struct kl_err *err) {
-    return real_kl_entry_open(behind_mark(entry), ret, err);
+    return real_kl_entry_open(strip_prefix(entry), ret, err);
 }
 
 /* ---- frames ---- */
@@ -70,10 +70,10 @@ enum kl_rc next_kl__frame_next(struct kl_slice *in, struct kl__frame *ret, struc
 /* ---- records ---- */
 
 void next_kl__job_encode(const struct kl__job *job, struct kl_buf *out) {
-    put_mark(out);
+    put_prefix(out);
     real_kl__job_encode(job, out);
 }
 
 enum kl_rc next_kl__job_decode(struct kl_slice key, struct kl_slice rec, struct kl__job **ret, struct kl_err *err) {
-    return real_kl__job_decode(key, behind_mark(rec), ret, err);
+    return real_kl__job_decode(key, strip_prefix(rec), ret, err);
 }

@@ -18,14 +18,14 @@ static void connect_only(struct sim *s, unsigned some) {
 
 /* An isolated leader accepts many entries that will be discarded. Its successor commits many entries and then fails
  * permanently, so the third node has to find where the two remaining logs diverge. */
-static void flood_lonely_leader(struct sim *s) {
-    unsigned lonely = sim_leader(s);
+static void flood_isolated_leader(struct sim *s) {
+    unsigned isolated = sim_leader(s);
     s->link_us = 10 * MS;
     connect_only(s, 0);
     for (unsigned i = 0; i < 3000; i++) {
-        sim_submit(s, lonely);
+        sim_submit(s, isolated);
     }
-    connect_only(s, ~(1u << lonely));
+    connect_only(s, ~(1u << isolated));
     sim_run(s, 2500 * MS, NULL);
     for (unsigned i = 0; i < 3000; i++) {
         sim_submit(s, sim_leader(s));
@@ -36,11 +36,11 @@ static void flood_lonely_leader(struct sim *s) {
 
 /* One follower stops receiving from the leader and requests votes. The other follower, which has just acknowledged the
  * leader, restarts and must not vote while the leader's lease is valid. */
-static void forget_leader(struct sim *s) {
-    unsigned leader = sim_leader(s), deaf = (leader + 1) % 3, other = (leader + 2) % 3;
+static void restart_during_lease(struct sim *s) {
+    unsigned leader = sim_leader(s), candidate = (leader + 1) % 3, other = (leader + 2) % 3;
     s->idle = true; /* no new entries, so that the candidate's log stays up to date */
     sim_run(s, 200 * MS, NULL);
-    s->cut[leader][deaf] = true;
+    s->cut[leader][candidate] = true;
     sim_run(s, 1200 * MS, NULL);
     connect_only(s, ~(1u << leader));
     sim_crash(s, other);
@@ -50,7 +50,7 @@ static void forget_leader(struct sim *s) {
 }
 
 /* The leader demotes a voter, and fails permanently before the third member learns of the change. */
-static void lose_vote(struct sim *s) {
+static void demote_then_fail(struct sim *s) {
     unsigned leader = sim_leader(s), loser = (leader + 1) % 3;
     s->idle = true;
     sim_run(s, 200 * MS, NULL);
@@ -63,7 +63,7 @@ static void lose_vote(struct sim *s) {
 
 /* Two successive leaders each change one member, and the first change is still uncommitted when the second one
  * starts. */
-static void change_by_two(struct sim *s) {
+static void overlapping_changes(struct sim *s) {
     unsigned first = sim_leader(s), second, a = 0, all = 0xf & ~(1u << first);
     s->idle = true;
     sim_set_role(s, first, 4, KL__STANDBY);
@@ -90,7 +90,7 @@ static void change_by_two(struct sim *s) {
 
 /* A restarted follower rejects entries that do not follow its log, and then catches up before they are committed.
  * Duplicates of its rejection arrive after it has been disconnected. */
-static void refuse_late(struct sim *s) {
+static void delayed_rejection(struct sim *s) {
     unsigned leader = sim_leader(s), slow = (leader + 1) % 5;
     s->idle = true;
     sim_run(s, 200 * MS, NULL);
@@ -100,10 +100,10 @@ static void refuse_late(struct sim *s) {
         sim_submit(s, leader);
     }
     sim_run(s, 20 * MS, NULL);
-    s->doubled = 1000; /* duplicates arrive up to 3 s later */
+    s->duplicated = 1000; /* duplicates arrive up to 3 s later */
     sim_start(s, slow);
     sim_run(s, 200 * MS, NULL);
-    s->doubled = 0;
+    s->duplicated = 0;
     connect_only(s, ~(1u << slow));
     sim_run(s, 3500 * MS, NULL);
     s->idle = false;
@@ -111,7 +111,7 @@ static void refuse_late(struct sim *s) {
 
 /* A follower receives a committed entry and an uncommitted membership change in the same message. The other nodes
  * continue without the change, so the follower has to roll it back. */
-static void take_back_change(struct sim *s) {
+static void roll_back_change(struct sim *s) {
     unsigned leader = sim_leader(s), late = (leader + 1) % 5, other = (leader + 2) % 5;
     s->idle = true;
     sim_crash(s, late);
@@ -131,7 +131,7 @@ static void take_back_change(struct sim *s) {
 
 /* The only voter crashes and loses unsynced entries that a standby has already received. It then appends different
  * entries at the same indexes. */
-static void lose_copied(struct sim *s) {
+static void lose_replicated_entries(struct sim *s) {
     sim_set_role(s, 0, 1, KL__STANDBY);
     sim_run(s, 500 * MS, NULL);
     s->idle = true;
@@ -160,9 +160,9 @@ static void need_new_voter(struct sim *s) {
 
 /* A leader starts a leadership transfer and then stops receiving messages. Its successor is elected before the old
  * lease would have expired. */
-static void hand_over_unheard(struct sim *s) {
+static void transfer_then_isolate(struct sim *s) {
     unsigned leader = sim_leader(s);
-    sim_hand_over(s, leader);
+    sim_transfer_leadership(s, leader);
     for (unsigned i = 0; i < s->n_nodes; i++) {
         s->cut[i][leader] = true;
     }
@@ -171,7 +171,7 @@ static void hand_over_unheard(struct sim *s) {
 
 /* A leader sends heartbeats to a member from which it has not received anything yet. The member's response is delayed
  * until the same node has been reelected, by which time the member lacks entries. */
-static void answer_late(struct sim *s) {
+static void delayed_response(struct sim *s) {
     unsigned leader = sim_leader(s), mute = (leader + 1) % 3;
     for (unsigned i = 0; i < 3; i++) {
         s->cut[mute][i] = true;
@@ -179,12 +179,12 @@ static void answer_late(struct sim *s) {
     sim_crash(s, leader);
     sim_start(s, leader);
     sim_run(s, 2500 * MS, NULL);
-    s->asks = true;
+    s->instant_heartbeats = true;
     /* Duplicate messages only briefly. Duplicates arrive up to 3 s later, and each one counts as contact with its
      * sender. */
-    s->doubled = 1000;
+    s->duplicated = 1000;
     sim_run(s, 40 * MS, NULL);
-    s->doubled = 0;
+    s->duplicated = 0;
     leader = sim_leader(s);
     connect_only(s, 1u << leader | 1u << mute);
     sim_crash(s, leader);
@@ -209,7 +209,7 @@ static void admit(struct sim *s, unsigned node, uint64_t old) {
     }
 }
 
-static void lose_for_good(struct sim *s, unsigned node) {
+static void fail_permanently(struct sim *s, unsigned node) {
     s->nodes[node].gone = true;
     sim_crash(s, node);
 }
@@ -217,11 +217,11 @@ static void lose_for_good(struct sim *s, unsigned node) {
 /* A new member replaces a dead one, after which the cluster must tolerate another failure. */
 static void replace_dead(struct sim *s) {
     unsigned dead = sim_leader(s);
-    s->most_voters = 3;
-    lose_for_good(s, dead);
+    s->max_voters = 3;
+    fail_permanently(s, dead);
     sim_run(s, 2000 * MS, NULL);
     admit(s, 3, SIM_FIRST_ID + dead);
-    lose_for_good(s, (dead + 1) % 3);
+    fail_permanently(s, (dead + 1) % 3);
 }
 
 /* Two of three nodes fail with entries that the third lacks. The third is recovered as a new incarnation, two new nodes
@@ -250,14 +250,14 @@ static void restart_before_changes(struct sim *s) {
     unsigned leader = sim_leader(s), lagging = (leader + 1) % 3, demoted = (leader + 2) % 3;
     sim_crash(s, lagging);
     sim_run(s, 2000 * MS, NULL);
-    sim_forget(s, leader);
+    sim_compact(s, leader);
     sim_run(s, 2000 * MS, NULL);
     s->idle = true;
     sim_set_role(s, leader, 3, KL__STANDBY);
     sim_run(s, 50 * MS, NULL);
     sim_set_role(s, leader, demoted, KL__STANDBY);
     sim_run(s, 50 * MS, NULL);
-    lose_for_good(s, demoted);
+    fail_permanently(s, demoted);
     sim_crash(s, leader);
     s->idle = false;
 }
@@ -267,22 +267,22 @@ static const struct {
     unsigned founders, nodes;
     void (*play)(struct sim *s);
 } cases[] = {
-    {"core.uncommitted", 3, 3, flood_lonely_leader},
-    {"core.vote_after_start", 3, 3, forget_leader},
-    {"core.change_sent", 3, 3, lose_vote},
-    {"core.change_own_term", 4, 5, change_by_two},
-    {"core.new_term", 1, 2, lose_copied},
+    {"core.uncommitted", 3, 3, flood_isolated_leader},
+    {"core.vote_after_start", 3, 3, restart_during_lease},
+    {"core.change_sent", 3, 3, demote_then_fail},
+    {"core.change_own_term", 4, 5, overlapping_changes},
+    {"core.new_term", 1, 2, lose_replicated_entries},
     {"core.standby_votes", 1, 2, need_new_voter},
-    {"core.lease_hand_over", 3, 3, hand_over_unheard},
-    {"core.late_refusal", 5, 5, refuse_late},
-    {"core.old_leader", 3, 3, answer_late},
-    {"core.members_apart", 5, 5, take_back_change},
+    {"core.lease_hand_over", 3, 3, transfer_then_isolate},
+    {"core.late_refusal", 5, 5, delayed_rejection},
+    {"core.old_leader", 3, 3, delayed_response},
+    {"core.members_apart", 5, 5, roll_back_change},
     {"core.four_voters", 3, 4, replace_dead},
     {"core.commit_members", 3, 4, restart_before_changes},
     {"sim.incarnation", 3, 5, recover_alone},
 };
 
-static unsigned count_faults(size_t i) {
+static unsigned count_failed_runs(size_t i) {
     unsigned faults = 0;
     for (uint64_t seed = 1; seed <= SEEDS; seed++) {
         struct sim s;
@@ -290,21 +290,21 @@ static unsigned count_faults(size_t i) {
         sim_run(&s, 2000 * MS, NULL);
         cases[i].play(&s);
         sim_heal(&s);
-        sim_run(&s, 15000 * MS, sim_is_whole);
-        faults += s.fault || !sim_is_whole(&s);
+        sim_run(&s, 15000 * MS, sim_has_converged);
+        faults += s.violation || !sim_has_converged(&s);
         sim_end(&s);
     }
     return faults;
 }
 
-int sim_try_cases(void) {
+int sim_run_cases(void) {
     int wrong = 0;
     for (size_t i = 0; i < KL_LEN(cases); i++) {
         char spec[80];
-        unsigned with = count_faults(i);
+        unsigned with = count_failed_runs(i);
         snprintf(spec, sizeof(spec), "%s:1+", cases[i].rule);
         kl_fault_set(spec);
-        unsigned without = count_faults(i);
+        unsigned without = count_failed_runs(i);
         kl_fault_set(NULL);
         fprintf(stderr, "%s: %u of %d runs fail with the rule, %u without it\n", cases[i].rule, with, SEEDS, without);
         wrong |= with > 0 || without == 0;

@@ -40,7 +40,7 @@ static void show_members(const struct sim *s) {
                    ", committed %" PRIu64 ", members",
                 raft_state_name(c.role), c.term, c.leader, c.last_index, c.stored_index, c.commit_index);
             for (size_t k = 0, m = kl__core_members(n->core, members); k < m; k++) {
-                printf(" %" PRIu64 "%s", members[k].id - SIM_FIRST_ID, members[k].votes ? "" : "-");
+                printf(" %" PRIu64 "%s", members[k].id - SIM_FIRST_ID, members[k].is_voter ? "" : "-");
             }
         }
         printf("%s\n", n->core ? "" : ", down");
@@ -49,26 +49,28 @@ static void show_members(const struct sim *s) {
 
 /* Runs one random cluster with failures, then heals it and checks that it converges. Returns the name of the violated
  * invariant, or NULL. */
-static const char *run(uint64_t seed, struct sim *s, bool shows) {
+static const char *run(uint64_t seed, struct sim *s, bool verbose) {
     sim_begin(s, seed, 0, 0);
     sim_run(s, (5 + (int64_t)sim_below(s, 60)) * SECOND_US, NULL);
     sim_heal(s);
-    sim_run(s, 20 * SECOND_US, sim_is_whole);
-    if (!s->fault && !sim_is_whole(s)) {
-        sim_found(s, "progress", "20 s after all failures ended, members still differ or nothing is committed");
+    sim_run(s, 20 * SECOND_US, sim_has_converged);
+    if (!s->violation && !sim_has_converged(s)) {
+        sim_report_violation(
+            s, "progress", "20 s after all failures ended, members still differ or nothing is committed");
     }
-    if (shows) {
+    if (verbose) {
         show_members(s);
     }
     sim_end(s);
-    return s->fault;
+    return s->violation;
 }
 
 static int show(const struct sim *s) {
-    if (s->fault) {
-        printf("sim --seed %" PRIu64 ": %s after %.3f s: %s\n", s->seed, s->fault, (double)s->now_us / 1e6, s->text);
+    if (s->violation) {
+        printf(
+            "sim --seed %" PRIu64 ": %s after %.3f s: %s\n", s->seed, s->violation, (double)s->now_us / 1e6, s->text);
     }
-    return s->fault != NULL;
+    return s->violation != NULL;
 }
 
 struct totals {
@@ -81,7 +83,7 @@ static bool run_and_count(uint64_t seed, struct totals *t) {
     struct sim s;
     run(seed, &s, false);
     t->runs++;
-    t->entries += s.n_truth;
+    t->entries += s.n_committed;
     t->reads += s.reads;
     t->simulated_us += s.now_us;
     return show(&s) == 0;
@@ -127,7 +129,7 @@ static const char *const rules[] = {"core.barrier", "core.members_committed", "c
 static bool has_leader(struct sim *s) {
     bool leads = false;
     for (unsigned i = 0; i < s->n_nodes; i++) {
-        leads |= s->nodes[i].core && kl__core_leads(s->nodes[i].core);
+        leads |= s->nodes[i].core && kl__core_leader_term(s->nodes[i].core);
     }
     return leads;
 }
@@ -141,7 +143,7 @@ static int64_t failover_ms(void) {
         sim_begin(&s, seed, 3, 3);
         sim_run(&s, 3 * SECOND_US, NULL);
         for (unsigned i = 0; i < s.n_nodes; i++) {
-            if (kl__core_leads(s.nodes[i].core)) {
+            if (kl__core_leader_term(s.nodes[i].core)) {
                 int64_t before_us = s.now_us;
                 sim_crash(&s, i);
                 sim_run(&s, 20 * SECOND_US, has_leader);
@@ -156,18 +158,18 @@ static int64_t failover_ms(void) {
 }
 
 /* Fault points that each disable a rule that speeds up failover. */
-static const char *const quick_rules[] = {"core.silent_leader", "core.redraw"};
+static const char *const failover_rules[] = {"core.silent_leader", "core.redraw"};
 
-static int try_quick_rules(void) {
+static int check_failover_rules(void) {
     int missed = 0;
     int64_t usual_ms = failover_ms();
     fprintf(stderr, "a failover takes %" PRIi64 " ms\n", usual_ms);
-    for (size_t i = 0; i < KL_LEN(quick_rules); i++) {
+    for (size_t i = 0; i < KL_LEN(failover_rules); i++) {
         char spec[80];
-        snprintf(spec, sizeof(spec), "%s:1+", quick_rules[i]);
+        snprintf(spec, sizeof(spec), "%s:1+", failover_rules[i]);
         kl_fault_set(spec);
         int64_t ms = failover_ms();
-        fprintf(stderr, "without %s: %" PRIi64 " ms\n", quick_rules[i], ms);
+        fprintf(stderr, "without %s: %" PRIi64 " ms\n", failover_rules[i], ms);
         missed |= ms < usual_ms * 105 / 100;
     }
     kl_fault_set(NULL);
@@ -176,7 +178,7 @@ static int try_quick_rules(void) {
 
 /* Disables each rule in turn and runs random clusters until one violates an invariant. Returns 1 if that never happens
  * for some rule. */
-static int try_rules(void) {
+static int check_rules(void) {
     int missed = 0;
     for (size_t i = 0; i < KL_LEN(rules); i++) {
         struct sim s;
@@ -187,8 +189,9 @@ static int try_rules(void) {
         while (!run(runs + 1, &s, false) && runs < RULE_RUNS) {
             runs++;
         }
-        fprintf(stderr, "without %s: %s after %" PRIu64 " runs\n", rules[i], s.fault ? s.fault : "no violation", runs);
-        missed |= !s.fault;
+        fprintf(stderr, "without %s: %s after %" PRIu64 " runs\n", rules[i], s.violation ? s.violation : "no violation",
+            runs);
+        missed |= !s.violation;
     }
     kl_fault_set(NULL);
     return missed;
@@ -200,17 +203,17 @@ int main(int argc, char **argv) {
     if (argc == 1) {
         return run_fixed();
     }
-    const char *what = argv[1];
+    const char *option = argv[1];
     bool has_number = argc == 3 && kl_parse_u64(kl_slice_str(argv[2]), &number);
-    if (has_number && strcmp(what, "--seconds") == 0) {
+    if (has_number && strcmp(option, "--seconds") == 0) {
         return run_for((int64_t)number);
     }
-    if (has_number && strcmp(what, "--seed") == 0) {
+    if (has_number && strcmp(option, "--seed") == 0) {
         run(number, &s, true);
         return show(&s);
     }
-    if (argc == 2 && strcmp(what, "--faults") == 0) {
-        return sim_try_cases() | try_quick_rules() | try_rules();
+    if (argc == 2 && strcmp(option, "--faults") == 0) {
+        return sim_run_cases() | check_failover_rules() | check_rules();
     }
     fprintf(stderr, "sim [--seconds N | --seed S | --faults]\n");
     return 2;

@@ -5,22 +5,23 @@
 
 #include <inttypes.h>
 
-#define PATIENCE_MS 5000
+#define READ_TIMEOUT_MS 5000
 
-static void ask(void *ctx, uint64_t leader, uint64_t ticket) {
-    const struct sim_place *p = ctx;
-    sim_tell(p->sim, p->node, leader, (struct sim_event){.kind = SIM_HOW_FAR, .ticket = ticket});
+static void request_index(void *ctx, uint64_t leader, uint64_t ticket) {
+    const struct sim_node_ctx *p = ctx;
+    sim_send_event(p->sim, p->node, leader, (struct sim_event){.kind = SIM_READ_INDEX, .ticket = ticket});
 }
 
-static void answer(void *ctx, uint64_t to, uint64_t ticket, uint64_t index) {
-    const struct sim_place *p = ctx;
-    sim_tell(p->sim, p->node, to, (struct sim_event){.kind = SIM_SO_FAR, .ticket = ticket, .index = index});
+static void send_index(void *ctx, uint64_t to, uint64_t ticket, uint64_t index) {
+    const struct sim_node_ctx *p = ctx;
+    sim_send_event(
+        p->sim, p->node, to, (struct sim_event){.kind = SIM_READ_INDEX_RESULT, .ticket = ticket, .index = index});
 }
 
-static void ask_all(void *ctx) {
-    const struct sim_place *p = ctx;
+static void send_heartbeats(void *ctx) {
+    const struct sim_node_ctx *p = ctx;
     const struct sim_node *n = &p->sim->nodes[p->node];
-    kl__core_ask_all(n->core, sim_clock_ms(p->sim, n));
+    kl__core_send_heartbeats(n->core, sim_clock_ms(p->sim, n));
 }
 
 static void end_read(struct kl_loop *loop, struct kl_task *t) {
@@ -28,8 +29,9 @@ static void end_read(struct kl_loop *loop, struct kl_task *t) {
     struct sim *s = r->at->sim;
     const struct sim_node *n = &s->nodes[r->at->node];
     if (r->ok && n->applied < r->must_see) {
-        sim_found(s, "read", "member %u served a read at index %" PRIu64 ", but %" PRIu64 " was acknowledged earlier",
-            r->at->node, n->applied, r->must_see);
+        sim_report_violation(s, "read",
+            "member %u served a read at index %" PRIu64 ", but %" PRIu64 " was acknowledged earlier", r->at->node,
+            n->applied, r->must_see);
     } else if (r->ok) {
         s->cursor = KL_MAX(s->cursor, kl_fault("sim.cursor_from_log") ? sim_clock_ms(s, n) : sim_applied_seq(s, n));
         s->reads++;
@@ -37,12 +39,12 @@ static void end_read(struct kl_loop *loop, struct kl_task *t) {
     r->at = NULL;
 }
 
-void sim_readers_start(struct sim_place *p) {
-    static const struct kl__reads_ops ops = {ask, answer, ask_all, end_read};
-    kl__reads_init(&p->sim->nodes[p->node].reads, PATIENCE_MS, &ops, p);
+void sim_readers_start(struct sim_node_ctx *p) {
+    static const struct kl__reads_ops ops = {request_index, send_index, send_heartbeats, end_read};
+    kl__reads_init(&p->sim->nodes[p->node].reads, READ_TIMEOUT_MS, &ops, p);
 }
 
-void sim_read(struct sim_place *p) {
+void sim_read(struct sim_node_ctx *p) {
     struct sim_node *n = &p->sim->nodes[p->node];
     struct sim_reader *r = &n->readers[sim_below(p->sim, KL_LEN(n->readers))];
     if (!r->at) {
@@ -56,10 +58,10 @@ void sim_readers_advance(struct sim *s, unsigned node) {
     struct kl__core_state state;
     kl__core_state(n->core, &state);
     kl__reads_advance(&n->reads, &(struct kl__reads_view){.now_ms = sim_clock_ms(s, n),
-                                     .leads = kl__core_leads(n->core) != 0,
+                                     .is_leader = kl__core_leader_term(n->core) != 0,
                                      .leader = state.leader == SIM_FIRST_ID + node ? 0 : state.leader,
                                      .lease_ms = kl__core_lease_ms(n->core),
-                                     .heard_ms = kl__core_heard_ms(n->core),
+                                     .quorum_ack_ms = kl__core_quorum_ack_ms(n->core),
                                      .commit_index = state.commit_index,
                                      .applied = n->applied});
 }

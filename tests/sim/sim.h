@@ -8,10 +8,19 @@
 
 #include "cluster/node.h"
 
-#define MOST_NODES 7
+#define SIM_MAX_NODES 7
 #define SIM_FIRST_ID 11 /* Raft ID of node 0; node i has the ID SIM_FIRST_ID + i */
 
-enum sim_kind { SIM_MESSAGE, SIM_TIMER, SIM_SYNCED, SIM_CLIENT, SIM_TROUBLE, SIM_CHECKPOINT, SIM_HOW_FAR, SIM_SO_FAR };
+enum sim_kind {
+    SIM_MESSAGE,
+    SIM_TIMER,
+    SIM_SYNCED,
+    SIM_CLIENT,
+    SIM_FAILURE,
+    SIM_CHECKPOINT,
+    SIM_READ_INDEX,
+    SIM_READ_INDEX_RESULT
+};
 struct sim_event {
     int64_t at_us;
     uint64_t number; /* order of creation, which breaks ties between events with the same time */
@@ -46,19 +55,19 @@ struct sim_disk {
 
 struct sim_read {
     uint64_t term; /* leader's term when the read arrived; 0 if no read is pending */
-    int64_t came_ms;
+    int64_t arrived_ms;
     /* The commit index and the highest acknowledged index when the read arrived. The first must not be lower than the
      * second if a quorum confirms the leader afterward. */
     uint64_t sees, must_see;
 };
 
-struct sim_place { /* Context that is passed to a node's Raft and read callbacks. */
+struct sim_node_ctx { /* Context that is passed to a node's Raft and read callbacks. */
     struct sim *sim;
     unsigned node;
 };
 
 struct sim_reader {
-    struct sim_place *at; /* the node on which the read is waiting, or NULL if this reader is idle */
+    struct sim_node_ctx *at; /* the node on which the read is waiting, or NULL if this reader is idle */
     struct kl_task task;
     bool ok;
     uint64_t must_see;
@@ -83,7 +92,7 @@ struct sim_node {
 };
 
 /* A committed entry, as first reported by any node. All other nodes must report the same entry. */
-struct sim_truth {
+struct sim_committed_entry {
     uint64_t term, value;
     int64_t seq; /* highest sequence number among the entries up to and including this one */
 };
@@ -95,31 +104,31 @@ struct sim {
     size_t n_events, events_cap;
     uint64_t event_number;
     unsigned n_nodes;
-    struct sim_node nodes[MOST_NODES];
-    bool cut[MOST_NODES][MOST_NODES]; /* cut[a][b] is true if messages from node a to node b are dropped */
-    bool calm;                        /* no more random failures are injected */
-    bool writers_wait; /* a leader waits until its previous entry is applied before it submits the next one */
-    bool moves;        /* the run adds, removes, promotes and demotes members */
-    unsigned troubles; /* bit mask of the enabled failures, indexed like the `failures` table in world.c */
-    bool idle;         /* clients submit no entries */
+    struct sim_node nodes[SIM_MAX_NODES];
+    bool cut[SIM_MAX_NODES][SIM_MAX_NODES]; /* cut[a][b] is true if messages from node a to node b are dropped */
+    bool calm;                              /* no more random failures are injected */
+    bool writers_wait;      /* a leader waits until its previous entry is applied before it submits the next one */
+    bool changes_members;   /* the run adds, removes, promotes and demotes members */
+    unsigned failure_kinds; /* bit mask of the enabled failures, indexed like the `failures` table in world.c */
+    bool idle;              /* clients submit no entries */
     unsigned founders;
     bool readers; /* clients read from all nodes through the read barrier */
     /* a leader confirms a read by sending heartbeats immediately, instead of waiting for the next interval */
-    bool asks;
-    unsigned lost, doubled;   /* probability of losing and of duplicating a message, per thousand */
-    int64_t link_us, disk_us; /* typical latency of a message and of a disk sync */
+    bool instant_heartbeats;
+    unsigned lost, duplicated; /* probability of losing and of duplicating a message, per thousand */
+    int64_t link_us, disk_us;  /* typical latency of a message and of a disk sync */
 
-    struct sim_truth *truth; /* all committed entries; log index i is at position i - 1 */
-    size_t n_truth, truth_cap;
+    struct sim_committed_entry *committed; /* all committed entries; log index i is at position i - 1 */
+    size_t n_committed, committed_cap;
     uint64_t *leaders; /* the leader of each term as its node index plus 1, or 0 if none was seen */
     size_t leaders_cap;
     uint64_t acknowledged, values, reads;
-    int64_t cursor;     /* highest sequence number that any read has returned */
-    size_t most_voters; /* maximum number of voters in a committed configuration; 0 means no limit */
+    int64_t cursor;    /* highest sequence number that any read has returned */
+    size_t max_voters; /* maximum number of voters in a committed configuration; 0 means no limit */
     /* number of values submitted before sim_heal, and the index of a committed entry that was submitted after it */
     uint64_t values_before, new_entry;
-    bool moved;        /* a membership change was committed after sim_heal */
-    const char *fault; /* name of the first invariant that was violated, or NULL */
+    bool members_changed;  /* a membership change was committed after sim_heal */
+    const char *violation; /* name of the first invariant that was violated, or NULL */
     char text[240];
 };
 
@@ -141,15 +150,15 @@ void sim_crash(struct sim *s, unsigned node);
 /* Starts a stopped node from its disk, unless it can reach a node of a later incarnation. */
 void sim_start(struct sim *s, unsigned node);
 /* Flushes the node's store and discards a prefix of its log. */
-void sim_forget(struct sim *s, unsigned node);
+void sim_compact(struct sim *s, unsigned node);
 /* Starts a leadership transfer from the node. Does nothing if the node is down. */
-void sim_hand_over(struct sim *s, unsigned node);
+void sim_transfer_leadership(struct sim *s, unsigned node);
 /* Submits a new command entry to a running node, which may reject it. */
 void sim_submit(struct sim *s, unsigned node);
 /* Requests that `leader` change the role of `node`. A rejection is ignored. */
 void sim_set_role(struct sim *s, unsigned leader, unsigned node, enum kl__role role);
 /* Sends `e` from node `from` to the member with the Raft ID `to`, over a link that may lose it. */
-void sim_tell(struct sim *s, unsigned from, uint64_t to, struct sim_event e);
+void sim_send_event(struct sim *s, unsigned from, uint64_t to, struct sim_event e);
 /* Performs a disaster recovery: the node becomes the only voter of the next incarnation. Entries that it lacks are
  * lost. */
 void sim_recover(struct sim *s, unsigned node);
@@ -161,20 +170,20 @@ void sim_heal(struct sim *s);
 
 /* ---- readers.c ---- */
 /* Initializes the node's read barrier state when the node starts. */
-void sim_readers_start(struct sim_place *p);
+void sim_readers_start(struct sim_node_ctx *p);
 /* Starts a read on the node, unless the randomly chosen reader is still waiting. */
-void sim_read(struct sim_place *p);
+void sim_read(struct sim_node_ctx *p);
 /* Passes the node's current Raft state to its read barrier, which completes the reads that are ready. */
 void sim_readers_advance(struct sim *s, unsigned node);
 
 /* ---- cases.c ---- */
 /* Runs the scripted scenarios. Returns 1 if any fails with its Raft rule enabled or never fails with the rule disabled,
  * otherwise 0. */
-int sim_try_cases(void);
+int sim_run_cases(void);
 
 /* ---- check.c ---- */
 /* Records an invariant violation with a formatted description. Only the first violation is stored. */
-void sim_found(struct sim *s, const char *fault, const char *fmt, ...) KL_PRINTF(3, 4);
+void sim_report_violation(struct sim *s, const char *fault, const char *fmt, ...) KL_PRINTF(3, 4);
 /* Checks and applies an entry that the node reports as committed. */
 void sim_check_commit(struct sim *s, unsigned node, const struct kl__entry *e);
 /* Returns the highest sequence number among the entries that the node has applied. */
@@ -183,6 +192,6 @@ int64_t sim_applied_seq(const struct sim *s, const struct sim_node *n);
 void sim_check_leader(struct sim *s, unsigned node);
 void sim_check_reads(struct sim *s); /* Checks that no leader could currently serve a stale read. */
 /* Returns true if all members agree on the membership and have applied an entry that was submitted after sim_heal. */
-bool sim_is_whole(struct sim *s);
+bool sim_has_converged(struct sim *s);
 
 #endif

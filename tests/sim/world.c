@@ -46,7 +46,7 @@ static void post(struct sim *s, int64_t delay, struct sim_event e) {
     s->events[i] = e;
 }
 
-static struct sim_event take(struct sim *s) {
+static struct sim_event pop_event(struct sim *s) {
     struct sim_event first = s->events[0], last = s->events[--s->n_events];
     size_t i = 0, child;
     while ((child = 2 * i + 1) < s->n_events) {
@@ -63,7 +63,7 @@ static struct sim_event take(struct sim *s) {
 
 /* ---- links ---- */
 
-static struct sim_place places[MOST_NODES];
+static struct sim_node_ctx node_contexts[SIM_MAX_NODES];
 
 static struct kl__message *copy_message(const struct kl__message *m, uint64_t from) {
     struct kl__message *copy = kl_xmalloc(sizeof(*copy));
@@ -89,11 +89,11 @@ static void free_message(struct kl__message *m) {
 
 /* Sends a Raft message over a simulated link, which may delay, lose or duplicate it. */
 static void send(void *ctx, const struct kl__message *m) {
-    const struct sim_place *p = ctx;
+    const struct sim_node_ctx *p = ctx;
     struct sim *s = p->sim;
     unsigned to = (unsigned)(m->raft.server_id - SIM_FIRST_ID);
     KL_ASSERT(to < s->n_nodes && to != p->node);
-    for (unsigned copy_no = 0; copy_no < 1u + chance(s, s->doubled); copy_no++) {
+    for (unsigned copy_no = 0; copy_no < 1u + chance(s, s->duplicated); copy_no++) {
         if (s->cut[p->node][to] || chance(s, s->lost)) {
             continue;
         }
@@ -107,7 +107,7 @@ static void send(void *ctx, const struct kl__message *m) {
     }
 }
 
-void sim_tell(struct sim *s, unsigned from, uint64_t to, struct sim_event e) {
+void sim_send_event(struct sim *s, unsigned from, uint64_t to, struct sim_event e) {
     e.from = from;
     e.node = (unsigned)(to - SIM_FIRST_ID);
     if (!s->cut[from][e.node] && !chance(s, s->lost)) {
@@ -139,7 +139,7 @@ static void sync_disk(struct sim *s, unsigned node) {
 }
 
 static void append(void *ctx, uint64_t number, struct kl__entry *const *entries, unsigned n) {
-    const struct sim_place *p = ctx;
+    const struct sim_node_ctx *p = ctx;
     struct sim_disk *d = &p->sim->nodes[p->node].disk;
     if (entries[0]->shown.at.index <= d->last) {
         put_record(d, (struct sim_record){.cut = entries[0]->shown.at.index});
@@ -153,7 +153,7 @@ static void append(void *ctx, uint64_t number, struct kl__entry *const *entries,
 }
 
 static void vote(void *ctx, uint64_t term, uint64_t member) {
-    const struct sim_place *p = ctx;
+    const struct sim_node_ctx *p = ctx;
     struct sim_disk *d = &p->sim->nodes[p->node].disk;
     put_record(d, (struct sim_record){.term = term, .vote = member});
     if (!kl_fault("sim.vote_synced")) {
@@ -162,7 +162,7 @@ static void vote(void *ctx, uint64_t term, uint64_t member) {
 }
 
 static unsigned read_log(void *ctx, uint64_t index, struct kl__entry **ret, unsigned n) {
-    const struct sim_place *p = ctx;
+    const struct sim_node_ctx *p = ctx;
     const struct sim_disk *d = &p->sim->nodes[p->node].disk;
     KL_ASSERT(index >= d->first && index + n - 1 <= d->last);
     for (unsigned i = 0; i < n; i++) {
@@ -171,8 +171,8 @@ static unsigned read_log(void *ctx, uint64_t index, struct kl__entry **ret, unsi
     return n;
 }
 
-static void behind(void *ctx, uint64_t leader) {
-    const struct sim_place *p = ctx;
+static void needs_snapshot(void *ctx, uint64_t leader) {
+    const struct sim_node_ctx *p = ctx;
     struct sim *s = p->sim;
     struct sim_node *n = &s->nodes[p->node];
     if (!n->fetches) {
@@ -185,18 +185,18 @@ static void behind(void *ctx, uint64_t leader) {
 
 /* The simulated disks never lose synced entries, so any report is a false alarm. */
 static void stale(void *ctx, uint64_t member) {
-    const struct sim_place *p = ctx;
-    sim_found(p->sim, "stale", "member %u reports that member %u has lost entries", p->node,
+    const struct sim_node_ctx *p = ctx;
+    sim_report_violation(p->sim, "stale", "member %u reports that member %u has lost entries", p->node,
         (unsigned)(member - SIM_FIRST_ID));
 }
 
-static const struct kl__core_ops ops = {send, vote, append, read_log, behind, stale};
+static const struct kl__core_ops ops = {send, vote, append, read_log, needs_snapshot, stale};
 
 /* ---- members ---- */
 
 /* Must run after each call into the node's core. Applies and checks newly committed entries, advances reads, and
  * schedules the node's timer. */
-static void look_after(struct sim *s, unsigned node) {
+static void after_event(struct sim *s, unsigned node) {
     struct sim_node *n = &s->nodes[node];
     struct kl__entry *e;
     struct kl__core_state state;
@@ -231,13 +231,13 @@ void sim_start(struct sim *s, unsigned node) {
     if (is_outdated(s, node)) {
         return;
     }
-    sim_readers_start(&places[node]);
+    sim_readers_start(&node_contexts[node]);
     struct kl__core_options o = {.id = SIM_FIRST_ID + node,
         .heartbeat_ms = HEARTBEAT_MS,
         .election_ms = ELECTION_MS,
         .seed = (uint32_t)next(s),
         .ops = &ops,
-        .ctx = &places[node],
+        .ctx = &node_contexts[node],
         .base = n->disk.base.at,
         .members = kl_buf_view(&n->disk.base.members),
         .members_index = n->disk.base.members_index,
@@ -256,17 +256,17 @@ void sim_start(struct sim *s, unsigned node) {
         const struct sim_record *r = &n->disk.records[i];
         n->commit = KL_MAX(n->commit, r->commit);
         if (r->cut) {
-            kl__core_recovered_cut(n->core, r->cut);
+            kl__core_recovered_truncate(n->core, r->cut);
         } else if (r->entry && r->entry->shown.at.index >= n->disk.first) {
             kl__core_recovered(n->core, r->entry->type, r->entry->shown.at, r->entry->bytes);
         }
     }
     kl__core_recovered_commit(n->core, n->commit);
     if (kl__core_start(n->core, sim_clock_ms(s, n), &err) != KL_OK) {
-        sim_found(s, "start", "member %u: %s", node, err.msg);
+        sim_report_violation(s, "start", "member %u: %s", node, err.msg);
         return;
     }
-    look_after(s, node);
+    after_event(s, node);
 }
 
 /* The disk retains a random prefix of the records that were not yet synced. */
@@ -274,7 +274,7 @@ void sim_crash(struct sim *s, unsigned node) {
     struct sim_node *n = &s->nodes[node];
     struct sim_disk *d = &n->disk;
     size_t left = d->synced + sim_below(s, d->n - d->synced + 1), had = d->n;
-    kl__reads_end(&n->reads);
+    kl__reads_fail_all(&n->reads);
     kl__core_free(n->core);
     n->core = NULL;
     n->seq = 0;
@@ -306,12 +306,12 @@ void sim_recover(struct sim *s, unsigned node) {
     struct kl_buf alone = {0};
     kl__core_state(n->core, &state);
     sim_crash(s, node);
-    while (s->n_truth > d->last || s->truth[s->n_truth - 1].term != d->log[s->n_truth]->shown.at.term) {
-        s->n_truth--;
+    while (s->n_committed > d->last || s->committed[s->n_committed - 1].term != d->log[s->n_committed]->shown.at.term) {
+        s->n_committed--;
     }
     s->acknowledged = s->cursor = 0;
     memset(s->leaders, 0, s->leaders_cap * sizeof(*s->leaders));
-    kl__members_encode(&(struct kl__member){.id = SIM_FIRST_ID + node, .votes = true}, 1, &alone);
+    kl__members_encode(&(struct kl__member){.id = SIM_FIRST_ID + node, .is_voter = true}, 1, &alone);
     put_record(d, (struct sim_record){.term = state.term + 1, .vote = SIM_FIRST_ID + node});
     put_record(d, (struct sim_record){.entry = kl__entry_new(KL__ENTRY_MEMBERS,
                                           (struct kl_position){d->last + 1, state.term + 1}, &alone)});
@@ -334,7 +334,7 @@ static void synced(struct sim *s, const struct sim_event *e) {
 
 /* ---- checkpoints ---- */
 
-void sim_forget(struct sim *s, unsigned node) {
+void sim_compact(struct sim *s, unsigned node) {
     struct sim_node *n = &s->nodes[node];
     struct sim_disk *d = &n->disk;
     struct kl__raft_log_base base;
@@ -342,7 +342,7 @@ void sim_forget(struct sim *s, unsigned node) {
         return;
     }
     uint64_t first = KL_MAX(d->first, base.at.index + 1 - sim_below(s, KL_MIN(base.at.index, 30)));
-    if (kl__core_forget(n->core, sim_clock_ms(s, n), &base, first)) {
+    if (kl__core_compact(n->core, sim_clock_ms(s, n), &base, first)) {
         kl_buf_deinit(&d->base.members);
         d->base = base;
         d->first = first;
@@ -402,7 +402,7 @@ void sim_submit(struct sim *s, unsigned node) {
 unsigned sim_leader(struct sim *s) {
     unsigned node = (unsigned)sim_below(s, s->n_nodes);
     for (unsigned i = 0; i < s->n_nodes; i++) {
-        node = s->nodes[i].core && kl__core_leads(s->nodes[i].core) ? i : node;
+        node = s->nodes[i].core && kl__core_leader_term(s->nodes[i].core) ? i : node;
     }
     return node;
 }
@@ -411,50 +411,50 @@ void sim_set_role(struct sim *s, unsigned leader, unsigned node, enum kl__role r
     struct sim_node *n = &s->nodes[leader];
     /* the core may reject the change */
     (void)kl__core_set_role(n->core, sim_clock_ms(s, n), SIM_FIRST_ID + node, role, NULL);
-    look_after(s, leader);
+    after_event(s, leader);
 }
 
-static void move_member(struct sim *s, unsigned leader) {
+static void change_random_member(struct sim *s, unsigned leader) {
     struct sim_node *n = &s->nodes[leader];
     struct kl__member members[KL__MAX_MEMBERS];
-    unsigned voters = 0, who = (unsigned)sim_below(s, s->n_nodes);
+    unsigned voters = 0, target = (unsigned)sim_below(s, s->n_nodes);
     bool votes = false;
     for (size_t i = kl__core_members(n->core, members); i > 0; i--) {
-        voters += members[i - 1].votes;
-        votes |= members[i - 1].votes && members[i - 1].id == SIM_FIRST_ID + who;
+        voters += members[i - 1].is_voter;
+        votes |= members[i - 1].is_voter && members[i - 1].id == SIM_FIRST_ID + target;
     }
     if (!votes || voters > 1) {
-        sim_set_role(s, leader, who, (enum kl__role)sim_below(s, 3));
+        sim_set_role(s, leader, target, (enum kl__role)sim_below(s, 3));
     }
 }
 
 /* Performs one client step on a random node: starts a read and, if the node is the leader, submits entries. Also
  * schedules the next step. */
-static void be_client(struct sim *s) {
+static void run_client(struct sim *s) {
     unsigned node = (unsigned)sim_below(s, s->n_nodes);
     struct sim_node *n = &s->nodes[node];
     struct kl__core_state state;
     post(s, 200 + (int64_t)sim_below(s, 8000), (struct sim_event){.kind = SIM_CLIENT});
     if (n->core && s->readers) {
-        sim_read(&places[node]);
-        look_after(s, node);
+        sim_read(&node_contexts[node]);
+        after_event(s, node);
     }
-    if (s->idle || !n->core || !kl__core_leads(n->core)) {
+    if (s->idle || !n->core || !kl__core_leader_term(n->core)) {
         return;
     }
-    if (n->read.term != kl__core_leads(n->core)) {
+    if (n->read.term != kl__core_leader_term(n->core)) {
         kl__core_state(n->core, &state);
         n->read = (struct sim_read){state.term, sim_clock_ms(s, n), state.commit_index, s->acknowledged};
-        if (s->asks) {
-            kl__core_ask_all(n->core, sim_clock_ms(s, n));
+        if (s->instant_heartbeats) {
+            kl__core_send_heartbeats(n->core, sim_clock_ms(s, n));
         }
     }
     for (uint64_t more = s->writers_wait ? n->applied >= n->waits_for : sim_below(s, 30); more > 0; more--) {
         sim_submit(s, node);
     }
-    look_after(s, node);
-    if (s->calm && s->moves && !s->moved) {
-        move_member(s, node);
+    after_event(s, node);
+    if (s->calm && s->changes_members && !s->members_changed) {
+        change_random_member(s, node);
     }
 }
 
@@ -470,7 +470,7 @@ static void cut_off(struct sim *s, unsigned node) {
 
 static void cut_link(struct sim *s, unsigned node) { s->cut[node][sim_below(s, s->n_nodes)] = true; }
 
-static void mend_links(struct sim *s, unsigned node) { memset(s->cut, 0, sizeof(s->cut)); }
+static void restore_links(struct sim *s, unsigned node) { memset(s->cut, 0, sizeof(s->cut)); }
 
 static void turn_on_or_off(struct sim *s, unsigned node) {
     if (s->nodes[node].core) {
@@ -493,11 +493,11 @@ static void fail_power(struct sim *s, unsigned node) {
     }
 }
 
-void sim_hand_over(struct sim *s, unsigned node) {
+void sim_transfer_leadership(struct sim *s, unsigned node) {
     struct sim_node *n = &s->nodes[node];
     if (n->core) {
-        kl__core_hand_over(n->core, sim_clock_ms(s, n), 0);
-        look_after(s, node);
+        kl__core_transfer_leadership(n->core, sim_clock_ms(s, n), 0);
+        after_event(s, node);
     }
 }
 
@@ -509,40 +509,41 @@ static void fill_disk(struct sim *s, unsigned node) {
     }
 }
 
-static void write_out(struct sim *s, unsigned node) {
+static void compact_log(struct sim *s, unsigned node) {
     if (s->nodes[node].core) {
-        sim_forget(s, node);
+        sim_compact(s, node);
     }
 }
 
-static void move(struct sim *s, unsigned node) {
-    if (s->moves && s->nodes[node].core) {
-        move_member(s, node);
+static void change_membership(struct sim *s, unsigned node) {
+    if (s->changes_members && s->nodes[node].core) {
+        change_random_member(s, node);
     }
 }
 
 /* The failures that can be injected. Each run enables only a random subset, because rare bugs need one kind of failure
  * to repeat without others in between. */
-static void (*const troubles[])(struct sim *s, unsigned node) = {mend_links, mend_links, turn_on_or_off, turn_on_or_off,
-    cut_off, cut_link, restart, fail_power, sim_hand_over, fill_disk, write_out, move, move};
+static void (*const failures[])(struct sim *s, unsigned node) = {restore_links, restore_links, turn_on_or_off,
+    turn_on_or_off, cut_off, cut_link, restart, fail_power, sim_transfer_leadership, fill_disk, compact_log,
+    change_membership, change_membership};
 #define ALWAYS 0xf /* the first four are always enabled; otherwise nodes and links would stay down for too long */
 
-static void make_trouble(struct sim *s) {
-    unsigned kind = (unsigned)sim_below(s, KL_LEN(troubles));
+static void inject_failure(struct sim *s) {
+    unsigned kind = (unsigned)sim_below(s, KL_LEN(failures));
     unsigned node = chance(s, 500) ? sim_leader(s) : (unsigned)sim_below(s, s->n_nodes);
     if (!s->calm) {
-        post(s, 1000 + (int64_t)sim_below(s, chance(s, 500) ? 30000 : 900000), (struct sim_event){.kind = SIM_TROUBLE});
+        post(s, 1000 + (int64_t)sim_below(s, chance(s, 500) ? 30000 : 900000), (struct sim_event){.kind = SIM_FAILURE});
     }
-    if (!s->calm && (s->troubles | ALWAYS) >> kind & 1) {
-        troubles[kind](s, node);
+    if (!s->calm && (s->failure_kinds | ALWAYS) >> kind & 1) {
+        failures[kind](s, node);
     }
 }
 
 void sim_heal(struct sim *s) {
     s->calm = true;
     s->values_before = s->values;
-    s->lost = s->doubled = 0;
-    mend_links(s, 0);
+    s->lost = s->duplicated = 0;
+    restore_links(s, 0);
     for (unsigned i = 0; i < s->n_nodes; i++) {
         struct sim_node *n = &s->nodes[i];
         n->is_full = false;
@@ -558,15 +559,15 @@ void sim_heal(struct sim *s) {
 /* ---- runs ---- */
 
 /* Delivers one event, unless it is obsolete because its node crashed or its timer was rescheduled. */
-static void happen(struct sim *s, const struct sim_event *e) {
+static void process_event(struct sim *s, const struct sim_event *e) {
     struct sim_node *n = &s->nodes[e->node];
     struct kl_err err = {0};
     switch (e->kind) {
     case SIM_CLIENT:
-        be_client(s);
+        run_client(s);
         return;
-    case SIM_TROUBLE:
-        make_trouble(s);
+    case SIM_FAILURE:
+        inject_failure(s);
         return;
     case SIM_CHECKPOINT:
         if (e->life == n->life) {
@@ -578,19 +579,19 @@ static void happen(struct sim *s, const struct sim_event *e) {
             return;
         }
         if (kl__core_receive(n->core, sim_clock_ms(s, n), e->message, &err) != KL_OK) {
-            sim_found(s, "message", "member %u: %s", e->node, err.msg);
+            sim_report_violation(s, "message", "member %u: %s", e->node, err.msg);
             return;
         }
         break;
-    case SIM_HOW_FAR:
-    case SIM_SO_FAR:
+    case SIM_READ_INDEX:
+    case SIM_READ_INDEX_RESULT:
         if (!n->core) {
             return;
         }
-        if (e->kind == SIM_HOW_FAR) {
-            kl__reads_question(&n->reads, SIM_FIRST_ID + e->from, e->ticket, sim_clock_ms(s, n));
+        if (e->kind == SIM_READ_INDEX) {
+            kl__reads_on_request(&n->reads, SIM_FIRST_ID + e->from, e->ticket, sim_clock_ms(s, n));
         } else {
-            kl__reads_answer(&n->reads, e->ticket, e->index);
+            kl__reads_on_response(&n->reads, e->ticket, e->index);
         }
         break;
     case SIM_TIMER:
@@ -608,40 +609,41 @@ static void happen(struct sim *s, const struct sim_event *e) {
         synced(s, e);
         break;
     }
-    look_after(s, e->node);
+    after_event(s, e->node);
 }
 
 void sim_run(struct sim *s, int64_t us, bool (*is_done)(struct sim *s)) {
     int64_t end_us = s->now_us + us;
-    while (!s->fault && s->events[0].at_us <= end_us && !(is_done && is_done(s))) {
-        struct sim_event e = take(s);
+    while (!s->violation && s->events[0].at_us <= end_us && !(is_done && is_done(s))) {
+        struct sim_event e = pop_event(s);
         s->now_us = e.at_us;
-        happen(s, &e);
+        process_event(s, &e);
         sim_check_reads(s);
         free_message(e.message);
     }
 }
 
 /* Chooses the cluster size, enabled failures, latencies and client behavior of a random run. */
-static void choose(struct sim *s) {
+static void randomize_config(struct sim *s) {
     s->founders = chance(s, 700) ? 3 : 1 + (unsigned)sim_below(s, 5);
-    s->moves = chance(s, 400);
-    s->troubles = (unsigned)next(s);
-    s->n_nodes = s->moves ? s->founders + 1 + (unsigned)sim_below(s, MOST_NODES - s->founders) : s->founders;
-    for (uint64_t gone = s->moves ? 0 : sim_below(s, (s->founders + 1) / 2); gone > 0; gone--) {
+    s->changes_members = chance(s, 400);
+    s->failure_kinds = (unsigned)next(s);
+    s->n_nodes =
+        s->changes_members ? s->founders + 1 + (unsigned)sim_below(s, SIM_MAX_NODES - s->founders) : s->founders;
+    for (uint64_t gone = s->changes_members ? 0 : sim_below(s, (s->founders + 1) / 2); gone > 0; gone--) {
         s->nodes[gone - 1].gone = true;
     }
     s->lost = chance(s, 500) ? 0 : (unsigned)sim_below(s, 200);
-    s->doubled = chance(s, 300) ? 0 : (unsigned)sim_below(s, 300);
+    s->duplicated = chance(s, 300) ? 0 : (unsigned)sim_below(s, 300);
     s->link_us = 100 + (int64_t)sim_below(s, chance(s, 700) ? 1000 : 20000);
     s->disk_us = 100 + (int64_t)sim_below(s, chance(s, 700) ? 1000 : 20000);
     s->writers_wait = chance(s, 800);
-    s->asks = chance(s, 500);
+    s->instant_heartbeats = chance(s, 500);
     s->readers = chance(s, 500);
 }
 
 void sim_begin(struct sim *s, uint64_t seed, unsigned founders, unsigned nodes) {
-    struct kl__member members[MOST_NODES];
+    struct kl__member members[SIM_MAX_NODES];
     struct kl_buf bytes = {0};
     *s = (struct sim){.seed = seed,
         .random = seed,
@@ -652,16 +654,16 @@ void sim_begin(struct sim *s, uint64_t seed, unsigned founders, unsigned nodes) 
         .link_us = 1000,
         .disk_us = 500};
     if (!s->calm) {
-        choose(s);
+        randomize_config(s);
     }
     for (unsigned i = 0; i < s->founders; i++) {
-        members[i] = (struct kl__member){.id = SIM_FIRST_ID + i, .votes = true};
+        members[i] = (struct kl__member){.id = SIM_FIRST_ID + i, .is_voter = true};
     }
     kl__members_encode(members, s->founders, &bytes);
     struct kl__entry *first = kl__entry_new(KL__ENTRY_MEMBERS, (struct kl_position){1, 1}, &bytes);
     for (unsigned i = 0; i < s->n_nodes; i++) {
         struct sim_node *n = &s->nodes[i];
-        places[i] = (struct sim_place){s, i};
+        node_contexts[i] = (struct sim_node_ctx){s, i};
         n->clock_offset_us = 1000000 + (int64_t)sim_below(s, 1000000000);
         n->clock_per_mille = 981 + (int64_t)sim_below(s, 39);
         n->disk.first = 1;
@@ -674,7 +676,7 @@ void sim_begin(struct sim *s, uint64_t seed, unsigned founders, unsigned nodes) 
     }
     kl__entry_unref(first);
     post(s, 0, (struct sim_event){.kind = SIM_CLIENT});
-    post(s, 1000000, (struct sim_event){.kind = SIM_TROUBLE});
+    post(s, 1000000, (struct sim_event){.kind = SIM_FAILURE});
 }
 
 void sim_end(struct sim *s) {
@@ -683,7 +685,7 @@ void sim_end(struct sim *s) {
     }
     for (unsigned i = 0; i < s->n_nodes; i++) {
         struct sim_node *n = &s->nodes[i];
-        kl__reads_end(&n->reads);
+        kl__reads_fail_all(&n->reads);
         kl__core_free(n->core);
         while (n->disk.n) {
             kl__entry_unref(n->disk.records[--n->disk.n].entry);
@@ -693,6 +695,6 @@ void sim_end(struct sim *s) {
         kl_buf_deinit(&n->disk.base.members);
     }
     free(s->events);
-    free(s->truth);
+    free(s->committed);
     free(s->leaders);
 }

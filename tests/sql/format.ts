@@ -42,14 +42,14 @@ interface Line {
 const maxLines = 5_000_000;
 
 export class FormatError extends Error {
-  constructor(at: number, what: string) {
-    super(`line ${at}: ${what}`);
+  constructor(at: number, message: string) {
+    super(`line ${at}: ${message}`);
   }
 }
 
 // Expands `loop x 0 3` ... `endloop` and `foreach x a b` ... `endloop`, which may be nested. The body is repeated once
 // for each value, with ${x} replaced by that value.
-function writeOut(lines: Line[]): Line[] {
+function expandLoops(lines: Line[]): Line[] {
   const out: Line[] = [];
   for (let i = 0; i < lines.length; i++) {
     const words = lines[i].text.trim().split(/\s+/);
@@ -85,7 +85,7 @@ function writeOut(lines: Line[]): Line[] {
       words[0] === 'loop' ? Array.from({ length: Math.max(0, to - from) }, (_, k) => String(from + k)) : rest;
     const body = lines.slice(i + 1, end);
     for (const value of values) {
-      out.push(...writeOut(body.map((l) => ({ text: l.text.replaceAll(`\${${name}}`, value), at: l.at }))));
+      out.push(...expandLoops(body.map((l) => ({ text: l.text.replaceAll(`\${${name}}`, value), at: l.at }))));
       if (out.length > maxLines) {
         throw new FormatError(lines[i].at, `more than ${maxLines} lines with its loops`);
       }
@@ -98,7 +98,7 @@ function writeOut(lines: Line[]): Line[] {
 // Builds the matcher for an expected error. The expectation is either a regular expression after `statement error`, or
 // the lines after ----, which the error must contain. Those lines are a regular expression if they start with
 // `<REGEX>:`. Returns an empty object if any error is acceptable.
-function errorTest(pattern: string, below: string[] | undefined, at: number): Pick<Statement, 'error' | 'errorText'> {
+function errorCheck(pattern: string, below: string[] | undefined, at: number): Pick<Statement, 'error' | 'errorText'> {
   const text = pattern !== '' ? pattern : (below ?? []).join('\n').trim();
   if (text === '') {
     return {};
@@ -152,7 +152,7 @@ function statement(line: Line, words: string[], reader: Reader): Statement {
   }
   if (expect === 'error') {
     const pattern = line.text.trim().replace(/^\S+\s+error\s*/, '');
-    return { ...base, expect, ...errorTest(pattern, below, line.at) };
+    return { ...base, expect, ...errorCheck(pattern, below, line.at) };
   }
   if (below !== undefined) {
     throw new FormatError(line.at, `statement ${expect} cannot have an expected result`);
@@ -188,7 +188,7 @@ export function parse(text: string, names: readonly string[]): Step[] {
     .replace(/^\uFEFF/, '')
     .split('\n')
     .map((l, i) => ({ text: l.replace(/\r$/, ''), at: i + 1 }));
-  const reader = new Reader(writeOut(lines));
+  const reader = new Reader(expandLoops(lines));
   const known = new Set(names.map((n) => n.toLowerCase()));
   const steps: Step[] = [];
   let wanted = true; // false if skipif or onlyif excludes the next record
@@ -206,29 +206,29 @@ export function parse(text: string, names: readonly string[]): Step[] {
       wanted &&= known.has(words[1].toLowerCase()) === (words[0] === 'onlyif');
       continue;
     }
-    const take = wanted && !skipping;
+    const shouldRun = wanted && !skipping;
     wanted = true;
     switch (words[0]) {
       case 'statement':
       case 'query': {
         const record = words[0] === 'query' ? query(line, words, reader) : statement(line, words, reader);
-        if (take) {
+        if (shouldRun) {
           steps.push(record);
         }
         break;
       }
       case 'halt':
-        if (take) {
+        if (shouldRun) {
           return steps;
         }
         break;
       case 'user':
-        if (take) {
+        if (shouldRun) {
           steps.push({ kind: 'user', line: line.at, name: words[1] ?? 'root', role: words[2] ?? 'user' });
         }
         break;
       case 'restart':
-        if (take) {
+        if (shouldRun) {
           steps.push({ kind: 'restart', line: line.at });
         }
         break;

@@ -12,7 +12,7 @@ import { hash, integer, real } from './values.js';
 
 const hashThreshold = 8;
 const null_ = '\x01';
-const between = '\x1f';
+const separator = '\x1f';
 
 interface Entry {
   sql: string;
@@ -34,20 +34,20 @@ class Script {
   write(name: string): void {
     const input =
       this.entries.map((e) => `${e.before?.includes('onlyif mysql') ? '' : e.sql};\n.print "\\036"\n`).join('');
-    const done = spawnSync('sqlite3', ['-batch', '-list', '-separator', between, '-nullvalue', null_, ':memory:'],
+    const done = spawnSync('sqlite3', ['-batch', '-list', '-separator', separator, '-nullvalue', null_, ':memory:'],
       { input, encoding: 'utf8', maxBuffer: 1 << 28 });
     if (done.status !== 0 || done.stderr !== '') {
       throw new Error(`sqlite3: ${done.stderr}`);
     }
-    const answers = done.stdout.split('\x1e\n');
+    const outputs = done.stdout.split('\x1e\n');
     const records = this.entries.map((e, i) => {
       const head = e.before === undefined ? '' : `${e.before}\n`;
       if (e.types === undefined) {
         return `${head}statement ok\n${e.sql}\n`;
       }
       // sqlite3 does not run a MySQL-only query, so use the output of the portable variant that follows it.
-      const answer = e.before?.includes('onlyif mysql') ? answers[i + 1] : answers[i];
-      const rows = answer.split('\n').slice(0, -1).map((l) => l.split(between).map((v, k) => value(v, e.types![k])));
+      const output = e.before?.includes('onlyif mysql') ? outputs[i + 1] : outputs[i];
+      const rows = output.split('\n').slice(0, -1).map((l) => l.split(separator).map((v, k) => value(v, e.types![k])));
       if (e.sort === 'rowsort') {
         rows.sort(byValues);
       }

@@ -13,7 +13,7 @@ import { Random, seeded } from '../it/lib/random.js';
 import { Server } from '../it/lib/server.js';
 import { parse, type Statement, type Step } from './format.js';
 import { selfTests } from './selftest.js';
-import { Mover, tiers, type Tier } from './tiers.js';
+import { Archiver, tiers, type Tier } from './tiers.js';
 import { compare } from './values.js';
 
 // The server, or a mock of it, that executes the steps of a file.
@@ -29,39 +29,39 @@ export interface Outcome {
 
 class ServerTarget implements Target {
   private client: Client;
-  private who = { name: 'root', role: 'system' };
+  private currentUser = { name: 'root', role: 'system' };
   private readonly clients = new Map<string, Client>();
-  private readonly made = new Set(['root']);
+  private readonly createdUsers = new Set(['root']);
   constructor(
     private readonly server: Server,
-    private readonly mover: Mover,
+    private readonly archiver: Archiver,
   ) {
     this.client = server.root();
   }
   async sql(text: string): Promise<Reply> {
     const reply = await this.client.sql(text);
-    await this.mover.after(text);
+    await this.archiver.after(text);
     return reply;
   }
   async become(name: string, role: string): Promise<void> {
     let client = name === 'root' ? this.server.root() : this.clients.get(name);
     if (client === undefined) {
-      client = this.made.has(name) ? await this.server.login(name) : await this.server.createUser(name, role);
+      client = this.createdUsers.has(name) ? await this.server.login(name) : await this.server.createUser(name, role);
       this.clients.set(name, client);
-      this.made.add(name);
+      this.createdUsers.add(name);
     }
     this.client = client;
-    this.who = { name, role };
+    this.currentUser = { name, role };
   }
   async restart(): Promise<void> {
     await this.server.restart();
     this.clients.clear();
-    await this.become(this.who.name, this.who.role);
+    await this.become(this.currentUser.name, this.currentUser.role);
   }
 }
 
 /** Checks the response to a statement record. Returns a description of the mismatch, or undefined if there is none. */
-function judge(record: Statement, reply: Reply): string | undefined {
+function checkStatement(record: Statement, reply: Reply): string | undefined {
   const error = reply.status === 'error' ? `${reply.error!.code}: ${reply.error!.message}` : undefined;
   if (record.expect === 'error') {
     if (error === undefined) {
@@ -100,47 +100,47 @@ export async function runSteps(steps: Step[], target: Target): Promise<Outcome> 
       await target.restart();
       continue;
     }
-    let fault: string | undefined;
+    let problem: string | undefined;
     try {
       const reply = await target.sql(step.sql);
       if (step.kind === 'statement') {
-        fault = judge(step, reply);
+        problem = checkStatement(step, reply);
       } else if (reply.status === 'error') {
-        fault = `${reply.error!.code}: ${reply.error!.message}`;
+        problem = `${reply.error!.code}: ${reply.error!.message}`;
       } else {
         const result =
           [...reply.results].reverse().find((r) => r.schema !== undefined) ?? reply.results[reply.results.length - 1];
-        fault = compare(step, result, labels);
+        problem = compare(step, result, labels);
       }
     } catch (e) {
-      fault = (e as Error).message;
+      problem = (e as Error).message;
     }
-    if (fault === undefined) {
+    if (problem === undefined) {
       outcome.passed++;
     } else {
-      outcome.failures.push({ line: step.line, text: `${step.sql}\n${fault}` });
+      outcome.failures.push({ line: step.line, text: `${step.sql}\n${problem}` });
     }
   }
   return outcome;
 }
 
-interface Way {
+interface Variant {
   executor: string;
   tier: Tier;
 }
-const usual: Way[] = [
+const defaultVariants: Variant[] = [
   { executor: 'auto', tier: 'hot' },
   { executor: 'duckdb', tier: 'hot' },
   { executor: 'auto', tier: 'mixed' },
 ];
 /** Returns the combinations of executor and tier that KL_SQL_EXECUTORS and KL_SQL_TIERS select, or the defaults. */
-function waysAsked(): Way[] {
-  const { KL_SQL_EXECUTORS: executors, KL_SQL_TIERS: asked } = process.env;
-  if (executors === undefined && asked === undefined) {
-    return usual;
+function selectedVariants(): Variant[] {
+  const { KL_SQL_EXECUTORS: executors, KL_SQL_TIERS: tierNames } = process.env;
+  if (executors === undefined && tierNames === undefined) {
+    return defaultVariants;
   }
   return (executors ?? 'auto').split(',').flatMap((executor) =>
-    (asked ?? 'hot').split(',').map((name) => {
+    (tierNames ?? 'hot').split(',').map((name) => {
       const tier = tiers.find((t) => t === name);
       if (tier === undefined) {
         throw new Error(`KL_SQL_TIERS: ${name} is not one of ${tiers.join(', ')}`);
@@ -150,14 +150,14 @@ function waysAsked(): Way[] {
   );
 }
 
-async function runFile(file: string, way: Way, random: Random): Promise<Outcome> {
+async function runFile(file: string, variant: Variant, random: Random): Promise<Outcome> {
   // The names for skipif and onlyif: the server, the SQL dialect that it follows, the executor and the tier.
-  const names = ['kalamdb', 'postgresql', `kalamdb-${way.executor}`, `kalamdb-${way.tier}`];
+  const names = ['kalamdb', 'postgresql', `kalamdb-${variant.executor}`, `kalamdb-${variant.tier}`];
   const steps = parse(readFileSync(file, 'utf8'), names);
-  const server = await Server.start({ config: { 'execution.executor': way.executor } });
+  const server = await Server.start({ config: { 'execution.executor': variant.executor } });
   try {
-    const mover = new Mover(server.root(), way.tier, random);
-    const outcome = await runSteps(steps, new ServerTarget(server, mover));
+    const archiver = new Archiver(server.root(), variant.tier, random);
+    const outcome = await runSteps(steps, new ServerTarget(server, archiver));
     await server.stop();
     return outcome;
   } catch (e) {
@@ -167,12 +167,12 @@ async function runFile(file: string, way: Way, random: Random): Promise<Outcome>
 }
 
 const args = process.argv.slice(2);
-const shown = Number(process.env.KL_SQL_FAILURES ?? 20);
+const maxShownFailures = Number(process.env.KL_SQL_FAILURES ?? 20);
 let passed = 0;
 let failed = 0;
 
 function report(name: string, outcome: Outcome): void {
-  for (const failure of outcome.failures.slice(0, shown)) {
+  for (const failure of outcome.failures.slice(0, maxShownFailures)) {
     console.log(`FAIL ${name}:${failure.line}\n${failure.text}\n`);
   }
   console.log(`${name}: ${outcome.passed} passed, ${outcome.failures.length} failed`);
@@ -184,11 +184,11 @@ if (args[0] === '--self-test') {
   report('the runner', await selfTests());
 } else {
   const { seed } = seeded('archived rows');
-  for (const way of waysAsked()) {
+  for (const variant of selectedVariants()) {
     for (const file of args) {
-      const outcome = await runFile(file, way, new Random(seed))
+      const outcome = await runFile(file, variant, new Random(seed))
         .catch((e: Error) => ({ passed: 0, failures: [{ line: 0, text: e.message }] }));
-      report(`${basename(file)} (${way.executor}, ${way.tier})`, outcome);
+      report(`${basename(file)} (${variant.executor}, ${variant.tier})`, outcome);
     }
   }
 }

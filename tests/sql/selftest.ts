@@ -32,7 +32,7 @@ function failure(message: string, http = 400): Reply {
 /**
  * Returns a target that records its calls in `seen` and returns the given responses in order, repeating the last one.
  */
-function answering(...replies: Reply[]): Target & { seen: string[] } {
+function mockTarget(...replies: Reply[]): Target & { seen: string[] } {
   const seen: string[] = [];
   return {
     seen,
@@ -45,7 +45,7 @@ function answering(...replies: Reply[]): Target & { seen: string[] } {
   };
 }
 async function run(text: string, ...replies: Reply[]): Promise<Outcome> {
-  return await runSteps(parse(text, names), answering(...replies));
+  return await runSteps(parse(text, names), mockTarget(...replies));
 }
 async function good(text: string, ...replies: Reply[]): Promise<void> {
   const outcome = await run(text, ...replies);
@@ -57,7 +57,7 @@ async function bad(text: string, ...replies: Reply[]): Promise<void> {
 }
 /** Runs a file on a mock target and returns the statements and directives that were executed. */
 async function sees(text: string): Promise<string[]> {
-  const target = answering(counted(0));
+  const target = mockTarget(counted(0));
   await runSteps(parse(text, names), target);
   return target.seen;
 }

@@ -11,10 +11,10 @@ import type { Random } from '../it/lib/random.js';
 export const tiers = ['hot', 'cold', 'mixed'] as const;
 export type Tier = (typeof tiers)[number];
 
-const writes = /\b(INSERT|UPDATE|DELETE|CREATE\s+TABLE\s[^;]*\sAS)\b/i;
-const listing = "SELECT namespace_id, table_name FROM system.tables WHERE table_type IN ('user', 'shared')";
+const writeStatement = /\b(INSERT|UPDATE|DELETE|CREATE\s+TABLE\s[^;]*\sAS)\b/i;
+const listTables = "SELECT namespace_id, table_name FROM system.tables WHERE table_type IN ('user', 'shared')";
 
-export class Mover {
+export class Archiver {
   constructor(
     private readonly root: Client,
     private readonly tier: Tier,
@@ -22,10 +22,10 @@ export class Mover {
   ) {}
 
   async after(sql: string): Promise<void> {
-    if (this.tier === 'hot' || !writes.test(sql)) {
+    if (this.tier === 'hot' || !writeStatement.test(sql)) {
       return;
     }
-    const all = (await this.root.rows(listing))
+    const all = (await this.root.rows(listTables))
       .map((names) => names.map((name) => `"${String(name).replaceAll('"', '""')}"`).join('.'));
     const chosen = this.tier === 'cold' ? all : all.filter(() => this.random.chance(0.5));
     if (chosen.length > 0) {

@@ -123,7 +123,7 @@ export function hash(values: string[]): string {
 // Returns every way to split the expected lines into rows. The lines can hold one value each, or one row each with tabs
 // or spaces between the values. There can be several results, because spaces may also be part of a value. The array is
 // empty if no format fits.
-function readings(lines: string[], columns: number, rows: number): string[][][] {
+function layouts(lines: string[], columns: number, rows: number): string[][][] {
   const out: string[][][] = [];
   if (lines.length === rows && columns > 1) {
     if (lines.every((l) => l.split('\t').length === columns)) {
@@ -147,21 +147,21 @@ function matches(query: Query, actual: string[][], types: DataType[]): boolean {
     return Number(hashed[1]) === values.length && hashed[2] === hash(values);
   }
   if (query.sort === 'valuesort') {
-    const given = lines.length === values.length ? lines : readings(lines, types.length, actual.length)[0]?.flat();
-    return given !== undefined && [...given].sort(byBytes).every((v, i) => same(v, values[i], 'Text'));
+    const expected = lines.length === values.length ? lines : layouts(lines, types.length, actual.length)[0]?.flat();
+    return expected !== undefined && [...expected].sort(byBytes).every((v, i) => same(v, values[i], 'Text'));
   }
   const rows = sorted(actual, query.sort);
-  for (const reading of readings(lines, types.length, rows.length)) {
-    const given = query.sort === 'rowsort' ? sortRows(reading) : reading;
-    if (given.every((row, i) => row.every((v, k) => same(v, rows[i][k], types[k])))) {
+  for (const layout of layouts(lines, types.length, rows.length)) {
+    const expected = query.sort === 'rowsort' ? sortRows(layout) : layout;
+    if (expected.every((row, i) => row.every((v, k) => same(v, rows[i][k], types[k])))) {
       return true;
     }
   }
   // Finally, compare whole lines, for the case of one row per line with values that contain spaces.
-  const given = query.sort === 'rowsort' ? [...lines].sort(byBytes) : lines;
+  const expected = query.sort === 'rowsort' ? [...lines].sort(byBytes) : lines;
   const joined = query.sort === 'rowsort' ? rows.map((r) => r.join(' ')).sort(byBytes) : rows.map((r) => r.join(' '));
-  return types.length > 1 && given.length === joined.length &&
-    given.every((l, i) => l === joined[i] || l === masked(joined[i]));
+  return types.length > 1 && expected.length === joined.length &&
+    expected.every((l, i) => l === joined[i] || l === masked(joined[i]));
 }
 
 // The columns that the server adds to every table. Test files that were written for other databases do not expect them

@@ -10,10 +10,10 @@
 
 /* Returns a fixed seed, unless KL_IT_SEED is a number or "random", and prints it. */
 static inline unsigned unit_seed(void) {
-    const char *given = getenv("KL_IT_SEED");
+    const char *value = getenv("KL_IT_SEED");
     unsigned seed = 1;
-    if (given != NULL) {
-        seed = (unsigned)(strcmp(given, "random") == 0 ? kl_random_u64() : strtoul(given, NULL, 10));
+    if (value != NULL) {
+        seed = (unsigned)(strcmp(value, "random") == 0 ? kl_random_u64() : strtoul(value, NULL, 10));
     }
     printf("KL_IT_SEED=%u\n", seed);
     fflush(stdout);
@@ -22,8 +22,8 @@ static inline unsigned unit_seed(void) {
 
 /* Returns `n` multiplied by KL_IT_SCALE. */
 static inline unsigned unit_scaled(unsigned n) {
-    const char *given = getenv("KL_IT_SCALE");
-    return given != NULL ? (unsigned)(n * strtod(given, NULL)) : n;
+    const char *value = getenv("KL_IT_SCALE");
+    return value != NULL ? (unsigned)(n * strtod(value, NULL)) : n;
 }
 
 #endif

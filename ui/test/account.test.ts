@@ -1,12 +1,12 @@
 // Tests changing the current user's password in the console, which must stay logged in.
 import { test } from 'node:test';
-import { enter, open, PASSWORD, startServer } from './lib/ui.js';
+import { logIn, open, PASSWORD, startServer } from './lib/ui.js';
 
 const server = await startServer();
 
 test('a user changes the password, and the old password no longer works', async () => {
   // The change revokes the client's token, so one request fails with 401 before the client gets a new token.
-  const { page, check } = await enter(server, 'jobs', { expected: /401/ });
+  const { page, check } = await logIn(server, 'jobs', { expected: /401/ });
   const dialog = page.getByRole('dialog', { name: 'Change password' });
   await page.getByRole('button', { name: 'More' }).click();
   await page.getByRole('menuitem', { name: 'Change password' }).click();

@@ -1,7 +1,7 @@
 // Tests that email addresses are shown in place of generated user IDs, and that the Structure page lists foreign keys.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { enter, open, PASSWORD, startServer } from './lib/ui.js';
+import { logIn, open, PASSWORD, startServer } from './lib/ui.js';
 import { longTest } from '../../tests/it/lib/long.js';
 
 const ID = '0192f3a4-5b6c-7d8e-9f01-23456789abcd';
@@ -14,7 +14,7 @@ await server.root().all(`CREATE NAMESPACE app; CREATE USER '${ID}' WITH PASSWORD
   EXECUTE AS USER '${ID}' (INSERT INTO app.lists VALUES (1, 'Groceries'))`);
 
 test('an administrator sees and enters email addresses, and can drop a foreign key', async () => {
-  const { page, check } = await enter(server, 'data/app.lists');
+  const { page, check } = await logIn(server, 'data/app.lists');
   await page.getByRole('link', { name: EMAIL }).waitFor();
   await page.getByRole('button', { name: 'As user…' }).click();
   await page.getByRole('dialog').getByLabel('User', { exact: true }).fill('Ann@example.org');

@@ -7,7 +7,7 @@ import { Agent } from '../../tests/it/lib/mcp.js';
 import { eventually } from '../../tests/it/lib/random.js';
 import { difference } from '../src/pages/agents/difference.js';
 import { tidyUp } from './lib/agent.js';
-import { assertAccessible, enter, startServer } from './lib/ui.js';
+import { assertAccessible, logIn, startServer } from './lib/ui.js';
 
 const server = await startServer();
 const root = server.root();
@@ -25,7 +25,7 @@ test('a text difference consists of whole words, and its parts do not overlap', 
 test('a user creates a token, reviews the changes of the agent, and revokes the token', async () => {
   await root.all(`CREATE NAMESPACE app;
     CREATE TABLE app.notes (id INT PRIMARY KEY, title TEXT NOT NULL, tag TEXT) WITH (TYPE = 'USER')`);
-  const { page, check } = await enter(server, 'agents', { user: 'bob', role: 'user' });
+  const { page, check } = await logIn(server, 'agents', { user: 'bob', role: 'user' });
   const dialog = page.getByRole('dialog');
   await page.getByRole('button', { name: 'Create your first token' }).click();
   await dialog.getByLabel('Name', { exact: true }).fill("Bob's helper");
@@ -67,7 +67,7 @@ longTest("an administrator undoes the changes of another user's agent, except fo
   await tidyUp(server, 'carol');
   await root.ok("EXECUTE AS USER 'carol' (UPDATE app.notes SET title = 'Lisbon is booked' WHERE id = 2)");
   const tidy = await titles('carol');
-  const { page, check } = await enter(server, 'agents?as=carol', { colorScheme: 'dark' });
+  const { page, check } = await logIn(server, 'agents?as=carol', { colorScheme: 'dark' });
   await page.getByRole('heading', { name: '3 changes by assistant' }).waitFor();
   await page.locator('del', { hasText: /^dentsit$/ }).waitFor();
   await page.getByText('INSERT INTO board SELECT id, title FROM notes').waitFor();
@@ -86,7 +86,7 @@ longTest("an administrator undoes the changes of another user's agent, except fo
 
 longTest('after history is enabled, a table shows its rows as of an earlier time', async () => {
   await root.all('CREATE NAMESPACE shop; CREATE TABLE shop.prices (id INT PRIMARY KEY, price TEXT)');
-  const { page, check } = await enter(server, 'data/shop.prices/structure');
+  const { page, check } = await logIn(server, 'data/shop.prices/structure');
   await page.getByRole('button', { name: 'Change', exact: true }).click();
   await page.getByRole('dialog').getByRole('button', { name: 'Change history' }).click();
   await page.getByText('Earlier row versions are kept for 7 days').waitFor();
@@ -95,8 +95,8 @@ longTest('after history is enabled, a table shows its rows as of an earlier time
   const then = Date.now() + 1;
   await eventually(() => assert.ok(Date.now() > then));
   await root.ok("UPDATE shop.prices SET price = 'dear' WHERE id = 1");
-  const moment = new Date(then).toISOString();
-  await page.goto(`${server.url}/ui/#/data/shop.prices?at=${moment}`);
+  const timestamp = new Date(then).toISOString();
+  await page.goto(`${server.url}/ui/#/data/shop.prices?at=${timestamp}`);
   await page.getByRole('gridcell', { name: 'cheap' }).waitFor();
   assert.equal(await page.getByRole('button', { name: 'New row' }).count(), 0);
   await page.getByRole('button', { name: 'Back to now' }).click();
@@ -105,7 +105,7 @@ longTest('after history is enabled, a table shows its rows as of an earlier time
   await page.goto(`${server.url}/ui/#/sql`);
   await page.getByRole('textbox', { name: 'SQL' }).click();
   await page.keyboard.press('Control+A');
-  await page.keyboard.insertText(`SELECT price FROM shop.prices AS OF TIMESTAMP '${moment}'`);
+  await page.keyboard.insertText(`SELECT price FROM shop.prices AS OF TIMESTAMP '${timestamp}'`);
   await page.keyboard.press('Control+Enter'); // the page adds a LIMIT, which must precede AS OF
   await page.getByRole('gridcell', { name: 'cheap' }).waitFor();
   check();

@@ -6,13 +6,13 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { longTest } from '../../tests/it/lib/long.js';
 import { eventually } from '../../tests/it/lib/random.js';
-import { assertAccessible, enter, startServer } from './lib/ui.js';
+import { assertAccessible, logIn, startServer } from './lib/ui.js';
 
 test('a schedule creates a backup, from which a dropped table is restored', async () => {
   const server = await startServer();
   const root = server.root();
   await root.all('CREATE NAMESPACE b; CREATE TABLE b.t (id INT PRIMARY KEY); INSERT INTO b.t VALUES (7)');
-  const { page, check } = await enter(server, 'backups');
+  const { page, check } = await logIn(server, 'backups');
   const dialog = page.getByRole('dialog');
   await page.getByText('No backup schedules').waitFor();
   await page.getByRole('button', { name: 'New schedule' }).click();
@@ -64,17 +64,17 @@ test('a schedule creates a backup, from which a dropped table is restored', asyn
 });
 
 longTest('the directory proposed for the first backup is under storage.backups_path', async () => {
-  const folder = mkdtempSync(join(tmpdir(), 'kalamdb-backups-'));
-  const server = await startServer({ config: { 'storage.backups_path': `${folder}/` } });
-  const { page, check } = await enter(server, 'backups');
+  const dir = mkdtempSync(join(tmpdir(), 'kalamdb-backups-'));
+  const server = await startServer({ config: { 'storage.backups_path': `${dir}/` } });
+  const { page, check } = await logIn(server, 'backups');
   await page.getByText('No backup schedules').waitFor();
   await page.getByRole('button', { name: 'Back up now' }).click();
   const dialog = page.getByRole('dialog');
   const proposed = await dialog.getByLabel('Directory').inputValue();
-  assert.equal(proposed.slice(0, folder.length + 1), `${folder}/`);
+  assert.equal(proposed.slice(0, dir.length + 1), `${dir}/`);
   await page.keyboard.press('Escape');
   await server.root().message("BACKUP DATABASE TO 'one'");
   await page.getByRole('table', { name: 'Backups' }).getByRole('button', { name: 'Restore' }).waitFor();
-  assert.ok(existsSync(join(folder, 'one/backup.json')));
+  assert.ok(existsSync(join(dir, 'one/backup.json')));
   check();
 });

@@ -6,28 +6,28 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { gzipSync } from 'node:zlib';
 import type { Page } from 'playwright-core';
-import { enter, open, startServer } from './lib/ui.js';
+import { logIn, open, startServer } from './lib/ui.js';
 import { longTest } from '../../tests/it/lib/long.js';
 
 test('the first page downloads less than 70 KB, and all pages together less than 300 KB', async () => {
   const server = await startServer();
   const sizes = new Map<string, number>();
-  async function take(path: string): Promise<string> {
+  async function download(path: string): Promise<string> {
     const text = await (await fetch(`${server.url}/ui/${path}`)).text();
     sizes.set(path, gzipSync(text, { level: 9 }).length);
     return text;
   }
   const sum = () => [...sizes.values()].reduce((a, b) => a + b, 0);
 
-  const page = await take('');
+  const page = await download('');
   const found = [...page.matchAll(/"\.\/(assets\/[^"]+)"/g)].map((match) => match[1]!);
-  const texts = await Promise.all(found.map(take));
+  const texts = await Promise.all(found.map(download));
   assert.ok(sum() < 70_000, `first page: ${sum()} bytes`);
 
   for (let text = texts.pop(); text !== undefined; text = texts.pop()) {
     for (const [name] of text.matchAll(/[\w-]+-[\w-]{8}\.(?:js|css)\b/g)) {
       if (!sizes.has(`assets/${name}`)) {
-        texts.push(await take(`assets/${name}`));
+        texts.push(await download(`assets/${name}`));
       }
     }
   }
@@ -36,7 +36,7 @@ test('the first page downloads less than 70 KB, and all pages together less than
 });
 
 /** Returns the time in milliseconds from the start of the navigation to the first contentful paint. */
-const drawn = (page: Page) => page.evaluate(() => new Promise<number>((done) =>
+const paintTime = (page: Page) => page.evaluate(() => new Promise<number>((done) =>
   new PerformanceObserver((list) => {
     const [entry] = list.getEntriesByName('first-contentful-paint');
     if (entry) {
@@ -48,20 +48,20 @@ const median = (times: number[]) => times.sort((a, b) => a - b)[times.length >> 
 longTest('the first page is painted within 300 ms, on a first visit and after a reload', async () => {
   const server = await startServer();
   await server.createUser('somebody', 'dba');
-  const { page } = await enter(server, 'sql');
-  const times = { plain: [] as number[], fresh: [] as number[], again: [] as number[] };
+  const { page } = await logIn(server, 'sql');
+  const times = { plain: [] as number[], cold: [] as number[], warm: [] as number[] };
   for (let i = 0; i < 5; i++) {
     const ui = await open(server); // a new context has an empty cache
     await ui.page.getByRole('button', { name: 'Log in' }).waitFor();
-    times.fresh.push(await drawn(ui.page));
+    times.cold.push(await paintTime(ui.page));
     await ui.page.goto(server.url);
-    times.plain.push(await drawn(ui.page));
+    times.plain.push(await paintTime(ui.page));
     await ui.page.context().close();
     await page.reload();
     await page.getByRole('navigation', { name: 'Pages' }).waitFor();
-    times.again.push(await drawn(page));
+    times.warm.push(await paintTime(page));
   }
   // A page without scripts takes at most 75 ms on an idle machine. On a busy machine, scale the limit accordingly.
   const limit = Math.max(300, 4 * median(times.plain));
-  assert.ok(median(times.fresh) < limit && median(times.again) < limit, JSON.stringify(times));
+  assert.ok(median(times.cold) < limit && median(times.warm) < limit, JSON.stringify(times));
 });

@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { findLeader } from '../../tests/it/lib/cluster.js';
-import { assertAccessible, enter, startServers } from './lib/ui.js';
+import { assertAccessible, logIn, startServers } from './lib/ui.js';
 import { longTest } from '../../tests/it/lib/long.js';
 import { assertTiming } from '../../tests/it/lib/random.js';
 
@@ -14,7 +14,7 @@ const home = nodes.find((node) => node !== leader)!;
 const idOf = (node: typeof home) => nodes.indexOf(node) + 1;
 
 test('a failed node is reported within seconds, with advice on how to recover it', async () => {
-  const { page, check } = await enter(home, 'cluster');
+  const { page, check } = await logIn(home, 'cluster');
   const server = (node: typeof home) => page.getByRole('listitem', { name: `Server ${idOf(node)}` });
   const summary = page.getByRole('status').filter({ hasText: /server/i });
   await summary.filter({ hasText: 'All 3 servers are healthy' }).waitFor();
@@ -40,7 +40,7 @@ test('a failed node is reported within seconds, with advice on how to recover it
 });
 
 longTest('leadership is transferred to another node', async () => {
-  const { page, check } = await enter(home, 'cluster');
+  const { page, check } = await logIn(home, 'cluster');
   const old = await findLeader(nodes);
   const next = nodes.find((node) => node !== old)!;
   const server = (node: typeof home) => page.getByRole('listitem', { name: `Server ${idOf(node)}` });
@@ -55,7 +55,7 @@ longTest('leadership is transferred to another node', async () => {
 });
 
 longTest('without a quorum, the page explains how to recover the cluster', async () => {
-  const { page } = await enter(home, 'cluster');
+  const { page } = await logIn(home, 'cluster');
   await page.getByText('All 3 servers are healthy').waitFor();
   await Promise.all(nodes.filter((node) => node !== home).map((node) => node.kill()));
   await page.getByText('are not responding: reads and writes are unavailable').waitFor();

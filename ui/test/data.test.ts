@@ -2,28 +2,28 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Page } from 'playwright-core';
-import { uploaded } from '../../tests/it/lib/files.js';
+import { uploadOk } from '../../tests/it/lib/files.js';
 import { longTest } from '../../tests/it/lib/long.js';
 import { eventually } from '../../tests/it/lib/random.js';
 import { cell, send, shown, write } from './lib/grid.js';
-import { assertAccessible, enter, startServer } from './lib/ui.js';
+import { assertAccessible, logIn, startServer } from './lib/ui.js';
 
 const server = await startServer();
 await server.root().ok('CREATE NAMESPACE d');
 
-async function make(script: string): Promise<void> {
+async function exec(script: string): Promise<void> {
   assert.equal((await server.root().sql(script)).error, undefined);
 }
 const rowsOf = async (sql: string) => (await server.root().sql(sql)).results[0]!.rows!;
 
 test('an edit changes only its cell, and preserves all other values', async () => {
-  await make(`CREATE TABLE d.kinds (id BIGINT PRIMARY KEY, amount DECIMAL(20, 4), at TIMESTAMP, day DATE,
+  await exec(`CREATE TABLE d.kinds (id BIGINT PRIMARY KEY, amount DECIMAL(20, 4), at TIMESTAMP, day DATE,
     j JSON, t TEXT, big TEXT, raw BYTES, e EMBEDDING(3), n INT);
     INSERT INTO d.kinds VALUES (9007199254740993, 10.5000, '1931-05-06 07:08:09.000001', '1912-06-23',
       '{"b": 1.0, "a": [1e2]}', 'it''s "two"\\', repeat('é', 500000), '\\x00ff', '[1,0.5,-2]', 1),
       (9007199254740992, 0, NULL, NULL, NULL, '', NULL, NULL, NULL, 1)`);
   const before = await rowsOf('SELECT id, amount, at, day, j, t, big, raw, e FROM d.kinds ORDER BY id');
-  const { page, check } = await enter(server, 'data/d.kinds', { viewport: { width: 2600, height: 860 } });
+  const { page, check } = await logIn(server, 'data/d.kinds', { viewport: { width: 2600, height: 860 } });
   await cell(page, '9007199254740993').waitFor();
   const row = (await shown(page))[1]!;
   assert.deepEqual(row.slice(0, 6), ['9007199254740993', '10.5000', '1931-05-06 07:08:09.000001', '1912-06-23',
@@ -54,13 +54,13 @@ test('an edit changes only its cell, and preserves all other values', async () =
 });
 
 longTest('rows with unusual keys can be edited, and boundary values are stored as typed', async () => {
-  await make(`CREATE TABLE d.ends (a TEXT, b BIGINT, i BIGINT, f DOUBLE, m DECIMAL(38, 10), at TIMESTAMP, u UUID,
+  await exec(`CREATE TABLE d.ends (a TEXT, b BIGINT, i BIGINT, f DOUBLE, m DECIMAL(38, 10), at TIMESTAMP, u UUID,
       ok BOOLEAN, raw BYTES, t TEXT, PRIMARY KEY (a, b));
     INSERT INTO d.ends VALUES ('it''s "a" \\ %_ ключ', -9223372036854775808, 9223372036854775807, 0.1,
         1234567890123456789012345678.0123456789, '2254-12-31 23:59:59.999999', '00000000-0000-4000-8000-00000000000a',
         TRUE, '\\x00', NULL),
       ('it''s "a" \\ %_ ключ', 0, 0, 0, 0, NULL, NULL, NULL, NULL, 'other')`);
-  const { page, check } = await enter(server, 'data/d.ends');
+  const { page, check } = await logIn(server, 'data/d.ends');
   const big = `${'it\'s "long" é '.repeat(15)}\n`.repeat(5000); // 1 MB
   await write(page, '9223372036854775807', '9223372036854775806');
   await write(page, '0.1', '0.30000000000000004');
@@ -89,8 +89,8 @@ longTest('rows with unusual keys can be edited, and boundary values are stored a
 });
 
 longTest('a new row can be typed with the keyboard, starting at the first required column', async () => {
-  await make('CREATE TABLE d.line (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), t TEXT NOT NULL, n INT)');
-  const { page, check } = await enter(server, 'data/d.line');
+  await exec('CREATE TABLE d.line (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), t TEXT NOT NULL, n INT)');
+  const { page, check } = await logIn(server, 'data/d.line');
   await page.getByText('No rows yet').waitFor();
   await page.keyboard.press('n');
   await page.getByRole('gridcell', { name: 'required' }).and(page.locator('.chosen')).waitFor();
@@ -105,9 +105,9 @@ longTest('a new row can be typed with the keyboard, starting at the first requir
 });
 
 longTest('a letter overwrites the selected cell, and is a shortcut when no cell is selected', async () => {
-  await make(`CREATE TABLE d.keys (id INT PRIMARY KEY, t TEXT, ok BOOLEAN);
+  await exec(`CREATE TABLE d.keys (id INT PRIMARY KEY, t TEXT, ok BOOLEAN);
     INSERT INTO d.keys VALUES (1, 'old', TRUE)`);
-  const { page, check } = await enter(server, 'data/d.keys');
+  const { page, check } = await logIn(server, 'data/d.keys');
   await cell(page, 'old').click();
   await page.keyboard.type('n = f.');
   await page.keyboard.press('Tab');
@@ -125,15 +125,15 @@ longTest('a letter overwrites the selected cell, and is a shortcut when no cell 
 });
 
 test('inserts and deletes are saved in one transaction, or not at all', async () => {
-  await make(`CREATE TABLE d.list (id BIGINT PRIMARY KEY, t TEXT DEFAULT 'x', n INT NOT NULL CHECK (n > 0));
+  await exec(`CREATE TABLE d.list (id BIGINT PRIMARY KEY, t TEXT DEFAULT 'x', n INT NOT NULL CHECK (n > 0));
     INSERT INTO d.list VALUES (1, 'one', 1), (2, 'two', 2), (3, 'three', 3)`);
-  const { page, check } = await enter(server, 'data/d.list', { expected: /status of 4/ });
+  const { page, check } = await logIn(server, 'data/d.list', { expected: /status of 4/ });
   await cell(page, 'two').click();
   await page.keyboard.press('Delete');
   await page.keyboard.press('Alt+n'); // without Alt, the letter would be typed into the selected cell
-  const fresh = page.getByRole('row').nth(1);
+  const newRow = page.getByRole('row').nth(1);
   for (const [column, text] of [[0, '9'], [2, '-9']] as const) {
-    await fresh.getByRole('gridcell').nth(column).dblclick();
+    await newRow.getByRole('gridcell').nth(column).dblclick();
     await page.locator('.typing textarea').fill(text);
     await page.keyboard.press('Enter');
   }
@@ -153,9 +153,9 @@ test('inserts and deletes are saved in one transaction, or not at all', async ()
 });
 
 longTest('a conflict between two editors of one row is detected and resolved', async () => {
-  await make(`CREATE TABLE d.shared (id BIGINT PRIMARY KEY, a TEXT, b TEXT, c INT);
+  await exec(`CREATE TABLE d.shared (id BIGINT PRIMARY KEY, a TEXT, b TEXT, c INT);
     INSERT INTO d.shared VALUES (1, 'a', 'b', 0), (2, 'gone', 'b2', 0)`);
-  const [one, two] = [await enter(server, 'data/d.shared'), await enter(server, 'data/d.shared', { user: 'carol' })];
+  const [one, two] = [await logIn(server, 'data/d.shared'), await logIn(server, 'data/d.shared', { user: 'carol' })];
   for (const { page } of [one, two]) { // with Live off, the conflict can only be detected on save
     await cell(page, 'a').waitFor();
     await page.getByRole('switch', { name: 'Live' }).click();
@@ -190,13 +190,13 @@ longTest('a conflict between two editors of one row is detected and resolved', a
 });
 
 longTest('deleting a row that another client has changed requires confirmation', async () => {
-  await make(`CREATE TABLE d.doomed (id INT PRIMARY KEY, t TEXT);
+  await exec(`CREATE TABLE d.doomed (id INT PRIMARY KEY, t TEXT);
     INSERT INTO d.doomed VALUES (1, 'old'), (2, 'old too')`);
-  const { page, check } = await enter(server, 'data/d.doomed');
+  const { page, check } = await logIn(server, 'data/d.doomed');
   await cell(page, 'old').click();
   await page.keyboard.press('Shift+ArrowDown');
   await page.keyboard.press('Delete');
-  await make("UPDATE d.doomed SET t = 'worth keeping' WHERE id = 1");
+  await exec("UPDATE d.doomed SET t = 'worth keeping' WHERE id = 1");
   await page.getByRole('button', { name: '1 row in conflict' }).waitFor();
   await send(page);
   assert.deepEqual(await rowsOf('SELECT t FROM d.doomed'), [['worth keeping']]);
@@ -210,11 +210,11 @@ longTest('deleting a row that another client has changed requires confirmation',
 });
 
 longTest('a concurrent change of the cell that is being edited is not overwritten', async () => {
-  await make("CREATE TABLE d.typed (id INT PRIMARY KEY, t TEXT, n INT); INSERT INTO d.typed VALUES (1, 'old', 0)");
-  const { page, check } = await enter(server, 'data/d.typed');
+  await exec("CREATE TABLE d.typed (id INT PRIMARY KEY, t TEXT, n INT); INSERT INTO d.typed VALUES (1, 'old', 0)");
+  const { page, check } = await logIn(server, 'data/d.typed');
   await cell(page, 'old').dblclick();
   await page.locator('.typing textarea').fill('mine');
-  await make("UPDATE d.typed SET t = 'theirs', n = 7 WHERE id = 1");
+  await exec("UPDATE d.typed SET t = 'theirs', n = 7 WHERE id = 1");
   await cell(page, '7').waitFor();
   await page.keyboard.press('Enter');
   await page.getByRole('button', { name: '1 row in conflict' }).click();
@@ -224,10 +224,10 @@ longTest('a concurrent change of the cell that is being edited is not overwritte
 });
 
 longTest('a table of 100,000 rows can be scrolled, sorted and filtered, and highlights changes', async () => {
-  await make(`CREATE TABLE d.many (id BIGINT PRIMARY KEY, t TEXT, n INT);
+  await exec(`CREATE TABLE d.many (id BIGINT PRIMARY KEY, t TEXT, n INT);
     INSERT INTO d.many SELECT i, 'row ' || i, CASE WHEN i % 4 > 0 THEN i % 7 END
       FROM generate_series(1, 100000) AS g(i)`);
-  const { page, check } = await enter(server, 'data/d.many');
+  const { page, check } = await logIn(server, 'data/d.many');
   await page.getByText('100,000 rows').waitFor();
   await server.root().ok("UPDATE d.many SET t = 'now' WHERE id = 3");
   await page.locator('.wet', { hasText: 'now' }).waitFor();
@@ -239,7 +239,7 @@ longTest('a table of 100,000 rows can be scrolled, sorted and filtered, and high
   await page.getByRole('button', { name: 'Show the new row' }).click();
   await cell(page, '200000').waitFor();
   await page.getByRole('button', { name: 'Remove filter' }).click();
-  await make('DELETE FROM d.many WHERE id = 200000');
+  await exec('DELETE FROM d.many WHERE id = 200000');
 
   const grid = page.getByRole('grid');
   await grid.focus();
@@ -268,7 +268,7 @@ longTest('a table of 100,000 rows can be scrolled, sorted and filtered, and high
 });
 
 test('a table is created, altered and dropped with forms', async () => {
-  const { page, check } = await enter(server, 'data');
+  const { page, check } = await logIn(server, 'data');
   const dialog = page.getByRole('dialog');
   await page.getByRole('button', { name: 'New table' }).click();
   await dialog.getByLabel('Namespace').fill('fresh');
@@ -312,8 +312,8 @@ test('a table is created, altered and dropped with forms', async () => {
 });
 
 longTest('a CSV file is imported as a new table, and a second file is appended to it', async () => {
-  await make('CREATE TABLE d.beside (a INT)');
-  const { page, check } = await enter(server, 'data/d.beside');
+  await exec('CREATE TABLE d.beside (a INT)');
+  const { page, check } = await logIn(server, 'data/d.beside');
   const dialog = page.getByRole('dialog');
   const choose = async (name: string, text: string) => {
     await page.getByRole('button', { name: 'Import', exact: true }).click();
@@ -352,8 +352,8 @@ longTest('a CSV file is imported as a new table, and a second file is appended t
 });
 
 longTest('a row imported from a file without a key keeps its position when it is edited', async () => {
-  await make('CREATE TABLE d.before (a INT)');
-  const { page, check } = await enter(server, 'data/d.before');
+  await exec('CREATE TABLE d.before (a INT)');
+  const { page, check } = await logIn(server, 'data/d.before');
   await page.getByRole('button', { name: 'Import', exact: true }).click();
   await page.getByLabel('File').setInputFiles(
     { name: 'guests.csv', mimeType: 'text/csv', buffer: Buffer.from('Guest\nAnn\nBob\n') });
@@ -370,10 +370,10 @@ longTest('a row imported from a file without a key keeps its position when it is
 });
 
 test('an account with the role user sees only the actions that it may perform', async () => {
-  await make(`CREATE TABLE d.news (id INT PRIMARY KEY, t TEXT) WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PUBLIC');
+  await exec(`CREATE TABLE d.news (id INT PRIMARY KEY, t TEXT) WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PUBLIC');
     INSERT INTO d.news VALUES (1, 'for all');
     CREATE TABLE d.todo (id INT PRIMARY KEY, t TEXT) WITH (TYPE = 'USER')`);
-  const { page, check } = await enter(server, 'data/d.news', { user: 'gil', role: 'user' });
+  const { page, check } = await logIn(server, 'data/d.news', { user: 'gil', role: 'user' });
   await cell(page, 'for all').waitFor();
   assert.equal(await page.getByRole('button', { name: /^New/ }).count(), 0);
   await page.getByRole('link', { name: /^todo/ }).click();
@@ -384,10 +384,10 @@ test('an account with the role user sees only the actions that it may perform', 
 });
 
 test('a FILE value is a link that opens with the login cookie, and can be replaced or removed', async () => {
-  await make('CREATE TABLE d.scans (id INT PRIMARY KEY, scan FILE)');
+  await exec('CREATE TABLE d.scans (id INT PRIMARY KEY, scan FILE)');
   const scan = new File(['of paper'], 'page 1.txt', { type: 'text/plain' });
-  await uploaded(server.root(), 'INSERT INTO d.scans VALUES (1, FILE("scan"))', { scan });
-  const { page, check } = await enter(server, 'data/d.scans');
+  await uploadOk(server.root(), 'INSERT INTO d.scans VALUES (1, FILE("scan"))', { scan });
+  const { page, check } = await logIn(server, 'data/d.scans');
   const opened = page.context().waitForEvent('page');
   await page.getByRole('link', { name: 'page 1.txt (8 B)' }).click();
   await (await opened).getByText('of paper').waitFor();
@@ -421,10 +421,10 @@ test('a FILE value is a link that opens with the login cookie, and can be replac
 });
 
 longTest("an administrator who acts as another user can open and replace that user's files", async () => {
-  await make("CREATE TABLE d.letters (id INT PRIMARY KEY, letter FILE) WITH (TYPE = 'USER')");
+  await exec("CREATE TABLE d.letters (id INT PRIMARY KEY, letter FILE) WITH (TYPE = 'USER')");
   const eve = await server.createUser('eve & co');
-  await uploaded(eve, 'INSERT INTO d.letters VALUES (1, FILE("a"))', { a: new File(['dear all'], 'a.txt') });
-  const { page, check } = await enter(server, `data/d.letters?as=${encodeURIComponent('eve & co')}`);
+  await uploadOk(eve, 'INSERT INTO d.letters VALUES (1, FILE("a"))', { a: new File(['dear all'], 'a.txt') });
+  const { page, check } = await logIn(server, `data/d.letters?as=${encodeURIComponent('eve & co')}`);
   const opened = page.context().waitForEvent('page');
   await page.getByRole('link', { name: 'a.txt (8 B)' }).click();
   await (await opened).getByText('dear all').waitFor();
@@ -439,10 +439,10 @@ longTest("an administrator who acts as another user can open and replace that us
 });
 
 longTest('an image is previewed in the page, and similar rows are found by their embedding', async () => {
-  await make(`CREATE TABLE d.memories (id INT PRIMARY KEY, body TEXT, meaning EMBEDDING(2), photo FILE);
+  await exec(`CREATE TABLE d.memories (id INT PRIMARY KEY, body TEXT, meaning EMBEDDING(2), photo FILE);
     INSERT INTO d.memories (id, body, meaning) VALUES (1, 'tea', '[1, 0]'), (2, 'dogs', '[0, 1]'),
       (3, 'coffee', '[0.9, 0.1]')`);
-  const { page, check } = await enter(server, 'data/d.memories');
+  const { page, check } = await logIn(server, 'data/d.memories');
   const dot = 'iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAYAAAAfFcSJAAAADUlEQVR42mNkYPhfDwAChwGA60e6kgAAAABJRU5ErkJggg==';
   await page.getByRole('gridcell', { name: 'tea' }).click();
   await page.keyboard.press('End');
@@ -468,10 +468,10 @@ longTest('an image is previewed in the page, and similar rows are found by their
 });
 
 test('an administrator reads and writes the rows of another user as that user', async () => {
-  await make("CREATE TABLE d.mine (id INT PRIMARY KEY, t TEXT) WITH (TYPE = 'USER')");
+  await exec("CREATE TABLE d.mine (id INT PRIMARY KEY, t TEXT) WITH (TYPE = 'USER')");
   const dan = await server.createUser('dan');
   await dan.ok("INSERT INTO d.mine VALUES (1, 'of dan')");
-  const { page, check } = await enter(server, 'data/d.mine');
+  const { page, check } = await logIn(server, 'data/d.mine');
   await page.getByText('You have no rows here').waitFor();
   await page.getByRole('button', { name: 'As user…' }).click();
   await page.getByLabel('User', { exact: true }).fill('dan');
@@ -497,15 +497,15 @@ longTest('an administrator lists the users of a USER table, and reads the rows o
   }
   const found = "SELECT count(*) FROM system.user_stats WHERE namespace_id = 'whose' AND rows > 0";
   await eventually(async () => assert.equal(await root.value(found), '2'), 60_000); // the statistics are cached
-  const { page, check } = await enter(server, 'data/whose.notes');
+  const { page, check } = await logIn(server, 'data/whose.notes');
   await page.getByRole('table', { name: 'Users with rows' }).getByRole('row', { name: /^jon 1/ }).waitFor();
   await page.getByRole('link', { name: 'Latest rows of all users' }).click();
   const all = page.getByRole('grid', { name: 'Rows of all users' });
   await all.getByRole('gridcell', { name: 'of ida' }).waitFor();
   await all.getByRole('gridcell', { name: 'of jon' }).waitFor();
-  const acts = `SELECT DISTINCT subject_user_id FROM system.audit_log
+  const audited = `SELECT DISTINCT subject_user_id FROM system.audit_log
     WHERE action = 'EXECUTE_AS_USER' AND subject_user_id IN ('ida', 'jon') ORDER BY 1`;
-  await eventually(async () => assert.deepEqual((await root.rows(acts)).flat(), ['ida', 'jon']));
+  await eventually(async () => assert.deepEqual((await root.rows(audited)).flat(), ['ida', 'jon']));
   await page.goBack();
   await page.getByRole('link', { name: 'jon' }).click();
   await page.getByRole('gridcell', { name: 'of jon' }).waitFor();

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Locator, Page } from 'playwright-core';
-import { assertAccessible, enter, startServer } from './lib/ui.js';
+import { assertAccessible, logIn, startServer } from './lib/ui.js';
 import { longTest } from '../../tests/it/lib/long.js';
 
 const server = await startServer();
@@ -17,7 +17,7 @@ async function find(page: Page, typed: string, name: RegExp): Promise<void> {
 }
 
 test('Ctrl+K opens tables, users and saved queries, and prepares statements', async () => {
-  const { page, check } = await enter(server, 'sql');
+  const { page, check } = await logIn(server, 'sql');
   const editor = page.getByRole('textbox', { name: 'SQL' });
   await editor.click();
   await page.keyboard.insertText('SELECT count(*) FROM f.rooms');
@@ -41,7 +41,7 @@ test('Ctrl+K opens tables, users and saved queries, and prepares statements', as
 });
 
 longTest('the sidebar counts subscriptions, and Ctrl+K finds jobs and lists recent choices first', async () => {
-  const { page, check } = await enter(server, 'data/f.rooms');
+  const { page, check } = await logIn(server, 'data/f.rooms');
   await page.getByRole('link', { name: 'Live queries' }).getByText(/^[1-9]/).waitFor(); // the page's own subscription
   await server.root().all(`CREATE TABLE f.attic (id INT PRIMARY KEY); INSERT INTO f.attic VALUES (1);
     STORAGE FLUSH TABLE f.attic`);
@@ -54,7 +54,7 @@ longTest('the sidebar counts subscriptions, and Ctrl+K finds jobs and lists rece
 });
 
 longTest('with Live off, a page shows its age and is refreshed with a shortcut', async () => {
-  const { page, check } = await enter(server, 'data/f.rooms');
+  const { page, check } = await logIn(server, 'data/f.rooms');
   await page.getByText('No rows yet').waitFor();
   await page.keyboard.press('.');
   await page.getByText(/^updated /).waitFor();
@@ -66,7 +66,7 @@ longTest('with Live off, a page shows its age and is refreshed with a shortcut',
 });
 
 longTest('the console works without the APIs that require HTTPS, and with a malformed URL', async () => {
-  const { page, check } = await enter(server, 'sql');
+  const { page, check } = await logIn(server, 'sql');
   await page.addInitScript({ content: `delete Crypto.prototype.randomUUID;
     Object.defineProperty(Navigator.prototype, 'clipboard', { value: undefined });` });
   await page.evaluate(() => localStorage.removeItem('kalamdb.sql.tabs'));
@@ -90,7 +90,7 @@ longTest('the console works without the APIs that require HTTPS, and with a malf
 });
 
 longTest('on a wide screen, the detail panel covers neither the list nor the page header', async () => {
-  const { page, check } = await enter(server, 'users/berta', { viewport: { width: 1200, height: 800 } });
+  const { page, check } = await logIn(server, 'users/berta', { viewport: { width: 1200, height: 800 } });
   const detail = page.getByRole('complementary', { name: 'berta' });
   const boxOf = async (found: Locator) => (await found.boundingBox())!;
   const list = await boxOf(page.getByRole('table', { name: 'Users' }));

@@ -3,15 +3,15 @@ import assert from 'node:assert/strict';
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { fill } from './lib/sample.js';
-import { assertAccessible, enter, startServer } from './lib/ui.js';
+import { loadSampleData } from './lib/sample.js';
+import { assertAccessible, logIn, startServer } from './lib/ui.js';
 import { longTest } from '../../tests/it/lib/long.js';
 
 const server = await startServer({ config: { 'logging.slow_statement_ms': 1 } });
-await fill(server);
+await loadSampleData(server);
 
 test('a flush and a backup are started with forms, and complete', async () => {
-  const { page, check } = await enter(server, 'jobs');
+  const { page, check } = await logIn(server, 'jobs');
   const dialog = page.getByRole('dialog');
   await page.getByRole('heading', { name: 'No jobs yet' }).waitFor();
   await page.getByRole('button', { name: 'New job' }).click();
@@ -37,7 +37,7 @@ test('a flush and a backup are started with forms, and complete', async () => {
 
 longTest('slow statements appear in the log and on the overview, which links to their plans', async () => {
   await server.root().sql('SELECT count(*) FROM shop.orders a, shop.orders b WHERE a.id < b.id AND a.id > 5');
-  const { page, check } = await enter(server, 'logs');
+  const { page, check } = await logIn(server, 'logs');
   await page.getByRole('button', { name: 'Slow statements' }).click();
   await page.getByRole('searchbox', { name: 'Filter log' }).fill('generate_series');
   await page.getByRole('table', { name: 'Server log' }).getByRole('link').first().click();

@@ -3,11 +3,11 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { longTest } from '../../tests/it/lib/long.js';
 import { Socket } from '../../tests/it/lib/ws.js';
-import { fill } from './lib/sample.js';
-import { enter, startServer } from './lib/ui.js';
+import { loadSampleData } from './lib/sample.js';
+import { logIn, startServer } from './lib/ui.js';
 
 const server = await startServer();
-await fill(server);
+await loadSampleData(server);
 
 const QUERY = 'SELECT id, content FROM chat.messages WHERE conversation_id = 42';
 
@@ -19,7 +19,7 @@ test('a live query is listed with its subscribers, and one subscription is kille
     await socket.find(({ type }) => type === 'subscription_ack');
     sockets.push(socket);
   }
-  const { page, check } = await enter(server, 'live');
+  const { page, check } = await logIn(server, 'live');
   const row = page.getByRole('table', { name: 'Live queries' }).getByRole('row').filter({ hasText: QUERY });
   await row.getByRole('cell', { name: '2', exact: true }).waitFor();
   await server.root().ok("INSERT INTO chat.messages (conversation_id, role, content) VALUES (42, 'user', 'Hello')");
@@ -37,13 +37,13 @@ test('a live query is listed with its subscribers, and one subscription is kille
 });
 
 longTest('without subscriptions, the Live queries page shows its empty state', async () => {
-  const { page, check } = await enter(server, 'live');
+  const { page, check } = await logIn(server, 'live');
   await page.getByRole('heading', { name: 'No live queries' }).waitFor();
   check();
 });
 
 test('the overview draws charts that are labeled with their values', async () => {
-  const { page, check } = await enter(server, 'overview');
+  const { page, check } = await logIn(server, 'overview');
   await page.getByRole('heading', { name: 'Healthy' }).waitFor();
   await page.getByRole('img', { name: /^Commits per second/ }).waitFor();
   await page.getByRole('img', { name: /^Memory, last .*: current [^,]*MB,/ }).waitFor();
@@ -51,7 +51,7 @@ test('the overview draws charts that are labeled with their values', async () =>
 });
 
 longTest('dragging on a chart selects a time range, which links to the server log', async () => {
-  const { page, check } = await enter(server, 'metrics');
+  const { page, check } = await logIn(server, 'metrics');
   const chart = page.getByRole('slider', { name: 'Requests per second, time' });
   const { x, y, width } = (await chart.boundingBox())!;
   await page.mouse.move(x + width * 0.4, y + 40);

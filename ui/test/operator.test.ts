@@ -5,9 +5,9 @@ import { renameSync, rmSync, writeFileSync } from 'node:fs';
 import http from 'node:http';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { movedClock } from '../../tests/it/lib/clock.js';
+import { adjustableClock } from '../../tests/it/lib/clock.js';
 import { SmallDisk, withoutSmallDisks } from '../../tests/it/lib/disks.js';
-import { enter, startServer } from './lib/ui.js';
+import { logIn, startServer } from './lib/ui.js';
 import { longTest } from '../../tests/it/lib/long.js';
 
 longTest('a job that fails on an unavailable storage is reported until a rerun succeeds', async () => {
@@ -18,7 +18,7 @@ longTest('a job that fails on an unavailable storage is reported until a rerun s
   renameSync(attic, `${attic}-away`);
   writeFileSync(attic, 'no folder');
   await server.root().ok('STORAGE FLUSH TABLE o.t');
-  const { page, check } = await enter(server, 'overview');
+  const { page, check } = await logIn(server, 'overview');
   await page.getByText(/^Job flush o\.t failed: .*attic/).waitFor();
   await page.getByRole('heading', { name: /^[12] problems?$/ }).waitFor();
   await page.getByRole('link', { name: 'Open job' }).click();
@@ -35,14 +35,14 @@ longTest('a job that fails on an unavailable storage is reported until a rerun s
 });
 
 longTest('a consumer group without a worker is reported as a problem that links to the group', async () => {
-  const clock = movedClock();
+  const clock = adjustableClock();
   const server = await startServer({ env: clock.env });
   await server.root().all(`CREATE NAMESPACE o; CREATE TABLE o.t (id INT PRIMARY KEY); CREATE TOPIC o.events;
     ALTER TOPIC o.events ADD SOURCE o.t ON INSERT; INSERT INTO o.t VALUES (1);
     CONSUME FROM o.events GROUP 'assistant' FROM EARLIEST; ACK o.events GROUP 'assistant' UPTO OFFSET 0;
     INSERT INTO o.t VALUES (2), (3)`);
   clock.set(1);
-  const { page, check } = await enter(server);
+  const { page, check } = await logIn(server);
   await page.getByRole('heading', { name: '1 problem' }).waitFor();
   const problem = page.getByRole('list', { name: 'Problems' }).getByRole('listitem');
   await problem.getByText('2 messages in o.events await delivery: group assistant is not consuming').waitFor();
@@ -55,7 +55,7 @@ test('a failed request is listed with its literal values redacted', async () => 
   const server = await startServer();
   const bob = await server.createUser('bob');
   await bob.fail("SELECT nothing FROM nowhere WHERE name = 'SECRET'");
-  const { page, check } = await enter(server, 'overview');
+  const { page, check } = await logIn(server, 'overview');
   await page.getByRole('link', { name: /nowhere/ }).click();
   const detail = page.getByRole('complementary', { name: 'Failed request' });
   await detail.getByText('SELECT nothing FROM nowhere WHERE name = ?').waitFor();
@@ -68,7 +68,7 @@ longTest('a full disk is reported, and clears without a restart', { skip: withou
   const disk = new SmallDisk(64).path;
   const config = { 'storage.write_buffer_bytes': 4 << 20 };
   const server = await startServer({ dataDir: join(disk, 'data'), config });
-  const { page, check } = await enter(server, 'overview');
+  const { page, check } = await logIn(server, 'overview');
   await page.getByRole('heading', { name: 'No tables yet' }).waitFor();
   assert.throws(() => writeFileSync(join(disk, 'other'), Buffer.alloc(64 << 20)), /ENOSPC/);
   await page.getByText(/^Writes are rejected because the disk is full/).waitFor();
@@ -85,7 +85,7 @@ longTest('a running import shows its progress on the Jobs page', async () => {
   const request = http.request(`${server.url}/v1/api/copy?percent=62&sql=${sql}`,
     { method: 'POST', headers: { authorization: `Bearer ${server.root().token}` } });
   request.write('1\n');
-  const { page, check } = await enter(server, 'jobs');
+  const { page, check } = await logIn(server, 'jobs');
   await page.getByRole('listitem').filter({ hasText: 'COPY o.t' }).getByText('62 %').waitFor();
   request.end('2\n');
   await page.getByText('COPY o.t').waitFor({ state: 'detached' });

@@ -4,8 +4,8 @@ import assert from 'node:assert/strict';
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { fill } from './lib/sample.js';
-import { assertAccessible, enter, startServer, type Ui } from './lib/ui.js';
+import { loadSampleData } from './lib/sample.js';
+import { assertAccessible, logIn, startServer, type Ui } from './lib/ui.js';
 import { longTest } from '../../tests/it/lib/long.js';
 
 const server = await startServer();
@@ -23,7 +23,7 @@ test('each CSS class is defined in only one file, because loaded styles are neve
   assert.equal(owners.get('.grid'), 'parts/grid/grid.css');
 });
 
-async function visitAll({ page, check }: Ui, what: string): Promise<void> {
+async function visitAll({ page, check }: Ui, label: string): Promise<void> {
   const links = page.getByRole('navigation', { name: 'Pages' }).getByRole('link');
   const names = (await links.allTextContents()).slice(1); // the first link is the logo
   assert.ok(names.length > 0);
@@ -31,22 +31,22 @@ async function visitAll({ page, check }: Ui, what: string): Promise<void> {
     await links.filter({ hasText: name }).last().click();
     await page.getByRole('heading', { name, exact: true, level: 1 }).waitFor();
     await page.getByText('Loading', { exact: true }).first().waitFor({ state: 'detached' });
-    await assertAccessible(page, `${what}, ${name}:`);
+    await assertAccessible(page, `${label}, ${name}:`);
   }
   check();
 }
 
 longTest('all pages are accessible on an empty server, in the light theme', async () => {
-  await visitAll(await enter(server, '', { colorScheme: 'light' }), 'empty, light');
+  await visitAll(await logIn(server, '', { colorScheme: 'light' }), 'empty, light');
 });
 
 test('all pages are accessible on a server with data, in the dark theme', async () => {
-  await fill(server);
-  await visitAll(await enter(server, '', { colorScheme: 'dark' }), 'used, dark');
+  await loadSampleData(server);
+  await visitAll(await logIn(server, '', { colorScheme: 'dark' }), 'used, dark');
 });
 
 test('the console is accessible for a user without privileges, on a narrow screen', async () => {
-  const ui = await enter(server, '', { user: 'bob', role: 'user', viewport: { width: 390, height: 800 } });
+  const ui = await logIn(server, '', { user: 'bob', role: 'user', viewport: { width: 390, height: 800 } });
   await assertAccessible(ui.page, 'bob');
   await ui.page.getByRole('button', { name: 'Pages' }).click();
   await assertAccessible(ui.page, 'drawer');

@@ -5,13 +5,13 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { busy } from './lib/busy.js';
 import { shrink } from './lib/png.js';
-import { fill } from './lib/sample.js';
+import { loadSampleData } from './lib/sample.js';
 import { scenes, type Scene } from './lib/scenes.js';
-import { enter, startServer, stopAll } from './lib/ui.js';
+import { logIn, startServer, stopAll } from './lib/ui.js';
 
-const pictures: Record<string, Scene & { colours: 'light' | 'dark'; busy?: boolean }> = {
+const pictures: Record<string, Scene & { theme: 'light' | 'dark'; busy?: boolean }> = {
   sql: {
-    ...scenes.sql!, colours: 'light',
+    ...scenes.sql!, theme: 'light',
     async each(page, to) {
       for (let i = 0; i < 5; i++) { // makes the activity graph visible
         await scenes.sql!.each!(page, to);
@@ -20,22 +20,22 @@ const pictures: Record<string, Scene & { colours: 'light' | 'dark'; busy?: boole
       await scenes.sql!.each!(page, to);
     },
   },
-  data: { ...scenes['data-edited']!, colours: 'dark' },
-  agents: { ...scenes['agents-busy']!, colours: 'light' },
+  data: { ...scenes['data-edited']!, theme: 'dark' },
+  agents: { ...scenes['agents-busy']!, theme: 'light' },
   overview: {
-    address: 'overview', colours: 'light', busy: true,
+    address: 'overview', theme: 'light', busy: true,
     // Wait until the charts have enough samples to show a curve.
     prepare: (page) => page.waitForTimeout(60_000),
   },
-  live: { address: 'live', colours: 'dark', busy: true, prepare: (page) => page.waitForTimeout(10_000) },
+  live: { address: 'live', theme: 'dark', busy: true, prepare: (page) => page.waitForTimeout(10_000) },
 };
 
 const out = resolve('docs/pictures');
 mkdirSync(out, { recursive: true });
 const server = await startServer();
-await fill(server);
+await loadSampleData(server);
 const { page: first } =
-  await enter(server, 'settings', { viewport: { width: 1280, height: 760 }, deviceScaleFactor: 1.5 });
+  await logIn(server, 'settings', { viewport: { width: 1280, height: 760 }, deviceScaleFactor: 1.5 });
 let load: Awaited<ReturnType<typeof busy>> | undefined;
 for (const [name, scene] of Object.entries(pictures)) {
   if (process.argv.length > 2 && !process.argv.includes(name)) {
@@ -43,7 +43,7 @@ for (const [name, scene] of Object.entries(pictures)) {
   }
   load ??= scene.busy ? await busy(server, { faults: false }) : undefined;
   const page = await first.context().newPage();
-  await page.emulateMedia({ colorScheme: scene.colours });
+  await page.emulateMedia({ colorScheme: scene.theme });
   await page.goto(`${server.url}/ui/#/${scene.address}`);
   await page.getByRole('heading', { level: 1 }).waitFor();
   await scene.prepare?.(page, server);

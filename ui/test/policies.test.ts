@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { eventually } from '../../tests/it/lib/random.js';
-import { assertAccessible, enter, startServer } from './lib/ui.js';
+import { assertAccessible, logIn, startServer } from './lib/ui.js';
 
 test('the rows shown for a user change when policies are created and dropped', async () => {
   const server = await startServer();
@@ -15,7 +15,7 @@ test('the rows shown for a user change when policies are created and dropped', a
     INSERT INTO talk.messages VALUES (1, 1, 'bob', 'hello'), (2, 2, 'bob', 'secret'), (3, 3, 'carol', 'note');
     CREATE POLICY "Members read." ON talk.messages FOR SELECT TO authenticated
       USING (room IN (SELECT room FROM talk.members WHERE user_id = CURRENT_USER()))`);
-  const { page, check } = await enter(server, 'data/talk.messages/policies');
+  const { page, check } = await logIn(server, 'data/talk.messages/policies');
   const assertSeen = (side: string, bodies: string) => eventually(async () => assert.equal(
     String(await page.getByRole('grid', { name: side }).getByText(/^(hello|secret|note)$/).allTextContents()), bodies));
 

@@ -1,7 +1,7 @@
 // Tests the login session across a reload, in several tabs, and when it ends while the user is working.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { assertAccessible, enter, open, startServer } from './lib/ui.js';
+import { assertAccessible, logIn, open, startServer } from './lib/ui.js';
 import { longTest } from '../../tests/it/lib/long.js';
 
 const server = await startServer();
@@ -18,7 +18,7 @@ longTest('an account that was created with `kalam` can log in before an administ
 });
 
 test('the session survives a reload and is shared by tabs, and logout ends it in all tabs', async () => {
-  const { page, check } = await enter(server, 'settings');
+  const { page, check } = await logIn(server, 'settings');
   await page.reload();
   await page.getByText('server.port', { exact: true }).waitFor();
   const other = await page.context().newPage();
@@ -43,7 +43,7 @@ longTest("a wrong password shows the server's error message", async () => {
 });
 
 test('when the session ends, the page prompts for a login and then completes the request', async () => {
-  const { page, check } = await enter(server, 'sql', { user: 'dave', expected: /status of 401/ });
+  const { page, check } = await logIn(server, 'sql', { user: 'dave', expected: /status of 401/ });
   await page.getByRole('textbox', { name: 'SQL' }).click();
   await page.keyboard.insertText("SELECT 'still ' || 'here'");
   await server.root().ok("ALTER USER 'dave' SET PASSWORD 'Another-One-8!'");

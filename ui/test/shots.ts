@@ -6,9 +6,9 @@ import { mkdirSync } from 'node:fs';
 import { resolve } from 'node:path';
 import type { Page } from 'playwright-core';
 import { busy } from './lib/busy.js';
-import { fill } from './lib/sample.js';
+import { loadSampleData } from './lib/sample.js';
 import { busyScenes, scenes, type Scene } from './lib/scenes.js';
-import { enter, open, startServer, stopAll } from './lib/ui.js';
+import { logIn, open, startServer, stopAll } from './lib/ui.js';
 
 const out = resolve('build/ui-shots');
 mkdirSync(out, { recursive: true });
@@ -33,8 +33,8 @@ if (isChosen('setup')) {
   await page.getByRole('button').first().waitFor();
   await shoot(page, 'setup');
 }
-await fill(server);
-const { page: first } = await enter(server, 'settings');
+await loadSampleData(server);
+const { page: first } = await logIn(server, 'settings');
 const links = first.getByRole('navigation', { name: 'Pages' }).locator('a:not(.brand)');
 const addresses = await links.evaluateAll((all) => all.map((link) => link.getAttribute('href')!.slice(2)));
 const all = { ...Object.fromEntries(addresses.map((address) => [address, { address }])), ...scenes };

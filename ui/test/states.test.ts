@@ -1,13 +1,13 @@
 // Tests a page during a server outage. The page must keep its data, show a banner, and recover automatically.
 import { test } from 'node:test';
-import { fill } from './lib/sample.js';
-import { enter, startServer } from './lib/ui.js';
+import { loadSampleData } from './lib/sample.js';
+import { logIn, startServer } from './lib/ui.js';
 
 const server = await startServer();
-await fill(server);
+await loadSampleData(server);
 
 test('the overview keeps its data while the server is down, and recovers after a restart', async () => {
-  const { page, check } = await enter(server, 'overview', { expected: /Failed to load|ERR_|WebSocket/ });
+  const { page, check } = await logIn(server, 'overview', { expected: /Failed to load|ERR_|WebSocket/ });
   await page.getByRole('heading', { name: 'Healthy' }).waitFor();
   await page.getByRole('img', { name: /^Memory/ }).waitFor();
   await server.stop();

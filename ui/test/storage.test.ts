@@ -1,16 +1,16 @@
 // Tests the Storage page (disk usage, archive files and the health of storages) and the Settings page.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { uploaded } from '../../tests/it/lib/files.js';
-import { fill } from './lib/sample.js';
-import { assertAccessible, enter, startServer } from './lib/ui.js';
+import { uploadOk } from '../../tests/it/lib/files.js';
+import { loadSampleData } from './lib/sample.js';
+import { assertAccessible, logIn, startServer } from './lib/ui.js';
 import { longTest } from '../../tests/it/lib/long.js';
 
 const server = await startServer();
-await fill(server);
+await loadSampleData(server);
 
 test('flushed rows appear as an archive file with column statistics', async () => {
-  const { page, check } = await enter(server, 'storage');
+  const { page, check } = await logIn(server, 'storage');
   const tables = page.getByRole('table', { name: 'Tables' });
   await tables.getByRole('row', { name: /shop\.orders .* 0 B archived, .* 2,000 1$/ }).waitFor();
   await page.goto(`${server.url}/ui/#/data/shop.orders/storage`);
@@ -32,8 +32,8 @@ test('flushed rows appear as an archive file with column statistics', async () =
 longTest('the usage by user lists the user with the largest uploads first', async () => {
   const scan = new File([Buffer.alloc(3_000_000, 'scan')], 'scan.txt');
   await server.root().ok("CREATE TABLE shop.scans (id INT PRIMARY KEY, scan FILE) WITH (TYPE = 'USER')");
-  await uploaded(await server.createUser('zoe'), "INSERT INTO shop.scans VALUES (1, FILE('scan'))", { scan });
-  const { page, check } = await enter(server, 'storage');
+  await uploadOk(await server.createUser('zoe'), "INSERT INTO shop.scans VALUES (1, FILE('scan'))", { scan });
+  const { page, check } = await logIn(server, 'storage');
   await page.getByText('Uploaded files 3.0 MB').waitFor();
   await page.getByRole('button', { name: 'By user' }).click();
   await page.getByRole('table', { name: 'Users' }).getByRole('link').first().click();
@@ -42,7 +42,7 @@ longTest('the usage by user lists the user with the largest uploads first', asyn
 });
 
 test('a storage is created, checked and dropped', async () => {
-  const { page, check } = await enter(server, 'storage');
+  const { page, check } = await logIn(server, 'storage');
   const dialog = page.getByRole('dialog');
   await page.getByRole('button', { name: 'New storage' }).click();
   await dialog.getByLabel('Name').fill('second');
@@ -61,7 +61,7 @@ test('a storage is created, checked and dropped', async () => {
 });
 
 longTest('changed settings are listed first, and each shows its configuration snippet', async () => {
-  const { page, check } = await enter(server, 'settings');
+  const { page, check } = await logIn(server, 'settings');
   const settings = page.getByRole('table', { name: 'Server settings' });
   await settings.getByText(/^Changed: \d+ settings$/).waitFor();
   await settings.getByRole('link', { name: 'auth.bcrypt_cost' }).click();

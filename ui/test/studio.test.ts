@@ -3,14 +3,14 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import type { Locator, Page } from 'playwright-core';
-import { fill } from './lib/sample.js';
-import { assertAccessible, enter, open, startServer } from './lib/ui.js';
+import { loadSampleData } from './lib/sample.js';
+import { assertAccessible, logIn, open, startServer } from './lib/ui.js';
 import { longTest } from '../../tests/it/lib/long.js';
 
 const editor = (page: Page) => page.getByRole('textbox', { name: 'SQL' });
 const cell = (page: Page, text: string) => page.getByRole('gridcell', { name: text, exact: true });
 /** Returns true if the element is highlighted as recently changed. */
-const isWet = (of: Locator) => of.evaluate((element) => element.getAnimations().length > 0);
+const isHighlighted = (of: Locator) => of.evaluate((element) => element.getAnimations().length > 0);
 
 /**
  * Accepts an autocomplete suggestion. It waits briefly, because the editor treats an Enter that arrives immediately
@@ -45,21 +45,21 @@ test('with the mouse: setup, first table, and a live result that highlights a ne
   await cell(page, 'Hello').waitFor();
   await page.getByRole('navigation', { name: 'Tables' }).getByRole('button', { name: 'messages user' }).waitFor();
   const alice = await server.login('alice');
-  assert.ok(!await isWet(cell(page, 'Hello')));
+  assert.ok(!await isHighlighted(cell(page, 'Hello')));
   const text = 'from afar, with more to say than the rows before';
   await alice.ok('INSERT INTO chat.messages (content) VALUES ($1)', [text]);
-  const afar = cell(page, text);
-  await afar.waitFor();
-  assert.ok(await isWet(afar));
-  assert.ok(await afar.evaluate((one) => one.scrollWidth <= one.clientWidth), 'the column must widen to fit');
-  assert.ok(!await isWet(cell(page, 'Hello')));
+  const newCell = cell(page, text);
+  await newCell.waitFor();
+  assert.ok(await isHighlighted(newCell));
+  assert.ok(await newCell.evaluate((one) => one.scrollWidth <= one.clientWidth), 'the column must widen to fit');
+  assert.ok(!await isHighlighted(cell(page, 'Hello')));
   await alice.ok("DELETE FROM chat.messages WHERE content = 'Hello'");
   await cell(page, 'Hello').waitFor({ state: 'detached' });
 
   await editor(page).getByText('INSERT').click(); // running a write keeps the live result open
   await page.getByRole('button', { name: 'Run', exact: true }).click();
   await page.getByText('Inserted 1 row', { exact: true }).waitFor();
-  assert.ok(await isWet(cell(page, 'Hello')));
+  assert.ok(await isHighlighted(cell(page, 'Hello')));
   await page.getByRole('button', { name: 'Events' }).click();
   await page.getByRole('listitem').filter({ hasText: text }).click();
   await page.locator('pre', { hasText: `"content": "${text}"` }).waitFor();
@@ -100,8 +100,8 @@ longTest('with only the keyboard: setup, first table and a live result', async (
 
 test('errors are underlined, destructive statements are confirmed, and long results are limited', async () => {
   const server = await startServer();
-  await fill(server);
-  const { page, check } = await enter(server, 'sql', { expected: /status of 400/ });
+  await loadSampleData(server);
+  const { page, check } = await logIn(server, 'sql', { expected: /status of 400/ });
   await write(page, "SELECT 'é🙂'; SELECT nme FROM shop.orders; SELECT 3");
   await page.keyboard.press('Control+Shift+Enter');
   await page.getByRole('alert').getByText('column "nme" does not exist').waitFor();
@@ -152,7 +152,7 @@ test('errors are underlined, destructive statements are confirmed, and long resu
 
 longTest('earlier queries can be recalled from the history without losing the draft', async () => {
   const server = await startServer();
-  const { page, check } = await enter(server, 'sql', { expected: /status of 400/ });
+  const { page, check } = await logIn(server, 'sql', { expected: /status of 400/ });
   const { keyboard } = page;
   const has = (text: string) => editor(page).getByText(text, { exact: true }).waitFor();
   await write(page, 'SELECT 41');
@@ -185,7 +185,7 @@ longTest('earlier queries can be recalled from the history without losing the dr
 
 longTest('running a query again does not report the cancellation of the previous run', async () => {
   const server = await startServer();
-  const { page, check } = await enter(server, 'sql');
+  const { page, check } = await logIn(server, 'sql');
   await write(page, 'SELECT count(*) FROM generate_series(1, 3000000000) AS g(i)');
   await page.keyboard.press('Control+Enter');
   await page.getByText('Running').waitFor();
@@ -199,8 +199,8 @@ longTest('running a query again does not report the cancellation of the previous
 
 longTest('clicking a table shows its rows only if the editor is empty', async () => {
   const server = await startServer();
-  await fill(server);
-  const { page, check } = await enter(server, 'sql');
+  await loadSampleData(server);
+  const { page, check } = await logIn(server, 'sql');
   const tables = page.getByRole('navigation', { name: 'Tables' });
   await tables.getByRole('button', { name: /^orders/ }).click();
   await page.getByText('200 rows').waitFor();
@@ -212,8 +212,8 @@ longTest('clicking a table shows its rows only if the editor is empty', async ()
 
 longTest('autocomplete suggests functions and the columns of the tables in the statement', async () => {
   const server = await startServer();
-  await fill(server);
-  const { page, check } = await enter(server, 'sql');
+  await loadSampleData(server);
+  const { page, check } = await logIn(server, 'sql');
   const { keyboard } = page;
   await write(page, 'SELECT  FROM shop.orders');
   await keyboard.press('Home');
@@ -237,8 +237,8 @@ longTest('autocomplete suggests functions and the columns of the tables in the s
 
 longTest('two windows share their drafts, and an exported file is named after its table', async () => {
   const server = await startServer();
-  await fill(server);
-  const { page, check } = await enter(server, 'sql');
+  await loadSampleData(server);
+  const { page, check } = await logIn(server, 'sql');
   await write(page, 'SELECT * FROM shop.orders LIMIT 3');
   const other = await page.context().newPage();
   await other.goto(`${server.url}/ui/#/sql`);
@@ -262,7 +262,7 @@ longTest('two windows share their drafts, and an exported file is named after it
 
 longTest('a page that failed to load during an outage loads when the server is back', async () => {
   const server = await startServer();
-  const { page } = await enter(server, 'settings', { expected: /ERR_CONNECTION|WebSocket/ });
+  const { page } = await logIn(server, 'settings', { expected: /ERR_CONNECTION|WebSocket/ });
   await page.getByText('server.port', { exact: true }).waitFor();
   await server.stop();
   const failed = page.waitForEvent('requestfailed', (request) => /\/assets\/.*\.js$/.test(request.url()));
@@ -277,7 +277,7 @@ longTest('a page that failed to load during an outage loads when the server is b
 
 test('an exported result keeps every digit that the server sent', async () => {
   const server = await startServer();
-  const { page, check } = await enter(server, 'sql');
+  const { page, check } = await logIn(server, 'sql');
   await write(page, `SELECT 9007199254740993 AS n, '{"n": 12345678901234567890}'::JSON AS j, DATE '1969-07-20' AS d`);
   await page.keyboard.press('Control+Enter');
   await page.getByRole('button', { name: 'Export' }).click();

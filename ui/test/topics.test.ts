@@ -1,17 +1,17 @@
 // Tests the Topics page: sources, messages, consumer groups, dead letters and standing queries.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { movedClock } from '../../tests/it/lib/clock.js';
-import { fill } from './lib/sample.js';
-import { assertAccessible, enter, startServer } from './lib/ui.js';
+import { adjustableClock } from '../../tests/it/lib/clock.js';
+import { loadSampleData } from './lib/sample.js';
+import { assertAccessible, logIn, startServer } from './lib/ui.js';
 import { longTest } from '../../tests/it/lib/long.js';
 
 const server = await startServer();
-await fill(server);
+await loadSampleData(server);
 
 test('a topic is created, receives messages, and has the offset of a group reset', async () => {
   const root = server.root();
-  const { page, check } = await enter(server, 'topics');
+  const { page, check } = await logIn(server, 'topics');
   const dialog = page.getByRole('dialog');
   await page.getByRole('heading', { name: 'No topics yet' }).waitFor();
   await page.getByRole('button', { name: 'New topic' }).click();
@@ -56,7 +56,7 @@ longTest('a message in a dead-letter topic is inspected and republished', async 
     visibility_timeout_seconds = 1, dead_letter = 'shop.failed');
     PUBLISH TO shop.events KEY 'order-7' VALUE '{"total":12345678901234567890.10}';
     CONSUME FROM shop.events GROUP 'mailer' FROM EARLIEST LIMIT 1`);
-  const { page, check } = await enter(server, 'topics/shop.failed');
+  const { page, check } = await logIn(server, 'topics/shop.failed');
   const dialog = page.getByRole('dialog');
   const letters = page.getByRole('table', { name: 'Messages' });
   await letters.getByRole('row', { name: /mailer not acknowledged/ }).getByRole('link').click();
@@ -88,7 +88,7 @@ longTest('a message in a dead-letter topic is inspected and republished', async 
 });
 
 longTest('the overview links a stuck group to its message, which is redelivered or skipped', async () => {
-  const clock = movedClock();
+  const clock = adjustableClock();
   const late = await startServer({ env: clock.env });
   const root = late.root();
   await root.all(`CREATE NAMESPACE shop; CREATE TOPIC shop.jobs;
@@ -96,7 +96,7 @@ longTest('the overview links a stuck group to its message, which is redelivered 
     CONSUME FROM shop.jobs GROUP 'packer' CONSUMER 'a' FROM EARLIEST LIMIT 1;
     NACK shop.jobs GROUP 'packer' CONSUMER 'a' OFFSET 0 DELAY 3600 REASON 'no such address'`);
   clock.set(0.4);
-  const { page, check } = await enter(late, 'overview');
+  const { page, check } = await logIn(late, 'overview');
   await page.getByRole('listitem').filter({ hasText: 'Group packer is stuck' }).getByRole('link').click();
   const panel = page.getByRole('complementary', { name: 'Message 0' });
   await panel.getByText('"poison": 1').waitFor();
@@ -120,7 +120,7 @@ longTest('the overview links a stuck group to its message, which is redelivered 
 longTest('a standing query is added to a topic, publishes a message, and is dropped', async () => {
   const root = server.root();
   await root.ok('CREATE TOPIC shop.large');
-  const { page, check } = await enter(server, 'topics/shop.large/sources');
+  const { page, check } = await logIn(server, 'topics/shop.large/sources');
   const dialog = page.getByRole('dialog');
   await page.getByRole('button', { name: 'Add query' }).click();
   await dialog.getByLabel('Name').fill('large');

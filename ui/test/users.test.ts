@@ -2,13 +2,13 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
-import { assertAccessible, enter, startServer } from './lib/ui.js';
+import { assertAccessible, logIn, startServer } from './lib/ui.js';
 import { longTest } from '../../tests/it/lib/long.js';
 
 const server = await startServer();
 
 test('an account is created, changed, dropped, restored and erased', async () => {
-  const { page, check } = await enter(server, 'users');
+  const { page, check } = await logIn(server, 'users');
   const dialog = page.getByRole('dialog');
   const act = async (name: string) => {
     await dialog.getByRole('button', { name, exact: true }).click();
@@ -47,7 +47,7 @@ test('an account is created, changed, dropped, restored and erased', async () =>
 test('a user data export can be downloaded', async () => {
   const erin = await server.createUser('erin');
   await erin.ok('EXPORT USER DATA');
-  const { page, check } = await enter(server, 'users/erin');
+  const { page, check } = await logIn(server, 'users/erin');
   const download = page.waitForEvent('download');
   await page.getByRole('link', { name: 'Download' }).click();
   assert.equal(readFileSync(await (await download).path()).subarray(0, 2).toString(), 'PK');
@@ -56,7 +56,7 @@ test('a user data export can be downloaded', async () => {
 
 longTest('an administrator ends the session of another user', async () => {
   const gina = await server.createUser('gina');
-  const { page, check } = await enter(server, 'users/gina');
+  const { page, check } = await logIn(server, 'users/gina');
   const sessions = page.getByRole('table', { name: 'Sessions' });
   await sessions.getByRole('row', { name: /node 127\.0\.0\.1/ }).getByRole('button', { name: 'End session' }).click();
   await page.getByRole('dialog').getByRole('button', { name: 'End session' }).click();

@@ -5,7 +5,7 @@
 // logged out. The core only sees the account as an `authProvider`.
 import { timeLeft, type AuthCredentials } from './auth.js';
 import type { Core } from './core.js';
-import { KalamError, tell } from './errors.js';
+import { KalamError, notify } from './errors.js';
 import { post, type PostOptions } from './http.js';
 import type { LoginResponse, SignupResponse, User } from './messages.js';
 
@@ -57,7 +57,7 @@ export interface AccountCalls {
 }
 
 export interface Account {
-  credentials(refused?: string): Promise<AuthCredentials>;
+  credentials(rejected?: string): Promise<AuthCredentials>;
   readonly calls: AccountCalls & Pick<Core, 'logout'> & { refreshToken(token: string): Promise<LoginResponse> };
 }
 
@@ -81,14 +81,14 @@ export function createAccount({ servers, tokens, live, device, request }: Core, 
   const key = `kalamdb ${servers.name}`;
   const listeners = new Set<(user: User | null) => void>();
   const load = () => attempt(() => JSON.parse(storage!.getItem(key)!) as LoginResponse | null) ?? null;
-  const ask = <T = LoginResponse>(route: string, body?: object, more?: PostOptions) =>
+  const postAuth = <T = LoginResponse>(route: string, body?: object, more?: PostOptions) =>
     post<T>(servers, `/v1/api/auth/${route}`, body, more);
   /** Sends the token of an anonymous user with the request, so that the account is converted and not replaced. */
-  const askAsGuest = <T>(route: string, body: object) =>
-    (current()?.user.is_anonymous ? request<T>(`/v1/api/auth/${route}`, body) : ask<T>(route, body));
+  const postAsGuest = <T>(route: string, body: object) =>
+    (current()?.user.is_anonymous ? request<T>(`/v1/api/auth/${route}`, body) : postAuth<T>(route, body));
   let session = load();
   let user = session?.user ?? null;
-  let becomingAnonymous: Promise<LoginResponse> | undefined;
+  let anonymousLogin: Promise<LoginResponse> | undefined;
 
   function adopt(next: LoginResponse | null): void {
     const isOther = next?.user.id !== user?.id;
@@ -102,10 +102,10 @@ export function createAccount({ servers, tokens, live, device, request }: Core, 
     }
     live.restart(isOther, user !== null);
     device?.resume();
-    listeners.forEach((listener) => tell(listener, user));
+    listeners.forEach((listener) => notify(listener, user));
   }
 
-  function keep(next: LoginResponse | null): void {
+  function persist(next: LoginResponse | null): void {
     attempt(() => storage!.removeItem(key));
     if (next && !attempt(() => [storage!.setItem(key, JSON.stringify(next))])) {
       storage = null; // storage is not writable, so the session lasts only until the page closes
@@ -124,21 +124,21 @@ export function createAccount({ servers, tokens, live, device, request }: Core, 
    * few more seconds.
    */
   async function refresh({ refresh_token: token, user: { id } }: LoginResponse): Promise<void> {
-    const next = await ask('refresh', undefined, { token, repeatable: true }).catch((error: KalamError) => {
+    const next = await postAuth('refresh', undefined, { token, repeatable: true }).catch((error: KalamError) => {
       if (error.status !== 401) {
         throw error;
       }
     });
     if (current()?.refresh_token === token) {
       // If the token has expired, the server may fall back to a cookie, which can belong to a different user.
-      keep(next?.user.id === id ? next : null);
+      persist(next?.user.id === id ? next : null);
     }
   }
 
-  async function credentials(refused?: string): Promise<AuthCredentials> {
+  async function credentials(rejected?: string): Promise<AuthCredentials> {
     const id = user?.id;
     const found = current();
-    if (found && found.access_token === refused) {
+    if (found && found.access_token === rejected) {
       await refresh(found);
     } else if (found && timeLeft(found.access_token) < RENEW_MS) {
       await refresh(found).catch(() => undefined); // when offline, the old token still identifies the user
@@ -158,10 +158,10 @@ export function createAccount({ servers, tokens, live, device, request }: Core, 
    */
   async function enter(next: LoginResponse): Promise<LoginResponse> {
     const before = current();
-    keep(next);
+    persist(next);
     if (before && before.user.id !== next.user.id) {
       const withoutCookies: typeof fetch = (url, init) => fetch(url, { ...init, credentials: 'omit' });
-      ask('logout', undefined, { token: before.refresh_token, fetch: withoutCookies }).catch(() => undefined);
+      postAuth('logout', undefined, { token: before.refresh_token, fetch: withoutCookies }).catch(() => undefined);
       await device?.clear(before.user.id).catch(() => undefined);
     }
     return next;
@@ -174,41 +174,41 @@ export function createAccount({ servers, tokens, live, device, request }: Core, 
       onUser(listener) {
         const own = (now: User | null) => listener(now); // a wrapper, so that one function can be added twice
         listeners.add(own);
-        tell(own, user);
+        notify(own, user);
         return () => void listeners.delete(own);
       },
       async signUp(account) {
-        const answer = await askAsGuest<SignupResponse>('signup', account);
-        await (answer.session && enter(answer.session));
-        return answer;
+        const response = await postAsGuest<SignupResponse>('signup', account);
+        await (response.session && enter(response.session));
+        return response;
       },
-      login: async (account) => enter(await ask('login', account ?? {}, { repeatable: servers.others > 0 })),
-      loginAnonymously: async () => current() ?? (becomingAnonymous ??= ask('anonymous')
-        .then((made) => current() ?? enter(made)).finally(() => (becomingAnonymous = undefined))),
-      confirmEmail: async (token, password) => enter(await askAsGuest('confirm', { token, password })),
-      forgotPassword: async (email) => void (await ask('recover', { email }, { repeatable: servers.others > 0 })),
-      resetPassword: async (token, password) => enter(await ask('reset', { token, password })),
+      login: async (account) => enter(await postAuth('login', account ?? {}, { repeatable: servers.others > 0 })),
+      loginAnonymously: async () => current() ?? (anonymousLogin ??= postAuth('anonymous')
+        .then((created) => current() ?? enter(created)).finally(() => (anonymousLogin = undefined))),
+      confirmEmail: async (token, password) => enter(await postAsGuest('confirm', { token, password })),
+      forgotPassword: async (email) => void (await postAuth('recover', { email }, { repeatable: servers.others > 0 })),
+      resetPassword: async (token, password) => enter(await postAuth('reset', { token, password })),
       changePassword: async (old_password, new_password) =>
         enter(await request('/v1/api/auth/password', { old_password, new_password })),
-      refreshToken: async (token) => enter(await ask('refresh', undefined, { token })),
+      refreshToken: async (token) => enter(await postAuth('refresh', undefined, { token })),
       async logout() {
         const before = current();
-        keep(null);
+        persist(null);
         await (before && Promise.all([
           device?.clear(before.user.id),
-          ask('logout', undefined, { token: before.refresh_token, repeatable: true })]));
+          postAuth('logout', undefined, { token: before.refresh_token, repeatable: true })]));
       },
     },
   };
 }
 
-function refuse(): never {
+function reject(): never {
   throw new KalamError('INVALID_INPUT', 'requires a client without `auth` or `authProvider`');
 }
 
 /** Returns the account methods for a client that has credentials. Only `login()` without an argument works. */
 export const withoutAccount = ({ tokens }: Core): AccountCalls => ({
-  login: async (account) => (account ? refuse() : tokens.login()),
-  currentUser: refuse, onUser: refuse, signUp: refuse, loginAnonymously: refuse, confirmEmail: refuse,
-  forgotPassword: refuse, resetPassword: refuse, changePassword: refuse,
+  login: async (account) => (account ? reject() : tokens.login()),
+  currentUser: reject, onUser: reject, signUp: reject, loginAnonymously: reject, confirmEmail: reject,
+  forgotPassword: reject, resetPassword: reject, changePassword: reject,
 });

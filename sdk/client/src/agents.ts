@@ -240,24 +240,24 @@ function optionList({ scope, expires, namespace, maxReads, maxWrites }: TokenOpt
  */
 export function createAgents(client: { readonly [core]: Core }, { user }: AgentsOptions = {}): Agents {
   const { run, tokens } = client[core];
-  const afterAct = new Set<() => void>();
+  const onAction = new Set<() => void>();
   const named = (token: string) => quote(token) + (user === undefined ? '' : ` FOR USER ${quote(user)}`);
-  const ask = (sql: string, params?: unknown[], options?: RequestOptions) => run(
+  const execute = (sql: string, params?: unknown[], options?: RequestOptions) => run(
     { sql: user === undefined ? sql : `EXECUTE AS USER ${quote(user)} (${sql})`, params, reason: options?.reason },
     options);
-  const read = async <T>(...call: Parameters<typeof ask>) => rowsIn<T>(await ask(...call));
+  const read = async <T>(...call: Parameters<typeof execute>) => rowsIn<T>(await execute(...call));
   /**
    * Refreshes the stores of pending changes when a request settles. This includes failures, because a request without a
    * response may still have been executed.
    */
-  const act = <T>(answer: Promise<T>) => answer.finally(() => afterAct.forEach((refresh) => refresh()));
-  const alter = async (sql: string) => void (await act(run({ sql })));
-  const undo = async (...call: Parameters<typeof ask>): Promise<Undone> => {
-    const answer = await act(ask(...call));
-    return { changeId: answer.change_id, rows: rowsIn(answer) };
+  const mutate = <T>(response: Promise<T>) => response.finally(() => onAction.forEach((refresh) => refresh()));
+  const alter = async (sql: string) => void (await mutate(run({ sql })));
+  const undo = async (...call: Parameters<typeof execute>): Promise<Undone> => {
+    const response = await mutate(execute(...call));
+    return { changeId: response.change_id, rows: rowsIn(response) };
   };
-  function list<T>(relation: string, id: string, condition: string, given: ListOptions = {}): Promise<T[]> {
-    const { token, before, limit = 100, ...options } = given;
+  function list<T>(relation: string, id: string, condition: string, settings: ListOptions = {}): Promise<T[]> {
+    const { token, before, limit = 100, ...options } = settings;
     const params: unknown[] = [limit];
     const ofToken = token === undefined ? '' : ` AND $${params.push(token)} IN (token_id, token_name)`;
     const earlier = before === undefined ? '' : ` AND ${id} < $${params.push(before)}`;
@@ -279,11 +279,11 @@ export function createAgents(client: { readonly [core]: Core }, { user }: Agents
    */
   async function pending(options?: RequestOptions): Promise<Pending[]> {
     const all = await keptUntil(options);
-    const waits = all.map((_, i) => `(token_id = $${2 * i + 1} AND changed_at > $${2 * i + 2})`).join(' OR ');
+    const filter = all.map((_, i) => `(token_id = $${2 * i + 1} AND changed_at > $${2 * i + 2})`).join(' OR ');
     return all.length === 0 ? [] : read(`SELECT token_id, token_name, count(*) AS changes,
       CAST(sum(inserted + updated + deleted) AS BIGINT) AS rows, max(changed_at) AS last_at,
       CAST(max(changed_at) AS TEXT) AS until
-      FROM system.changes WHERE undone_by IS NULL AND NOT is_undo AND (${waits})
+      FROM system.changes WHERE undone_by IS NULL AND NOT is_undo AND (${filter})
       GROUP BY token_id, token_name ORDER BY token_name`, all.flatMap((one) => [one.tokenId, one.since]), options);
   }
 
@@ -298,8 +298,8 @@ export function createAgents(client: { readonly [core]: Core }, { user }: Agents
   return {
     tokens: (options) => read('SELECT * FROM system.tokens WHERE user_id = current_user() ORDER BY name', [], options),
     async createToken(name, options = {}) {
-      const given = optionList(options);
-      return rowsIn<NewToken>(await run({ sql: `CREATE TOKEN ${named(name)}${given && ` WITH ${given}`}` }))[0]!;
+      const settings = optionList(options);
+      return rowsIn<NewToken>(await run({ sql: `CREATE TOKEN ${named(name)}${settings && ` WITH ${settings}`}` }))[0]!;
     },
     setBudget: (token, { maxReads, maxWrites }) =>
       alter(`ALTER TOKEN ${named(token)} SET ${optionList({ maxReads, maxWrites })}`),
@@ -314,6 +314,6 @@ export function createAgents(client: { readonly [core]: Core }, { user }: Agents
     keep: (seen) => alter(typeof seen === 'string' ? `ALTER TOKEN ${named(seen)} KEEP CHANGES`
       : `ALTER TOKEN ${named(seen.tokenId)} KEEP CHANGES UNTIL ${quote(seen.until)}`),
     pending,
-    watchPending: (options) => watchPending({ pending, tokens, afterAct }, options),
+    watchPending: (options) => watchPending({ pending, tokens, onAction }, options),
   };
 }

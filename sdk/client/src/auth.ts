@@ -100,31 +100,31 @@ export interface Tokens {
    * Calls the provider and returns a token for its credentials. `rejected` is a token that the server did not accept,
    * and must not be reused.
    */
-  fresh(refused?: string): Promise<string>;
+  renew(rejected?: string): Promise<string>;
   login(): Promise<LoginResponse>;
   /** Exchanges a refresh token for new tokens, which later requests use. */
   refresh(token: string): Promise<LoginResponse>;
 }
 
 /** An AuthProvider that also receives the token that the server rejected most recently. */
-export type Credentials = (refused?: string) => ReturnType<AuthProvider>;
+export type Credentials = (rejected?: string) => ReturnType<AuthProvider>;
 
 export function createTokens(servers: Servers, provider: Credentials, retry?: AuthProviderRetryOptions): Tokens {
   let type: Tokens['type'] = null;
   let token = '';
-  let lastRefused: string | undefined;
+  let lastRejected: string | undefined;
   let owner = ''; // the credentials that `token` was obtained with, as JSON
   /**
    * State that forget() replaces. The user may have changed by then, so a token that was requested earlier is not
    * stored.
    */
-  let session: { id: number; isKnown?: boolean; asked?: Promise<string> } = { id: 0 };
+  let session: { id: number; isKnown?: boolean; task?: Promise<string> } = { id: 0 };
 
   // A token that appears to have expired long ago may still be valid if the local clock is wrong, so the server
   // decides.
-  const isGood = () => token !== '' && Math.abs(timeLeft(token)) > MINUTE;
+  const isValid = () => token !== '' && Math.abs(timeLeft(token)) > MINUTE;
 
-  function keep(next: string, by = owner): void {
+  function setToken(next: string, by = owner): void {
     token = next;
     owner = by;
     session.isKnown = true;
@@ -132,7 +132,7 @@ export function createTokens(servers: Servers, provider: Credentials, retry?: Au
 
   async function credentials(): Promise<AuthCredentials> {
     try {
-      const found = await resolveAuthProviderWithRetry(() => provider(lastRefused), retry);
+      const found = await resolveAuthProviderWithRetry(() => provider(lastRejected), retry);
       type = found.type;
       return found;
     } catch (cause) {
@@ -147,29 +147,29 @@ export function createTokens(servers: Servers, provider: Credentials, retry?: Au
 
   // Calls the provider and returns a token. A valid token for the same password is reused, because password checks are
   // slow and all clients reconnect at once after a server restart.
-  async function ask(): Promise<string> {
+  async function fetchToken(): Promise<string> {
     const mine = session;
     const found = await credentials();
     const by = JSON.stringify(found);
     let next = token;
     if (found.type === 'jwt') {
       next = found.token;
-    } else if (!isGood() || by !== owner) {
+    } else if (!isValid() || by !== owner) {
       next = (await logIn(found)).access_token;
     }
     if (mine === session) {
-      keep(next, by);
+      setToken(next, by);
     }
     return next;
   }
 
-  function fresh(refused?: string): Promise<string> {
-    lastRefused = refused ?? lastRefused;
-    if (token === refused) {
+  function renew(rejected?: string): Promise<string> {
+    lastRejected = rejected ?? lastRejected;
+    if (token === rejected) {
       token = ''; // also prevents a request that is already in progress from reusing it
     }
     const mine = session;
-    return mine.asked ??= ask().finally(() => (mine.asked = undefined));
+    return mine.task ??= fetchToken().finally(() => (mine.task = undefined));
   }
 
   const forget = () => void (session = { id: session.id + 1 });
@@ -188,8 +188,8 @@ export function createTokens(servers: Servers, provider: Credentials, retry?: Au
       const found: AuthCredentials = token && session.isKnown ? { type: 'jwt', token } : await credentials();
       return found.type === 'basic' ? found.user : claims(found.token).sub ?? '';
     },
-    fresh,
-    current: async () => (isGood() && session.isKnown ? token : fresh()),
+    renew,
+    current: async () => (isValid() && session.isKnown ? token : renew()),
     forget,
     async logout() {
       const ended = token;
@@ -202,14 +202,14 @@ export function createTokens(servers: Servers, provider: Credentials, retry?: Au
       if (found.type !== 'basic') {
         throw new KalamError('INVALID_INPUT', 'login() requires Auth.basic(user, password)');
       }
-      const answer = await logIn(found);
-      keep(answer.access_token, JSON.stringify(found));
-      return answer;
+      const response = await logIn(found);
+      setToken(response.access_token, JSON.stringify(found));
+      return response;
     },
     async refresh(refreshToken) {
-      const answer = await post<LoginResponse>(servers, '/v1/api/auth/refresh', undefined, { token: refreshToken });
-      keep(answer.access_token);
-      return answer;
+      const response = await post<LoginResponse>(servers, '/v1/api/auth/refresh', undefined, { token: refreshToken });
+      setToken(response.access_token);
+      return response;
     },
   };
 }

@@ -67,7 +67,7 @@ export function createLiveCalls(source: LiveSource): LiveCalls {
     let toCells = wrapper();
     let last: string | undefined;
 
-    function hear(event: LiveEvent): void {
+    function onEvent(event: LiveEvent): void {
       if (event.type === 'subscription_ack') {
         toCells = wrapper(event.schema);
       } else if (event.type === 'error') {
@@ -76,17 +76,17 @@ export function createLiveCalls(source: LiveSource): LiveCalls {
           return; // No error event: either the call itself rejects, or the application has disconnected.
         }
       }
-      const isTold = listener(event, toCells, id);
+      const isDelivered = listener(event, toCells, id);
       if (event.type === 'error') {
         options.onError?.(toErrorEvent(id, event.error));
-      } else if (isTold && subscription.lastSeq && subscription.lastSeq !== last) {
+      } else if (isDelivered && subscription.lastSeq && subscription.lastSeq !== last) {
         last = subscription.lastSeq;
         const lastSeqId = SeqId.from(last);
         options.onCheckpoint?.({ subscriptionId: id, lastSeqId, lastVersionId: lastSeqId });
       }
     }
 
-    const subscription = source.subscribe(toQuery(sql, options), hear);
+    const subscription = source.subscribe(toQuery(sql, options), onEvent);
     const { id } = subscription;
     const stop = async () => {
       subscription.stop();
@@ -121,13 +121,13 @@ export function createLiveCalls(source: LiveSource): LiveCalls {
       return start(sql, options, (event, wrap) => {
         toCells = wrap;
         isOrdered = event.type === 'subscription_ack' ? event.order !== undefined : isOrdered;
-        const isTold = rows.apply(event);
-        if (isTold) {
+        const isDelivered = rows.apply(event);
+        if (isDelivered) {
           const all = [...new Map(rows.list()).values()];
           const from = isOrdered ? 0 : Math.max(0, all.length - limit);
           callback(all.slice(from, from + limit));
         }
-        return isTold;
+        return isDelivered;
       });
     },
 

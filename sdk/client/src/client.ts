@@ -23,8 +23,8 @@ export interface Client<S extends Tables<S> = AnyTables>
 }
 
 /** Creates a client, which sends nothing until its first call. Throws a `TypeError` if `url` is missing or invalid. */
-export function createClient<S extends Tables<S> = AnyTables>(given: ClientOptions): Client<S> {
-  const options = { ...given }; // a copy, because setters such as `setLogLevel` modify it
+export function createClient<S extends Tables<S> = AnyTables>(initial: ClientOptions): Client<S> {
+  const options = { ...initial }; // a copy, because setters such as `setLogLevel` modify it
   const server = createCore(options, (refused) => account!.credentials(refused));
   const account: Account | undefined =
     options.auth || options.authProvider ? undefined : createAccount(server, options);

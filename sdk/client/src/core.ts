@@ -102,7 +102,7 @@ export function createCore(options: CoreOptions, account?: Credentials): Core {
     try {
       return await post<T>(servers, path, body, { ...more, token });
     } catch (error) {
-      const next = (error as KalamError).status === 401 ? await tokens.fresh(token) : token;
+      const next = (error as KalamError).status === 401 ? await tokens.renew(token) : token;
       if (next === token || (!authProvider && claims(next).sub !== claims(token).sub)) {
         throw error; // never retry a request as a different user who has logged in since
       }

@@ -1,7 +1,7 @@
 // The device's IndexedDB database. The store `writes` holds queued writes in order, and the store `rows` caches the
 // last rows of watches.
 import type { Tokens } from './auth.js';
-import type { Kept } from './store.js';
+import type { CachedRows } from './store.js';
 
 export const settled = <T>(request: IDBRequest<T>): Promise<T> => new Promise((done, fail) => {
   request.onsuccess = () => done(request.result);
@@ -16,8 +16,8 @@ export interface Database {
     store: 'writes' | 'rows', work: (all: IDBObjectStore) => Promise<T>, durability?: IDBTransactionDurability,
   ): Promise<T>;
   /** Reads a metadata entry: `user` is the last user on this device, and `streams` lists the known STREAM tables. */
-  read(note: 'user' | 'streams'): Promise<unknown>;
-  write(note: 'user' | 'streams', value: unknown): Promise<void>;
+  read(entry: 'user' | 'streams'): Promise<unknown>;
+  write(entry: 'user' | 'streams', value: unknown): Promise<void>;
 }
 
 export function createDatabase(name: string): Database {
@@ -42,8 +42,8 @@ export function createDatabase(name: string): Database {
   };
   return {
     change,
-    read: (note) => change('rows', (all) => settled(all.get(note))),
-    write: async (note, value) => void (await change('rows', (all) => settled(all.put(value, note)))),
+    read: (entry) => change('rows', (all) => settled(all.get(entry))),
+    write: async (entry, value) => void (await change('rows', (all) => settled(all.put(value, entry)))),
   };
 }
 
@@ -54,31 +54,31 @@ export function createDatabase(name: string): Database {
 type RowsKey = [string, string, number, number];
 
 /** The size limit of the row cache for all users together, in characters of JSON. */
-const MOST = 20 << 20;
-const OLDEST_MS = 30 * 86_400_000;
+const MAX_CHARS = 20 << 20;
+const MAX_AGE_MS = 30 * 86_400_000;
 
-export interface KeptRows {
-  load(question: string): Promise<Kept | undefined>;
-  save(question: string, kept?: Kept): Promise<void>;
+export interface RowCache {
+  load(queryKey: string): Promise<CachedRows | undefined>;
+  save(queryKey: string, cached?: CachedRows): Promise<void>;
   clear(user: string): Promise<void>;
 }
 
-export function createKeptRows(
-  { change }: Database, tokens: Pick<Tokens, 'session'>, who: () => Promise<string>): KeptRows {
+export function createRowCache(
+  { change }: Database, tokens: Pick<Tokens, 'session'>, getUser: () => Promise<string>): RowCache {
   const keysOf = async (all: IDBObjectStore) => ((await settled(all.getAllKeys())) as RowsKey[]).filter(Array.isArray);
   return {
-    async load(question) {
-      const user = await who();
+    async load(queryKey) {
+      const user = await getUser();
       return change('rows', async (all) => {
         const key = (await keysOf(all)).find(([of, query, at]) =>
-          of === user && query === question && at > Date.now() - OLDEST_MS);
-        return key && (JSON.parse((await settled(all.get(key))) as string) as Kept);
+          of === user && query === queryKey && at > Date.now() - MAX_AGE_MS);
+        return key && (JSON.parse((await settled(all.get(key))) as string) as CachedRows);
       });
     },
-    async save(question, kept) {
+    async save(queryKey, cached) {
       const { session } = tokens;
-      const user = await who();
-      const text = JSON.stringify(kept ?? '');
+      const user = await getUser();
+      const text = JSON.stringify(cached ?? '');
       await change('rows', async (all) => {
         const keys = (await keysOf(all)).sort((a, b) => b[2] - a[2]);
         if (session !== tokens.session) {
@@ -86,15 +86,15 @@ export function createKeptRows(
         }
         let length = text.length;
         for (const key of keys) {
-          const [of, query, at, letters] = key;
-          const isOver = (of === user && query === question) || at < Date.now() - OLDEST_MS;
-          length += isOver ? 0 : letters;
-          if (isOver || length > MOST) {
+          const [of, query, at, chars] = key;
+          const isObsolete = (of === user && query === queryKey) || at < Date.now() - MAX_AGE_MS;
+          length += isObsolete ? 0 : chars;
+          if (isObsolete || length > MAX_CHARS) {
             all.delete(key);
           }
         }
-        if (kept && text.length < MOST) {
-          all.put(text, [user, question, kept.at, text.length] satisfies RowsKey);
+        if (cached && text.length < MAX_CHARS) {
+          all.put(text, [user, queryKey, cached.at, text.length] satisfies RowsKey);
         }
       });
     },

@@ -46,7 +46,7 @@ export const unreadable = (cause: unknown) => new KalamError('UNREADABLE', Strin
  * Invokes an application callback. If it throws, the exception is reported as uncaught and does not interrupt the
  * client.
  */
-export function tell<A extends unknown[]>(callback: ((...args: A) => void) | undefined, ...args: A): void {
+export function notify<A extends unknown[]>(callback: ((...args: A) => void) | undefined, ...args: A): void {
   try {
     callback?.(...args);
   } catch (error) {

@@ -1,7 +1,7 @@
 // `queryWithFiles`: statements that upload files.
 import type { Core } from './core.js';
 import { encode, toParams, type RequestOptions } from './http.js';
-import type { Answer } from './queries.js';
+import type { Reply } from './queries.js';
 
 export interface UploadProgress {
   /** The zero-based index of the file that is being uploaded. */
@@ -30,7 +30,7 @@ function progressOf(files: [string, Blob][], sent: number): UploadProgress {
 
 // Returns a replacement for fetch() that reports upload progress. It uses XMLHttpRequest, because fetch() cannot do
 // this.
-function fetchTelling(onSent: (bytes: number) => void): typeof fetch {
+function fetchWithProgress(onSent: (bytes: number) => void): typeof fetch {
   return (url, init = {}) => new Promise((done, fail) => {
     init.signal?.throwIfAborted();
     const request = new XMLHttpRequest();
@@ -58,7 +58,7 @@ export interface FileCalls {
    */
   queryWithFiles(
     sql: string, files: Record<string, Blob | Uint8Array>, params?: readonly unknown[],
-    onProgress?: (progress: UploadProgress) => void, options?: Omit<RequestOptions, 'reason'>): Promise<Answer>;
+    onProgress?: (progress: UploadProgress) => void, options?: Omit<RequestOptions, 'reason'>): Promise<Reply>;
 }
 
 export const createFileCalls = ({ namespace, request }: Core): FileCalls => ({
@@ -69,13 +69,13 @@ export const createFileCalls = ({ namespace, request }: Core): FileCalls => ({
     if (namespace) {
       form.set('namespace_id', namespace);
     }
-    const entries = Object.entries(files).map(([name, given]): [string, Blob] => {
-      const file = new Blob([given as Blob], given as Blob); // the second argument copies the MIME type
-      form.set(`file:${name}`, file, (given as File).name ?? name);
+    const entries = Object.entries(files).map(([name, data]): [string, Blob] => {
+      const file = new Blob([data as Blob], data as Blob); // the second argument copies the MIME type
+      form.set(`file:${name}`, file, (data as File).name ?? name);
       return [name, file];
     });
-    const tells = onProgress && typeof XMLHttpRequest === 'function';
-    const fetch = tells ? fetchTelling((sent) => onProgress(progressOf(entries, sent))) : undefined;
+    const hasProgress = onProgress && typeof XMLHttpRequest === 'function';
+    const fetch = hasProgress ? fetchWithProgress((sent) => onProgress(progressOf(entries, sent))) : undefined;
     return request('/v1/api/sql', form, { ...options, fetch });
   },
 });

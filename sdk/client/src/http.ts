@@ -33,14 +33,14 @@ export interface PostOptions extends RequestOptions {
   fetch?: typeof fetch;
 }
 
-const REPEATS = 3;
-const PATIENCE_MS = 30_000;
+const RETRIES = 3;
+const MAX_WAIT_MS = 30_000;
 
 /** Returns true for the statuses 502 to 504, which mean that the server or a proxy is temporarily unavailable. */
 const isGatewayError = (status: number) => status > 501 && status < 505;
 
 /** Returns true if the server is unreachable or unavailable, so that another server may be able to respond. */
-export const isAway = ({ retryable, status }: KalamError): boolean =>
+export const isUnavailable = ({ retryable, status }: KalamError): boolean =>
   retryable && (status === 0 || isGatewayError(status));
 
 export const aborted = (signal: AbortSignal) =>
@@ -75,16 +75,16 @@ function isOpaque(part: unknown): boolean {
  */
 export function encode(value: unknown): string {
   return JSON.stringify(value, function (this: Record<string, unknown>, name: string, part: unknown) {
-    const given = this[name]; // the original value; `part` is the result of its toJSON()
-    if (typeof given === 'bigint') {
-      return String(given);
+    const raw = this[name]; // the original value; `part` is the result of its toJSON()
+    if (typeof raw === 'bigint') {
+      return String(raw);
     }
-    if (ArrayBuffer.isView(given) && 'length' in given) {
-      return [...(given as Uint8Array)];
+    if (ArrayBuffer.isView(raw) && 'length' in raw) {
+      return [...(raw as Uint8Array)];
     }
-    const isNumber = typeof given === 'number' || given instanceof Date;
-    if (/^(function|symbol)$/.test(typeof given) || (isNumber && !Number.isFinite(+given)) || isOpaque(part)) {
-      throw new KalamError('INVALID_INPUT', `not a JSON value: ${String(given).slice(0, 50)}`);
+    const isNumber = typeof raw === 'number' || raw instanceof Date;
+    if (/^(function|symbol)$/.test(typeof raw) || (isNumber && !Number.isFinite(+raw)) || isOpaque(part)) {
+      throw new KalamError('INVALID_INPUT', `not a JSON value: ${String(raw).slice(0, 50)}`);
     }
     return part;
   });
@@ -94,8 +94,8 @@ export function encode(value: unknown): string {
  * Prepares the values of `$1`, `$2` and so on for `encode`. Promises are awaited. Files and bytes get the JSON form of
  * a Node.js Buffer, which the server reads as BYTES and rejects for columns of other types.
  */
-export const toParams = (params: readonly unknown[]): Promise<unknown[]> => Promise.all(params.map(async (given, i) => {
-  const value = await given;
+export const toParams = (params: readonly unknown[]): Promise<unknown[]> => Promise.all(params.map(async (raw, i) => {
+  const value = await raw;
   if (value === undefined) {
     throw new KalamError('INVALID_INPUT', `parameter $${i + 1} is undefined; use null for NULL`);
   }
@@ -138,14 +138,14 @@ export async function post<T>(
     } catch (cause) {
       const error = cause as KalamError;
       const { retryable, retryAfterMs = 250 * 2 ** repeat * (1 + Math.random()) } = error;
-      const hasNext = isAway(error) && repeat < others;
+      const hasNext = isUnavailable(error) && repeat < others;
       // After a serialization failure the whole transaction must restart, so its statement is not retried.
       const isLost = error.sqlstate === '40001' && (body as SqlRequest).transaction_id;
       const may = options.repeatable ?? (options.idempotencyKey || (hasNext && isUnsent(error)));
-      if (isAway(error)) {
+      if (isUnavailable(error)) {
         servers.leave(url);
       }
-      if (!retryable || !may || isLost || repeat === REPEATS + others || (!hasNext && retryAfterMs > PATIENCE_MS)) {
+      if (!retryable || !may || isLost || repeat === RETRIES + others || (!hasNext && retryAfterMs > MAX_WAIT_MS)) {
         throw error;
       }
       await pause(hasNext ? 0 : retryAfterMs, options.signal);
@@ -172,22 +172,22 @@ async function send<T>(url: string, body: unknown, options: PostOptions): Promis
       throw aborted(signal);
     }
     // Node's message is only "fetch failed", and the actual reason is in `cause`.
-    const { cause: deeper, message } = cause as Error & { cause?: Error };
-    throw new KalamError('NETWORK', `cannot reach ${url}: ${deeper?.message || message}`, { cause, retryable: true });
+    const { cause: inner, message } = cause as Error & { cause?: Error };
+    throw new KalamError('NETWORK', `cannot reach ${url}: ${inner?.message || message}`, { cause, retryable: true });
   }
-  let answer: unknown;
+  let result: unknown;
   try {
-    answer = parseJson(text);
+    result = parseJson(text);
   } catch {
-    answer = { error: 'http_error', message: `${response.status} ${text.slice(0, 200) || response.statusText}` };
+    result = { error: 'http_error', message: `${response.status} ${text.slice(0, 200) || response.statusText}` };
   }
-  if (!response.ok || (answer as ErrorResponse).error) {
-    throw refusal(response, answer as SqlFailure | ErrorResponse);
+  if (!response.ok || (result as ErrorResponse).error) {
+    throw toError(response, result as SqlFailure | ErrorResponse);
   }
-  return answer as T;
+  return result as T;
 }
 
-function refusal({ status, headers }: Response, body: SqlFailure | ErrorResponse): KalamError {
+function toError({ status, headers }: Response, body: SqlFailure | ErrorResponse): KalamError {
   const more = {
     status,
     requestId: headers.get('x-request-id') ?? undefined,

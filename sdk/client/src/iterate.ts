@@ -8,7 +8,7 @@ type WithRows<E, T> =
 /** An event of a live query, with rows of type `T`. There is no error event, because the iterator throws errors. */
 export type RowEvent<T> = WithRows<Exclude<LiveEvent, { type: 'error' }>, T>;
 
-const MOST = 1000;
+const MAX_BUFFERED = 1000;
 
 export interface Iterators {
   /**
@@ -27,13 +27,13 @@ export interface EventsOptions extends Omit<LiveQuery, 'sql'> {
 
 export const createIterators = (source: LiveSource, options: PlainOptions): Iterators => ({
   async *events<T>(sql: string, { signal, ...query }: EventsOptions = {}) {
-    const waiting: LiveEvent[] = [];
+    const buffered: LiveEvent[] = [];
     let wake = () => {};
     let toRow = plain<T>([], options);
     let subscription: LiveSubscription | undefined;
 
-    function hear(event: LiveEvent): void {
-      if (waiting.push(event) >= MOST) {
+    function onEvent(event: LiveEvent): void {
+      if (buffered.push(event) >= MAX_BUFFERED) {
         query.from = subscription!.lastSeq;
         stop();
       }
@@ -48,7 +48,7 @@ export const createIterators = (source: LiveSource, options: PlainOptions): Iter
     signal?.addEventListener('abort', stop);
     try {
       while (!signal?.aborted) {
-        const event = waiting.shift();
+        const event = buffered.shift();
         if (event?.type === 'error') {
           throw event.error;
         } else if (event) {
@@ -57,7 +57,7 @@ export const createIterators = (source: LiveSource, options: PlainOptions): Iter
         } else if (subscription) {
           await new Promise<void>((done) => (wake = done));
         } else {
-          subscription = source.subscribe({ sql, ...query }, hear);
+          subscription = source.subscribe({ sql, ...query }, onEvent);
         }
       }
     } finally {

@@ -1,5 +1,5 @@
 // The client's diagnostic log.
-import { tell } from './errors.js';
+import { notify } from './errors.js';
 
 export const LogLevel = { Verbose: 0, Debug: 1, Info: 2, Warn: 3, Error: 4, None: 5 } as const;
 export type LogLevel = (typeof LogLevel)[keyof typeof LogLevel];
@@ -26,6 +26,6 @@ const toConsole: LogListener = ({ level, message, tag }) =>
 
 export function log(options: LogOptions, level: LogLevel, message: string): void {
   if (level >= (options.logLevel ?? LogLevel.Warn)) {
-    tell(options.logListener ?? toConsole, { level, message, tag: 'socket', timestamp: Date.now() });
+    notify(options.logListener ?? toConsole, { level, message, tag: 'socket', timestamp: Date.now() });
   }
 }

@@ -1,16 +1,16 @@
-// Bodies of HTTP requests and answers, and WebSocket messages.
-// Made from api/messages.def by scripts/messages.ts: do not edit.
+// Types of HTTP request bodies, HTTP response bodies and WebSocket messages.
+// Generated from api/messages.def by `make generate`. Do not edit.
 
-/** The value of a column; sql.md says how each type is written. */
+/** The value of a column. docs/reference/types.md describes the representation of each type. */
 export type Cell = unknown;
 
-/** A row of a live query, by column. */
+/** A row of a live query, keyed by column name. */
 export type Row = Record<string, Cell>;
 
-/** Part of the primary key, not null, unique. */
+/** A property of a column: `pk` (part of the primary key), `nn` (not null) or `uq` (unique). */
 export type ColumnFlag = "pk" | "nn" | "uq";
 
-/** The type of a column. */
+/** The data type of a column. */
 export type DataType =
   | "Boolean"
   | "SmallInt"
@@ -33,200 +33,209 @@ export type DataType =
 
 /** A column of a result. */
 export interface Column {
-  /** Its name. */
+  /** The column's name. */
   name: string;
-  /** Its type. */
+  /** The column's data type. */
   data_type: DataType;
-  /** Its place, from 0 on. */
+  /** The column's position, starting at 0. */
   index: number;
-  /** What is known about its values. */
+  /** Constraints that are known to hold for the column's values. */
   flags?: ColumnFlag[];
-  /** Of a live query: it is sent for the order alone, and not to be shown. */
+  /** In a live query, true if the column is sent only for sorting and should not be displayed. */
   hidden?: boolean;
 }
 
-/** Either `sql`, with `params`, or `statements`. */
+/** A request to run SQL. It contains either `sql` with optional `params`, or `statements`. */
 export interface SqlRequest {
   /** One or more statements, separated by semicolons. */
   sql?: string;
-  /** Values for $1, $2 and so on, counted through all statements of `sql`. */
+  /** Values for $1, $2 and so on. The numbering is shared by all statements in `sql`. */
   params?: unknown[];
-  /** Namespace of names without one; `default` when absent. */
+  /** Namespace for unqualified names. If omitted, it is `default`. */
   namespace_id?: string;
-  /** Statements with parameters of their own, in place of `sql` and `params`. */
+  /** Statements that each have their own parameters. Use it instead of `sql` and `params`. */
   statements?: SqlStatement[];
-  /** All statements are one transaction. */
+  /** If true, all statements run in one transaction. */
   transaction?: boolean;
-  /** A transaction that is open at the end stays so: see `transaction_id` of the answer. Else it is rolled back. */
+  /**
+   * If true, a transaction that is still open after the request stays open, and the response has its `transaction_id`.
+   * Otherwise, it is rolled back.
+   */
   keep_transaction?: boolean;
-  /** The open transaction in which the statements run. */
+  /** The id of the open transaction in which to run the statements. */
   transaction_id?: string;
-  /** A string among `params` that is stored in a JSON column becomes a JSON string. Else it must be JSON text. */
+  /** If true, a string parameter for a JSON column is stored as a JSON string. Otherwise, it is parsed as JSON. */
   json_strings?: boolean;
-  /** In a cluster: the answer may lack what was written in so many milliseconds before; -1: it may be of any age. */
+  /**
+   * In a cluster, allows a stale read that can miss the writes of this many preceding milliseconds. -1 allows any
+   * staleness.
+   */
   max_staleness_ms?: number;
-  /** Why it writes, in at most 500 bytes: `system.changes` shows it. */
+  /** The reason for the write, in at most 500 bytes. It is shown in `system.changes`. */
   reason?: string;
 }
 
-/** One statement of `statements`. */
+/** One entry of `statements`. */
 export interface SqlStatement {
-  /** Its text. */
+  /** The SQL text of the statement. */
   sql: string;
-  /** Values for its $1, $2 and so on. */
+  /** Values for the statement's $1, $2 and so on. */
   params?: unknown[];
 }
 
-/** What the statements returned. */
+/** The response to a successful SQL request. */
 export interface SqlResponse {
   status: "success";
-  /** One result a statement, in order. */
+  /** One result per statement, in order. */
   results: SqlResult[];
-  /** Milliseconds from the request's arrival to its answer. */
+  /** Time from the arrival of the request to the response, in milliseconds. */
   took: number;
-  /** The transaction that is open now, for the next request; absent: there is none. */
+  /** The id of the open transaction, to be sent with the next request. Absent if no transaction is open. */
   transaction_id?: string;
-  /** The number by which UNDO takes its last commit back; absent: it kept no history. */
+  /** The change id with which `UNDO` can revert the request's last commit. Absent if the commit recorded no history. */
   change_id?: string;
 }
 
-/** Of a statement that has rows, or of one that has none. */
+/** The result of one statement: either rows or a message. */
 export type SqlResult = RowsResult | MessageResult;
 
-/** Rows, as arrays in the order of `schema`. */
+/** The result of a statement that returns rows. */
 export interface RowsResult {
   /** The columns. */
   schema: Column[];
-  /** The rows. */
+  /** The rows, each an array of values in the order of `schema`. */
   rows: Cell[][];
-  /** Their number. */
+  /** The number of rows. */
   row_count: number;
   /** The user whose rows were read. */
   as_user: string;
 }
 
-/** What a statement without rows did. */
+/** The result of a statement that returns no rows. */
 export interface MessageResult {
-  /** Number of rows that it inserted, updated or deleted. */
+  /** The number of rows that the statement inserted, updated or deleted. */
   row_count: number;
-  /** The same in words. */
+  /** A human-readable summary of the result. */
   message: string;
-  /** The user as whom it ran. */
+  /** The user as whom the statement ran. */
   as_user: string;
 }
 
-/** The answer to a request that failed. */
+/** The response to a failed SQL request. */
 export interface SqlFailure {
   status: "error";
   /** Always empty. */
   results: SqlResult[];
-  /** Milliseconds from the request's arrival to its answer. */
+  /** Time from the arrival of the request to the response, in milliseconds. */
   took: number;
-  /** What went wrong. */
+  /** The error. */
   error: SqlError;
-  /** The transaction that has failed, and takes ROLLBACK or ROLLBACK TO only; absent: there is none any more. */
+  /**
+   * The id of the failed transaction, which accepts only `ROLLBACK` and `ROLLBACK TO`. Absent if no transaction is
+   * open.
+   */
   transaction_id?: string;
 }
 
-/** Why a statement failed. */
+/** The error of a failed statement. */
 export interface SqlError {
-  /** One of the codes of api/errors.def. */
+  /** The error code, such as `INVALID_SQL`. It determines the HTTP status. */
   code: string;
-  /** PostgreSQL's five characters. */
+  /** The five-character PostgreSQL error code (SQLSTATE). */
   sqlstate: string;
-  /** A sentence for people. */
+  /** A human-readable description of the error. */
   message: string;
-  /** The statement that failed; for dba and system. */
+  /** The statement that failed. Only the roles `dba` and `system` receive it. */
   details?: string;
-  /** Where in the request's text, in bytes from 1 on. */
+  /** The byte position of the error in the SQL text, starting at 1. */
   position?: number;
-  /** What may help. */
+  /** A suggestion for correcting the error. */
   hint?: string;
-  /** The same request may succeed later. */
+  /** True if the same request may succeed later. */
   retryable?: boolean;
 }
 
-/** The answer of any other endpoint to a request that failed. */
+/** The error response of all endpoints other than those that run SQL. */
 export interface ErrorResponse {
-  /** A code, such as `unauthorized`. */
+  /** An error code, such as `unauthorized`. If `code` is present, this is a human-readable description instead. */
   error: string;
-  /** A sentence for people. */
+  /** A human-readable description of the error. */
   message?: string;
-  /** `EXPORT_NOT_FOUND`, where `error` is the sentence. */
+  /** An error code, such as `EXPORT_NOT_FOUND`, on endpoints that put the description in `error`. */
   code?: string;
-  /** When to come again. */
+  /** The number of seconds to wait before retrying. */
   retry_after_seconds?: number;
-  /** Size of a body that is too large. */
+  /** The size of a request body that is too large, in bytes. */
   size_bytes?: number;
-  /** The largest body that is accepted. */
+  /** The maximum size of a request body, in bytes. */
   max_bytes?: number;
 }
 
-/** Who logs in: `user` or `email`, and `password`; or a `code` alone. */
+/** Login credentials: either `password` with `user` or `email`, or only `code`. */
 export interface LoginRequest {
   /** The user's id. */
   user?: string;
-  /** The user's e-mail address, in any case. */
+  /** The user's email address, which is case-insensitive. */
   email?: string;
   /** The password. */
   password?: string;
-  /** From `/v1/api/auth/code`: logs root in, once, on the server's own machine. */
+  /** A one-time code from `/v1/api/auth/code`. It logs in as `root`, and works only on the server's machine. */
   code?: string;
 }
 
-/** A code for one login. */
+/** A one-time login code. */
 export interface LoginCode {
-  /** For `/v1/api/auth/login`. */
+  /** The code to send to `/v1/api/auth/login`. */
   code: string;
-  /** How long it is good. */
+  /** The number of seconds until the code expires. */
   expires_in_seconds: number;
 }
 
-/** A login at an identity provider, by code with PKCE. */
+/** Starts a login at an identity provider, using the authorization code flow with PKCE. */
 export interface AuthorizeRequest {
-  /** One of `providers` of `/v1/api/auth/status`. */
+  /** The name of a provider that `/v1/api/auth/status` lists. */
   provider: string;
-  /** Where the browser comes back to. The provider must know it. */
+  /** The URL to which the browser is redirected after the login. It must be registered with the provider. */
   redirect_uri: string;
-  /** A random text, which comes back with the browser: the client compares it. */
+  /** A random string that the provider includes in the redirect. The client must verify it. */
   state: string;
-  /** SHA-256 of a random `code_verifier`, in base64url. */
+  /** The SHA-256 hash of a random `code_verifier`, encoded as base64url. */
   code_challenge: string;
 }
 
-/** Where a person logs in. */
+/** The location at which the user logs in. */
 export interface AuthorizeResponse {
-  /** The provider's page. */
+  /** The URL of the provider's login page. */
   url: string;
 }
 
-/** The second half of a login at an identity provider. */
+/** Completes a login at an identity provider. */
 export interface ExchangeRequest {
-  /** As in the first half. */
+  /** The provider from the request to `/v1/api/auth/authorize`. */
   provider: string;
-  /** As in the first half. */
+  /** The URL from the request to `/v1/api/auth/authorize`. */
   redirect_uri: string;
-  /** The parameter `code` with which the browser has come back. */
+  /** The `code` parameter of the provider's redirect. */
   code: string;
-  /** The parameter `iss`, when there is one. */
+  /** The `iss` parameter of the provider's redirect, if it has one. */
   iss?: string;
-  /** What `code_challenge` was made of; at least 43 characters. */
+  /** The random string from which `code_challenge` was computed. It has at least 43 characters. */
   code_verifier: string;
 }
 
-/** Tokens, which are set as cookies too. */
+/** The tokens of a successful login. They are also set as cookies. */
 export interface LoginResponse {
-  /** Who has logged in. */
+  /** The user who logged in. */
   user: User;
-  /** Whether the user is an administrator: dba or system. */
+  /** Whether the user is an administrator, with the role `dba` or `system`. */
   admin_ui_access: boolean;
-  /** When `access_token` ends. */
+  /** The time at which `access_token` expires. */
   expires_at: string;
-  /** Goes with each request: `Authorization: Bearer ...`. */
+  /** The token to send with each request, as `Authorization: Bearer ...`. */
   access_token: string;
-  /** Gets new tokens, once. */
+  /** A single-use token for obtaining new tokens from `/v1/api/auth/refresh`. */
   refresh_token: string;
-  /** When `refresh_token` ends. */
+  /** The time at which `refresh_token` expires. */
   refresh_expires_at: string;
 }
 
@@ -234,83 +243,86 @@ export interface LoginResponse {
 export interface User {
   /** The user's id. */
   id: string;
-  /** What the user may do. */
+  /** The user's role. */
   role: "user" | "service" | "dba" | "system";
-  /** The user's e-mail address. */
+  /** The user's email address. */
   email: string | null;
-  /** The user has yet to sign up. */
+  /** True if the user is anonymous and has not signed up yet. */
   is_anonymous?: boolean;
-  /** When the user was created. */
+  /** The time at which the user was created. */
   created_at: string;
-  /** When the user was changed last. */
+  /** The time at which the user was last modified. */
   updated_at: string;
 }
 
-/** A new account. */
+/** A request to create an account. */
 export interface SignupRequest {
-  /** The address to log in with. */
+  /** The email address to log in with. */
   email: string;
-  /** Required if addresses are not confirmed. Otherwise it only lets an anonymous user confirm on another device. */
+  /**
+   * Required if email confirmation is disabled. Otherwise, it only lets an anonymous user confirm the sign-up on
+   * another device.
+   */
   password?: string;
 }
 
-/** What became of a sign-up. */
+/** The result of a sign-up. */
 export interface SignupResponse {
-  /** Null when the address has to be confirmed first. */
+  /** The new session, or null if the email address must be confirmed first. */
   session: LoginResponse | null;
-  /** A sentence for people. */
+  /** A human-readable description of the result. */
   message: string;
 }
 
-/** The answer to a mail of the type `confirm`. */
+/** Completes a sign-up with the token from an email of type `confirm`. */
 export interface ConfirmRequest {
-  /** From the mail. */
+  /** The token from the email. */
   token: string;
-  /** The password that the account gets. */
+  /** The password to set for the account. */
   password: string;
 }
 
-/** A forgotten password. */
+/** A request for a password reset email. */
 export interface RecoverRequest {
-  /** The address of the account. */
+  /** The email address of the account. */
   email: string;
 }
 
-/** The answer to a mail of the type `reset` or `exists`. */
+/** Sets a new password with the token from an email of type `reset` or `exists`. */
 export interface ResetRequest {
-  /** From the mail. */
+  /** The token from the email. */
   token: string;
-  /** The password from now on. */
+  /** The new password. */
   password: string;
 }
 
-/** Asks for messages. */
+/** A request for messages from a topic. */
 export interface ConsumeRequest {
-  /** The topic: `namespace.topic`. */
+  /** The topic, as `namespace.topic`. */
   topic_id: string;
-  /** The consumer group. Without one, messages of `partition_id` are shown, and nobody holds them. */
+  /** The consumer group. If omitted, messages are read from `partition_id` without being leased. */
   group_id?: string;
-  /** Tells consumers of one account apart: each acknowledges what it got itself. */
+  /** Distinguishes consumers that share an account, so that each acknowledges only the messages that it received. */
   consumer_id?: string;
-  /** Where a group begins that is new: `Latest` when it is not given. */
+  /** The initial position of a new group. The default is `Latest`. */
   start?: "Latest" | "Earliest" | { Offset: number } | { offset: number };
-  /** One partition. Without it messages come from all of them. */
+  /** The partition to read. The default is all partitions. */
   partition_id?: number;
-  /** The most messages of one answer: 1 to 1000, else 100. */
+  /** The maximum number of messages in the response, from 1 to 1000. The default is 100. */
   limit?: number;
-  /** How long to wait for a message: up to 20, and 2 when it is not given; 0 answers at once. */
+  /** The number of seconds to wait for a message, at most 20. The default is 2, and 0 returns immediately. */
   timeout_seconds?: number;
 }
 
-/** Messages, in the order of their offsets within a partition. */
+/** The consumed messages, in offset order within each partition. */
 export interface ConsumeResponse {
-  /** What this consumer holds now, until it is acknowledged. */
+  /** The messages, which are leased to this consumer until it acknowledges them. */
   messages: TopicMessage[];
-  /** Behind the last message; without one: where the group stands. */
+  /** The offset after the last message, or the group's current position if there are no messages. */
   next_offset: number;
-  /** The partition that `next_offset` is about. */
+  /** The partition to which `next_offset` refers. */
   partition_id: number;
-  /** Whether there were as many messages as were asked for. */
+  /** True if the response contains `limit` messages, so more may be available. */
   has_more: boolean;
 }
 
@@ -318,23 +330,26 @@ export interface ConsumeResponse {
 export interface TopicMessage {
   /** The topic. */
   topic_id: string;
-  /** Its partition. */
+  /** The message's partition. */
   partition_id: number;
-  /** Its place there: 0, 1, 2 ... */
+  /** The message's position in its partition, starting at 0. */
   offset: number;
-  /** Base64 of the row's JSON, or of what was published. */
+  /** The row as JSON, or the published value, encoded as base64. */
   payload: string;
-  /** Types of the row's columns whose JSON is not the value itself, such as times. Not of keys alone. */
+  /**
+   * The types of columns whose JSON value does not reveal the type, such as timestamps. Absent if the payload contains
+   * only the key.
+   */
   types?: Record<string, DataType>;
-  /** The row's primary key as text; the key that it was published with. */
+  /** The row's primary key as a string, or the key with which the message was published. */
   key: string | null;
-  /** When it was written, in milliseconds since 1970. */
+  /** The time at which the message was written, in milliseconds since 1970. */
   timestamp_ms: number;
-  /** Whose row it is. */
+  /** The user who owns the row. */
   user?: string;
-  /** `Insert`, `Update`, `Delete`, or `Publish`. */
+  /** The operation that produced the message: `Insert`, `Update`, `Delete` or `Publish`. */
   op: string;
-  /** How often it was handed out to the group: 1 for the first time. */
+  /** The number of times that the message has been delivered to the group, starting at 1. */
   delivery_count: number;
 }
 
@@ -344,141 +359,141 @@ export interface TopicAckRequest {
   topic_id: string;
   /** The consumer group. */
   group_id: string;
-  /** As in the request that got them. */
+  /** The `consumer_id` of the request that consumed the messages. */
   consumer_id?: string;
-  /** The partition. Without it: 0, or with `upto_offset` all of them. */
+  /** The partition. The default is 0 with `offset`, and all partitions with `upto_offset`. */
   partition_id?: number;
-  /** Everything up to and with this offset that the consumer has got. */
+  /** Acknowledges all messages that the consumer has received, up to and including this offset. */
   upto_offset?: number;
-  /** This message alone. */
+  /** Acknowledges only the message at this offset. */
   offset?: number;
 }
 
-/** What is acknowledged, on disk. */
+/** The result of an acknowledgment, sent once it is on disk. */
 export interface TopicAckResponse {
   /** Always true. */
   success: boolean;
-  /** Everything up to it is acknowledged; -1: nothing is. */
+  /** The offset up to which all messages are acknowledged, or -1 if there is none. */
   acknowledged_offset: number;
 }
 
-/** Gives a message back. */
+/** Releases a message for redelivery. */
 export interface TopicNackRequest {
   /** The topic. */
   topic_id: string;
   /** The consumer group. */
   group_id: string;
-  /** As in the request that got it. */
+  /** The `consumer_id` of the request that consumed the message. */
   consumer_id?: string;
-  /** The partition: 0 when it is not given. */
+  /** The message's partition. The default is 0. */
   partition_id?: number;
-  /** The message. */
+  /** The message's offset. */
   offset?: number;
-  /** How long it rests before it is handed out again. */
+  /** The number of seconds before the message is delivered again. */
   delay_seconds?: number;
-  /** Why: `system.topic_groups` tells it to who looks after the group. */
+  /** The reason for releasing the message. It is shown in `system.topic_groups`. */
   reason?: string;
 }
 
-/** It will be delivered again. */
+/** Confirms that the message was released and will be delivered again. */
 export interface TopicNackResponse {
   /** Always true. */
   success: boolean;
 }
 
-/** Tells what a consumer still works on, or has taken ahead. */
+/** Extends the lease on messages that a consumer is still processing or has prefetched. */
 export interface TopicRenewRequest {
   /** The topic. */
   topic_id: string;
   /** The consumer group. */
   group_id: string;
-  /** As in the request that got them. */
+  /** The `consumer_id` of the request that consumed the messages. */
   consumer_id?: string;
-  /** The messages, at most 1000. */
+  /** The messages whose lease to extend, at most 1000. */
   messages: HeldMessage[];
 }
 
-/** A message by its place. */
+/** Identifies a message by its partition and offset. */
 export interface HeldMessage {
-  /** Its partition. */
+  /** The message's partition. */
   partition_id?: number;
-  /** Its offset. */
+  /** The message's offset. */
   offset?: number;
 }
 
-/** The messages are held longer, but for those that are lost. */
+/** The result of a lease renewal. All leases were extended except those in `lost`. */
 export interface TopicRenewResponse {
-  /** So long from now on, as the topic's option says. */
+  /** The number of seconds from now until the leases expire, as configured for the topic. */
   visibility_timeout_seconds: number;
-  /** Those that the consumer holds no longer: they are done, or somebody else's. */
+  /** Messages that the consumer no longer holds, because they were acknowledged or leased to another consumer. */
   lost: HeldMessage[];
 }
 
-/** A message. */
+/** A message to publish. */
 export interface PublishRequest {
   /** The topic. */
   topic_id: string;
-  /** Messages of one key stay in order. */
+  /** The message's key. Messages with the same key are delivered in order. */
   key?: string;
-  /** The message: any text. */
+  /** The message's content, which can be any string. */
   value: string;
 }
 
-/** Where the message lies, on disk. */
+/** The position of the published message, sent once it is on disk. */
 export interface PublishResponse {
-  /** Its partition. */
+  /** The message's partition. */
   partition_id: number;
-  /** Its offset. */
+  /** The message's offset. */
   offset: number;
 }
 
-/** A change of one's own password. */
+/** A request to change the caller's password. */
 export interface PasswordRequest {
-  /** The password until now. */
+  /** The current password. */
   old_password: string;
-  /** The password from now on. */
+  /** The new password. */
   new_password: string;
 }
 
-/** It is done. */
+/** Confirms that a request succeeded. */
 export interface MessageResponse {
-  /** A sentence for people. */
+  /** A human-readable description of the result. */
   message: string;
 }
 
-/** The caller. */
+/** The authenticated user. */
 export interface MeResponse {
-  /** Who the token belongs to. */
+  /** The user to whom the token belongs. */
   user: User;
-  /** Whether the user is an administrator: dba or system. */
+  /** Whether the user is an administrator, with the role `dba` or `system`. */
   admin_ui_access: boolean;
 }
 
-/** The first administrator of a new server. */
+/** The initial setup of a new server, which creates its first administrator. */
 export interface SetupRequest {
-  /** Id of a user that is created with the role dba. */
+  /** The id of the administrator, who is created with the role `dba`. */
   user: string;
-  /** The password of that user. */
+  /** The administrator's password. */
   password: string;
-  /** The password of root. */
+  /** The password to set for `root`. */
   root_password: string;
-  /** The e-mail address of that user. */
+  /** The administrator's email address. */
   email?: string;
 }
 
-/** The first administrator was created. */
+/** Confirms that the first administrator was created. */
 export interface SetupResponse {
   /** The new user. */
   user: User;
-  /** A sentence for people. */
+  /** A human-readable description of the result. */
   message: string;
 }
 
-/** Whether the server is set up. */
+/** The state of the server's initial setup. */
 export interface SetupStatus {
-  /** No administrator has a password yet. */
+  /** True if no administrator has a password yet. */
   needs_setup: boolean;
-  /** The same in words. */
+  /** A human-readable description of the state. */
   message: string;
   /** Identity providers at which the console and `kalam` can log in. */
   providers?: Provider[];
@@ -486,132 +501,143 @@ export interface SetupStatus {
 
 /** An identity provider. */
 export interface Provider {
-  /** As in the server's configuration. */
+  /** The provider's name in the server's configuration. */
   name: string;
 }
 
-/** Whether the server is well. */
+/** The health of the server. */
 export interface Health {
-  /** Whether it can run statements. */
+  /** Whether the server can run statements. */
   status: "healthy" | "unhealthy";
-  /** Version of the server. */
+  /** The server's version. */
   version: string;
-  /** Version of these messages, the first part of each path. */
+  /** The API version, which is the prefix of the API's paths. */
   api_version: string;
-  /** When the server was built. */
+  /** The time at which the server was built. */
   build_date: string;
 }
 
-/** The answer to a supervisor or a load balancer. */
+/** The response to a health probe from a supervisor or a load balancer. */
 export interface Probe {
-  /** The first three with 200, the others with 503: why not. */
+  /**
+   * `live`, `ready` and `leader` have status 200. The other values have status 503, and give the reason for the
+   * failure.
+   */
   status: "live" | "ready" | "leader" | "starting" | "stopping" | "no_leader" | "filling" | "disk_full" | "follower";
-  /** While it is filled: how much it has of what the others have. */
+  /** If `status` is `filling`, the percentage of the cluster's data that this server has received. */
   percent?: number;
 }
 
-/** Whether the server is well, with its nodes. */
+/** The health of the server and the state of its cluster. */
 export interface ClusterHealth {
-  /** Whether it can run statements. */
+  /** Whether the server can run statements. */
   status: "healthy" | "unhealthy";
-  /** Version of the server. */
+  /** The server's version. */
   version: string;
-  /** When the server was built. */
+  /** The time at which the server was built. */
   build_date: string;
-  /** Whether it is one of several servers. */
+  /** Whether the server is part of a cluster. */
   is_cluster_mode: boolean;
-  /** Name of the cluster. */
+  /** The cluster's name. */
   cluster_id: string;
-  /** The node that answers. */
+  /** The id of the responding node. */
   node_id: number;
-  /** Whether that node leads. */
+  /** Whether the responding node is the leader. */
   is_leader: boolean;
-  /** Number of shards. */
+  /** The number of shards. */
   total_groups: number;
-  /** Shards that the node leads. */
+  /** The number of shards for which the responding node is the leader. */
   groups_leading: number;
-  /** Term of the leader. */
+  /** The current election term. */
   current_term: number;
-  /** Commits since the start; in a cluster, the last entry of its log that this node has applied. */
+  /**
+   * In a cluster, the index of the last log entry that this node has applied. Otherwise, the number of commits since
+   * startup.
+   */
   last_applied: number;
-  /** Milliseconds since most nodes answered. */
+  /** The number of milliseconds since a quorum of nodes last responded. */
   millis_since_quorum_ack: number;
-  /** The nodes; only callers on the same machine see them. */
+  /** The cluster's nodes. Only callers on the server's machine receive them. */
   nodes: Node[];
 }
 
 /** A node of the cluster. */
 export interface Node {
-  /** Its number. */
+  /** The node's id. */
   node_id: number;
-  /** Its part in the cluster. */
+  /** The node's role in the cluster. */
   role: "leader" | "follower" | "learner" | "candidate";
-  /** Whether it works. */
+  /** Whether the node is operating. */
   status: "active" | "offline";
-  /** Where it serves HTTP. */
+  /** The URL at which the node serves HTTP. */
   api_addr: string;
-  /** It is the node that answers. */
+  /** Whether this is the responding node. */
   is_self: boolean;
-  /** It leads. */
+  /** Whether the node is the leader. */
   is_leader: boolean;
-  /** Commits that it has yet to apply. */
+  /** The number of commits that the node has not applied yet. */
   replication_lag: number | null;
-  /** How far it has caught up. */
+  /** The node's progress in catching up, as a percentage. */
   catchup_progress_pct: number | null;
-  /** Name of its machine. This and what follows: of the node that answers alone. */
+  /** The node's host name. This field and the following ones are present only for the responding node. */
   hostname?: string;
-  /** Memory that it uses, in MiB. */
+  /** The node's memory usage, in MiB. */
   memory_usage_mb?: number;
-  /** Share of one core that it has used since its start. */
+  /** The node's average CPU usage since startup, as a percentage of one core. */
   cpu_usage_percent?: number;
-  /** Seconds since its start. */
+  /** The number of seconds since the node started. */
   uptime_seconds?: number;
-  /** The same in words. */
+  /** The uptime in human-readable form. */
   uptime_human?: string;
 }
 
-/** What answers at the server's address. */
+/** Basic information about the server. */
 export interface ServerInfo {
-  /** `KalamDB`. */
+  /** Always `KalamDB`. */
   name: string;
-  /** Version of the server. */
+  /** The server's version. */
   version: string;
-  /** Version of these messages, the first part of each path. */
+  /** The API version, which is the prefix of the API's paths. */
   api_version: string;
-  /** Path for SQL. */
+  /** The path of the SQL endpoint. */
   sql: string;
-  /** Path for logging in. */
+  /** The path of the login endpoint. */
   login: string;
-  /** Path for live queries. */
+  /** The path of the WebSocket endpoint. */
   websocket: string;
-  /** Path for probes. */
+  /** The path of the health check. */
   health: string;
 }
 
-/** What every message has. */
+/** The fields that all WebSocket messages have in common. */
 export interface AnyMessage {
-  /** Which one it is; absent: `subscribe`. */
+  /** The message type. The default is `subscribe`. */
   type?: string;
 }
 
-/** Shows a token: the first message of a connection whose request had none, later to prolong it. */
+/**
+ * Authenticates the connection. Send it first if the upgrade request had no token, and later to replace a token
+ * before it expires.
+ */
 export interface Authenticate {
   type: "authenticate";
-  /** `jwt`. */
+  /** The authentication method, which is `jwt`. */
   method?: string;
   /** An access token. */
   token: string;
-  /** How messages shall be sent. */
+  /** The requested message encoding. */
   protocol?: Protocol;
-  /** The client knows other servers, and goes there when `moving` asks for it. */
+  /** True if the client knows other servers, and reconnects to one of them when it receives `moving`. */
   moves?: boolean;
 }
 
-/** How messages are sent. */
+/** The encoding of messages. */
 export interface Protocol {
-  /** `json`. */
+  /** The serialization format, which is `json`. */
   serialization?: string;
-  /** `gzip`: messages of 512 bytes or more are binary frames with gzip; `none`, which is the default. */
+  /**
+   * `none` (the default) or `gzip`. With `gzip`, messages of at least 512 bytes are sent as compressed binary frames.
+   */
   compression?: string;
 }
 
@@ -620,317 +646,332 @@ export interface Subscribe {
   type: "subscribe";
   /** The query. */
   subscription?: Subscription;
-  /** Several queries, in place of `subscription`. */
+  /** Several queries. Use it instead of `subscription`. */
   subscriptions?: Subscription[];
-  /** The caller's id, to follow all USER tables in place of a query. */
+  /** The caller's user id. Use it instead of a query to subscribe to all USER tables. */
   userId?: string;
-  /** With `userId`: the highest `_seq` that the client has seen. */
+  /** With `userId`, the highest `_seq` that the client has received. */
   lastMsgId?: string;
 }
 
 /** A live query. */
 export interface Subscription {
-  /** Chosen by the client; a second query with the same id takes the place of the first. */
+  /** An id that the client chooses. A new query with the same id replaces the existing one. */
   id: string;
-  /** A SELECT. */
+  /** A SELECT statement. */
   sql: string;
   /** Values for $1, $2 and so on. */
   params?: unknown[];
-  /** Absent or null: changes only, without the rows there are. */
+  /** Selects the initial rows. If absent or null, only changes are sent. */
   options?: SubscribeOptions;
 }
 
-/** Which rows come first. `{}`: all there are. */
+/** Selects the initial rows of a live query. An empty object selects all current rows. */
 export interface SubscribeOptions {
-  /** Only what has changed since this `_seq`. */
+  /** Resumes after this `_seq`, and sends only the changes since then. */
   from?: string;
-  /** Only the newest rows, so many. */
+  /** Sends only this many of the newest rows. */
   last_rows?: number;
-  /** Rows in a message, at most. */
+  /** The maximum number of rows in each initial batch. */
   batch_size?: number;
-  /** Tell when rows have moved to the table's storage. */
+  /** If true, the server also reports when rows are archived to the table's storage. */
   flush_events?: boolean;
 }
 
-/** Ends a live query or a consumer; there is no answer. */
+/** Ends a live query or a consumer. The server does not respond. */
 export interface Unsubscribe {
   type: "unsubscribe";
-  /** Its id. */
+  /** The id of the live query or consumer. */
   subscription_id: string;
 }
 
-/** Accepted from older clients; batches come without being asked for. */
+/** Accepted for compatibility with older clients. The server sends batches without waiting for this message. */
 export interface NextBatch {
   type: "next_batch";
-  /** Id of the live query. */
+  /** The id of the live query. */
   subscription_id?: string;
-  /** That of the last batch. */
+  /** The `last_seq_id` of the last batch received. */
   last_seq_id?: string;
 }
 
-/** Keeps the connection; there is no answer. */
+/** Keeps the connection alive. The server does not respond. */
 export interface Ping {
   type: "ping";
 }
 
-/** Asks to be told when all live queries have got what is committed now; `synced` answers. */
+/**
+ * Requests a `synced` message once all live queries of the connection have received everything that is committed so
+ * far.
+ */
 export interface Sync {
   type: "sync";
-  /** Chosen by the client. */
+  /** A number that the client chooses. It is returned in `synced`. */
   id?: number;
 }
 
-/** Starts a consumer of a topic, which gets messages as they come. */
+/** Starts a topic consumer, to which the server pushes messages as they arrive. */
 export interface Consume {
   type: "consume";
-  /** What it consumes. */
+  /** The consumer's topic, group and options. */
   consume: Consumer;
 }
 
 /** A consumer of a topic. */
 export interface Consumer {
-  /** Chosen by the client; a second consumer with the same id takes the place of the first. */
+  /** An id that the client chooses. A new consumer with the same id replaces the existing one. */
   id: string;
-  /** The topic: `namespace.topic`. */
+  /** The topic, as `namespace.topic`. */
   topic_id: string;
-  /** The consumer group: each message goes to one of its consumers at a time. */
+  /** The consumer group. Each message is leased to one of the group's consumers at a time. */
   group_id: string;
-  /** Where a group begins that is new: `Latest` when it is not given. */
+  /** The initial position of a new group. The default is `Latest`. */
   start?: "Latest" | "Earliest" | { Offset: number } | { offset: number };
-  /** One partition. Without it messages come from all of them. */
+  /** The partition to read. The default is all partitions. */
   partition_id?: number;
-  /** The most messages that it holds at a time: 1 to 1000, else 100. */
+  /** The maximum number of messages that the consumer holds at a time, from 1 to 1000. The default is 100. */
   max_in_flight?: number;
 }
 
-/** Acknowledges messages of a consumer; `ack_done` answers. Either `upto_offset` or `offset`. */
+/** Acknowledges a consumer's messages, using either `upto_offset` or `offset`. The server responds with `ack_done`. */
 export interface Ack {
   type: "ack";
-  /** The consumer. */
+  /** The consumer's id. */
   id: string;
-  /** The partition. Without it: 0, or with `upto_offset` all of them. */
+  /** The partition. The default is 0 with `offset`, and all partitions with `upto_offset`. */
   partition_id?: number;
-  /** Everything up to and with this offset that the consumer has got. */
+  /** Acknowledges all messages that the consumer has received, up to and including this offset. */
   upto_offset?: number;
-  /** This message alone. */
+  /** Acknowledges only the message at this offset. */
   offset?: number;
 }
 
-/** Gives a message back; `ack_done` answers. */
+/** Releases a message for redelivery. The server responds with `ack_done`. */
 export interface Nack {
   type: "nack";
-  /** The consumer. */
+  /** The consumer's id. */
   id: string;
-  /** The partition: 0 when it is not given. */
+  /** The message's partition. The default is 0. */
   partition_id?: number;
-  /** The message. */
+  /** The message's offset. */
   offset?: number;
-  /** How long it rests before it is handed out again. */
+  /** The number of seconds before the message is delivered again. */
   delay_seconds?: number;
-  /** Why: `system.topic_groups` tells it to who looks after the group. */
+  /** The reason for releasing the message. It is shown in `system.topic_groups`. */
   reason?: string;
 }
 
 /** A server of the cluster. */
 export interface ClusterNode {
-  /** Its number. */
+  /** The server's node id. */
   node_id: number;
-  /** Its cluster.api_addr, which may work inside the servers' own network only. */
+  /** The server's `cluster.api_addr`, which may be reachable only from the cluster's own network. */
   url: string;
 }
 
 /** The cluster that this server is part of. */
 export interface Cluster {
-  /** Made when it was founded. */
+  /** The cluster's id, which was generated when the cluster was created. */
   id: string;
-  /** 1, and one more after each recovery. Leave a server with a lower one than you have seen. */
+  /**
+   * Starts at 1 and increases with each recovery. Disconnect from a server whose incarnation is lower than one that
+   * you have already seen.
+   */
   incarnation: number;
-  /** After a recovery: `?cluster=…&`. Put it behind each path, and servers with a lower one answer 503. */
+  /**
+   * After a recovery, the query string `?cluster=…&`. Append it to every path, so that servers with a lower
+   * incarnation return status 503.
+   */
   query?: string;
-  /** Its servers; none when they have one server.public_origin. */
+  /** The cluster's servers. The list is empty if they share a `server.public_origin`. */
   nodes: ClusterNode[];
 }
 
-/** The token was accepted. */
+/** Confirms that the token was accepted. */
 export interface AuthSuccess {
   type: "auth_success";
   /** The user's id. */
   user: string;
-  /** What the user may do. */
+  /** The user's role. */
   role: "user" | "service" | "dba" | "system";
-  /** How messages are sent. */
+  /** The message encoding that is in effect. */
   protocol: Protocol;
-  /** Not of a server by itself. */
+  /** The server's cluster. Absent on a standalone server. */
   cluster?: Cluster;
 }
 
-/** The token was refused; the server closes the connection. */
+/** Reports that the token was rejected. The server then closes the connection. */
 export interface AuthError {
   type: "auth_error";
-  /** A sentence for people. */
+  /** A human-readable description of the error. */
   message: string;
 }
 
-/** A live query has begun, or its columns have changed. */
+/** Confirms that a live query has started. It is sent again if the query's columns change. */
 export interface SubscriptionAck {
   type: "subscription_ack";
-  /** Its id. */
+  /** The id of the live query. */
   subscription_id: string;
-  /** Always 0: nobody has counted the rows. */
+  /** Always 0, because the server does not count the rows. */
   total_rows: number;
-  /** That of the first batch. */
+  /** The state of the first batch. */
   batch_control: BatchControl;
   /** The columns. */
   schema: Column[];
-  /** The query's ORDER BY, for clients that keep its rows sorted. */
+  /** The sort keys of the query's ORDER BY, for clients that keep the rows sorted. */
   order?: OrderKey[];
-  /** What a new row of the table has in columns that are not given, for clients that show it before it is written. */
+  /** The default values of the table's columns, for clients that display a new row before it is written. */
   defaults?: Record<string, Cell | { function: "NOW()" | "CURRENT_USER()" }>;
-  /** The rows that the client has are out of date: all of them follow. */
+  /** True if the client must discard its rows, because a full snapshot follows. */
   resync?: boolean;
 }
 
-/** A column that rows are ordered by. */
+/** A sort key of a live query. */
 export interface OrderKey {
-  /** Its name, one of `schema`. */
+  /** The name of a column in `schema`. */
   column: string;
-  /** The highest value comes first. */
+  /** True if the order is descending. */
   desc: boolean;
-  /** NULL comes first, whatever the direction. */
+  /** True if NULL sorts first, regardless of the direction. */
   nulls_first: boolean;
-  /** The query does not select it: it is sent for the order alone. */
+  /** True if the query does not select the column, which is sent only for sorting. */
   hidden?: boolean;
 }
 
-/** How far the rows of a live query have come. */
+/** The progress of loading a live query's initial rows. */
 export interface BatchControl {
-  /** Number of the batch, from 0 on. */
+  /** The number of the batch, starting at 0. */
   batch_num: number;
-  /** More batches follow. */
+  /** True if more batches follow. */
   has_more: boolean;
-  /** `ready`: the client has all rows. */
+  /** The loading state. `ready` means that the client has received all initial rows. */
   status: "loading" | "loading_batch" | "ready";
-  /** Where to resume from, with `from`. */
+  /** The value to send as `from` when resuming the subscription. */
   last_seq_id: string | null;
 }
 
-/** Rows that were there when the live query began, or that have changed since `from`. */
+/** A batch of the rows that existed when the live query started, or that have changed since `from`. */
 export interface InitialDataBatch {
   type: "initial_data_batch";
-  /** Id of the live query. */
+  /** The id of the live query. */
   subscription_id: string;
   /** The rows. */
   rows: Row[];
-  /** Whether there are more. */
+  /** The loading progress, including whether more batches follow. */
   batch_control: BatchControl;
 }
 
-/** The result of a live query has changed. */
+/** Reports a change in the result of a live query. */
 export type Change = ChangeEvent & {
   type: "change";
-  /** Id of the live query. */
+  /** The id of the live query. */
   subscription_id: string;
-  /** The result is between two states: the next change belongs to the same one. */
+  /** True if the next change belongs to the same new result. Apply both before you display the result. */
   has_more?: boolean;
 };
 
-/** What has changed. */
+/** The details of a change to a live query. */
 export type ChangeEvent = InsertEvent | UpdateEvent | DeleteEvent | FlushEvent;
 
-/** Rows are new in the result. */
+/** Rows were added to the result. */
 export interface InsertEvent {
   change_type: "insert";
   /** The rows. */
   rows: Row[];
 }
 
-/** Rows of the result have other values. */
+/** Rows in the result were updated. */
 export interface UpdateEvent {
   change_type: "update";
-  /** The rows as they are now. */
+  /** The rows with their new values. */
   rows: Row[];
-  /** What was different, and what a client finds the row by. */
+  /** The previous values of the changed columns, and the columns that identify each row. */
   old_values: Row[];
 }
 
-/** Rows are gone from the result. */
+/** Rows were removed from the result. */
 export interface DeleteEvent {
   change_type: "delete";
-  /** The rows as they were, or at least what a client finds them by. */
+  /** The removed rows, or at least the columns that identify them. */
   old_values: Row[];
 }
 
-/** Rows that the query reads have moved to the table's storage; the result stays as it is. */
+/** Rows that the query reads were archived to the table's storage. The result is unchanged. */
 export interface FlushEvent {
   change_type: "flush";
-  /** The table, with its namespace. */
+  /** The table's name, including its namespace. */
   table: string;
-  /** Number of row versions that have moved. */
+  /** The number of row versions that were archived. */
   row_count: number;
-  /** The highest `_seq` among them. */
+  /** The highest `_seq` of the archived row versions. */
   _seq: string;
 }
 
-/** A consumer has begun: it misses nothing from now on. */
+/** Confirms that a consumer has started. No message that is published after this point is missed. */
 export interface ConsumeAck {
   type: "consume_ack";
-  /** Its id. */
+  /** The consumer's id. */
   id: string;
 }
 
 /** Messages for a consumer. */
 export interface TopicMessages {
   type: "topic_messages";
-  /** Its id. */
+  /** The consumer's id. */
   id: string;
-  /** What it holds now, until it acknowledges or gives back each. */
+  /** The messages, each of which is leased to the consumer until it is acknowledged or released. */
   messages: TopicMessage[];
 }
 
-/** An `ack` or `nack` was carried out, or failed. */
+/** Reports the result of an `ack` or `nack`. */
 export interface AckDone {
   type: "ack_done";
-  /** The consumer. */
+  /** The consumer's id. */
   id: string;
   /** The partition. */
   partition_id: number;
-  /** Everything up to it is acknowledged, on disk; -1: nothing is. */
+  /** The offset up to which all messages are acknowledged on disk, or -1 if there is none. */
   acknowledged_offset: number;
-  /** Why nothing was acknowledged or given back. The consumer goes on. */
+  /** The reason why the request failed and had no effect. The consumer continues to run. */
   error?: string;
 }
 
-/** A message could not be carried out, or a live query or consumer has ended. */
+/** Reports that a client message failed, or that a live query or consumer has ended with an error. */
 export interface LiveError {
   type: "error";
-  /** Id of the live query or consumer, or what else it is about: `protocol`, `rate_limit`, `invalid_subscription`. */
+  /**
+   * The id of the live query or consumer. For other errors, a category: `protocol`, `rate_limit` or
+   * `invalid_subscription`.
+   */
   subscription_id: string;
-  /** What went wrong. */
+  /** The error code. */
   code: string;
-  /** PostgreSQL's five characters. */
+  /** The five-character PostgreSQL error code (SQLSTATE). */
   sqlstate: string;
-  /** A sentence for people. */
+  /** A human-readable description of the error. */
   message: string;
 }
 
-/** Every change that was committed before the `sync` came has been sent before this message. */
+/** Confirms that all changes committed before the `sync` arrived have been sent. */
 export interface Synced {
   type: "synced";
-  /** That of the `sync`. */
+  /** The `id` of the `sync` message. */
   id: number;
 }
 
-/** The server stops, is cut off or has too many clients: connect to another one, then close this connection. */
+/**
+ * The server is stopping, is partitioned from the cluster, or has too many clients. Connect to another server, and
+ * then close this connection.
+ */
 export interface Moving {
   type: "moving";
-  /** Do it at any moment of this time, so that not all come at once. */
+  /** Reconnect at a random time within this many milliseconds, so that clients do not all reconnect at once. */
   within_ms: number;
 }
 
-/** What a client sends over a WebSocket. */
+/** A WebSocket message from the client. */
 export type ClientMessage = Authenticate | Subscribe | Unsubscribe | NextBatch | Ping | Sync | Consume | Ack | Nack;
 
-/** What the server sends over a WebSocket. */
+/** A WebSocket message from the server. */
 export type ServerMessage =
   | AuthSuccess
   | AuthError
@@ -944,62 +985,65 @@ export type ServerMessage =
   | TopicMessages
   | AckDone;
 
-/** Bodies by method and path. */
+/** The body types of each endpoint, by method and path. */
 export interface Endpoints {
   /** Runs SQL statements. */
   'POST /v1/api/sql': { request: SqlRequest; answer: SqlResponse; error: SqlFailure };
-  /** Runs the COPY .. FROM STDIN in ?sql= with the rows that are the body, of any length. */
+  /**
+   * Imports the rows in the request body, which can have any size, with the `COPY ... FROM STDIN` statement in
+   * `?sql=`.
+   */
   'POST /v1/api/copy': { request: undefined; answer: SqlResponse; error: SqlFailure };
-  /** Exchanges a password, or a code, for tokens. */
+  /** Logs in with a password or a one-time code, and returns tokens. */
   'POST /v1/api/auth/login': { request: LoginRequest; answer: LoginResponse; error: ErrorResponse };
-  /** Makes a code for one login as root. For the local root token alone. */
+  /** Creates a one-time code for logging in as `root`. Requires the local root token. */
   'POST /v1/api/auth/code': { request: undefined; answer: LoginCode; error: ErrorResponse };
-  /** Begins a login at an identity provider: says where the browser has to go. */
+  /** Starts a login at an identity provider, and returns the URL that the browser must open. */
   'POST /v1/api/auth/authorize': { request: AuthorizeRequest; answer: AuthorizeResponse; error: ErrorResponse };
-  /** Exchanges the code with which the browser has come back from an identity provider for tokens. */
+  /** Completes a login at an identity provider by exchanging its authorization code for tokens. */
   'POST /v1/api/auth/exchange': { request: ExchangeRequest; answer: LoginResponse; error: ErrorResponse };
-  /** Exchanges a refresh token, sent as Bearer or as a cookie, for new tokens. */
+  /** Exchanges a refresh token, sent as a bearer token or in a cookie, for new tokens. */
   'POST /v1/api/auth/refresh': { request: undefined; answer: LoginResponse; error: ErrorResponse };
-  /** Ends the session of the token that is presented. */
+  /** Ends the session of the token in the request. */
   'POST /v1/api/auth/logout': { request: undefined; answer: MessageResponse; error: ErrorResponse };
-  /** Changes one's own password and ends all earlier tokens. */
+  /** Changes the caller's password, revokes all earlier tokens, and returns new ones. */
   'POST /v1/api/auth/password': { request: PasswordRequest; answer: LoginResponse; error: ErrorResponse };
-  /** Makes an account. With the token of an anonymous user, that one gets the address and the password. */
+  /** Creates an account. With an anonymous user's token, converts that user into a regular account instead. */
   'POST /v1/api/auth/signup': { request: SignupRequest; answer: SignupResponse; error: ErrorResponse };
-  /** Makes an anonymous user and logs it in. */
+  /** Creates an anonymous user and logs in as that user. */
   'POST /v1/api/auth/anonymous': { request: undefined; answer: LoginResponse; error: ErrorResponse };
-  /** Completes a sign-up with the token of its mail, sets the password, and logs in. */
+  /** Completes a sign-up with the token from the confirmation email, sets the password, and logs in. */
   'POST /v1/api/auth/confirm': { request: ConfirmRequest; answer: LoginResponse; error: ErrorResponse };
-  /** Asks for the mail with which a forgotten password is reset. */
+  /** Requests a password reset email. */
   'POST /v1/api/auth/recover': { request: RecoverRequest; answer: MessageResponse; error: ErrorResponse };
-  /** Sets a password with the token of that mail, ends all earlier tokens, and logs in. */
+  /** Sets a new password with the token from a reset email, revokes all earlier tokens, and logs in. */
   'POST /v1/api/auth/reset': { request: ResetRequest; answer: LoginResponse; error: ErrorResponse };
-  /** Says who the caller is. */
+  /** Returns the authenticated user. */
   'GET /v1/api/auth/me': { request: undefined; answer: MeResponse; error: ErrorResponse };
-  /** Sets the first passwords of a new server. */
+  /** Sets the password of `root` on a new server, and creates the first administrator. */
   'POST /v1/api/auth/setup': { request: SetupRequest; answer: SetupResponse; error: ErrorResponse };
-  /** Says whether an administrator has a password yet. */
+  /** Reports whether the server still needs its initial setup, and lists the identity providers. */
   'GET /v1/api/auth/status': { request: undefined; answer: SetupStatus; error: ErrorResponse };
-  /** Hands out messages of a topic; waits for the first one when asked to. */
+  /** Returns messages from a topic, optionally waiting for the first one. */
   'POST /v1/api/topics/consume': { request: ConsumeRequest; answer: ConsumeResponse; error: ErrorResponse };
-  /** Acknowledges messages: a group does not get them again. */
+  /** Acknowledges messages, so that they are not delivered to the group again. */
   'POST /v1/api/topics/ack': { request: TopicAckRequest; answer: TopicAckResponse; error: ErrorResponse };
-  /** Gives a message back, to be handed out again. */
+  /** Releases a message, so that it is delivered again. */
   'POST /v1/api/topics/nack': { request: TopicNackRequest; answer: TopicNackResponse; error: ErrorResponse };
-  /** Goes on holding messages that take longer. */
+  /** Extends the lease on messages that need more processing time. */
   'POST /v1/api/topics/renew': { request: TopicRenewRequest; answer: TopicRenewResponse; error: ErrorResponse };
-  /** Publishes a message that no row tells of. */
+  /** Publishes a message directly to a topic. */
   'POST /v1/api/topics/publish': { request: PublishRequest; answer: PublishResponse; error: ErrorResponse };
-  /** Says whether the server is well; 503 when it is not. */
+  /** Reports the server's health. The status is 503 if the server is unhealthy. */
   'GET /health': { request: undefined; answer: Health; error: ErrorResponse };
-  /** Answers 200 as long as the process runs. */
+  /** Liveness probe. Returns status 200 as long as the process runs. */
   'GET /health/live': { request: undefined; answer: Probe; error: ErrorResponse };
-  /** Says whether to send requests; 503 when not. */
+  /** Readiness probe. Returns status 200 if the server can accept requests, and 503 otherwise. */
   'GET /health/ready': { request: undefined; answer: Probe; error: ErrorResponse };
-  /** Says whether this node leads; 503 when it does not. */
+  /** Returns status 200 if this node is the leader or a standalone server, and 503 otherwise. */
   'GET /health/leader': { request: undefined; answer: Probe; error: ErrorResponse };
-  /** The same, with the server's nodes. */
+  /** Reports the health of the server and the state of the cluster's nodes. */
   'GET /v1/api/cluster/health': { request: undefined; answer: ClusterHealth; error: ErrorResponse };
-  /** Names the server and its main addresses. */
+  /** Returns the server's name, version and main paths. */
   'GET /': { request: undefined; answer: ServerInfo; error: ErrorResponse };
 }

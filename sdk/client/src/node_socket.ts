@@ -113,12 +113,12 @@ export class NodeSocket {
         this.unread = [b.subarray(end)];
         this.size -= end;
         this.wanted = 2;
-        this.take(b[0]! & 15, b[0]! > 127, b.subarray(start, end));
+        this.onFrame(b[0]! & 15, b[0]! > 127, b.subarray(start, end));
       }
     }
   }
 
-  private take(kind: number, last: boolean, body: Buffer): void {
+  private onFrame(kind: number, last: boolean, body: Buffer): void {
     if (kind === PING) {
       this.frame(PONG, body);
     } else if (kind === CLOSE) {

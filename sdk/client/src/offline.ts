@@ -5,12 +5,12 @@
 // write that the server rejects is retained until the application retries or discards it. A write is only ever sent or
 // shown as the user who made it. Passwords and tokens are not stored.
 import type { Core } from './core.js';
-import { createDatabase, createKeptRows } from './database.js';
-import { KalamError, tell } from './errors.js';
+import { createDatabase, createRowCache } from './database.js';
+import { KalamError, notify } from './errors.js';
 import { aborted, encode, newKey, withParams, type RequestOptions } from './http.js';
 import type { SqlRequest, SqlResponse } from './messages.js';
 import { createOutbox, packed, tablesOf, unpacked, type Outbox, type Stored } from './outbox.js';
-import { createSender, MOST } from './sender.js';
+import { createSender, MAX_QUEUED } from './sender.js';
 import type { Device } from './store.js';
 import { createWrites, rowRequest, type RowWrite } from './writes.js';
 
@@ -84,28 +84,28 @@ async function toStored(
   };
 }
 
-type Served = Parameters<WriteQueue['attach']>[0];
+type Host = Parameters<WriteQueue['attach']>[0];
 type Attached = AttachedQueue & Pick<WriteQueue, 'retry' | 'discard'>;
 
 function attachQueue(
-  core: Served, { onConflict, rows: keepsRows = true }: QueueOptions, changed: (outbox: Outbox) => void): Attached {
+  core: Host, { onConflict, rows: cacheRows = true }: QueueOptions, changed: (outbox: Outbox) => void): Attached {
   const { servers, namespace, tokens, run } = core;
   const name = `kalamdb ${servers.name}`;
   const database = createDatabase(name);
   const writes = createWrites(namespace);
   const outbox = createOutbox(name, tokens, database, writes, changed);
-  const { callers, who } = outbox;
-  const rows = createKeptRows(database, tokens, who);
+  const { callers, uid } = outbox;
+  const rows = createRowCache(database, tokens, uid);
   const sendAll = createSender(core, outbox, database, onConflict);
   const loaded = outbox.load().then(() => void sendAll(), () => undefined);
 
   /** Stores a write at the end of the queue. If `rejected` is set, removes that write in the same transaction. */
-  async function add(statements: SqlRequest, key: string, row?: RowWrite, refusal?: Stored): Promise<void> {
-    const write = await toStored(await who(), key, statements, namespace, row);
-    if (outbox.waiting().length >= MOST) {
-      throw new KalamError('QUEUE_FULL', `${MOST} writes are queued`);
+  async function add(statements: SqlRequest, key: string, row?: RowWrite, rejected?: Stored): Promise<void> {
+    const write = await toStored(await uid(), key, statements, namespace, row);
+    if (outbox.waiting().length >= MAX_QUEUED) {
+      throw new KalamError('QUEUE_FULL', `${MAX_QUEUED} writes are queued`);
     }
-    await outbox.change([...(refusal ? [{ key: refusal.key }] : []), { key, write }], 'strict');
+    await outbox.change([...(rejected ? [{ key: rejected.key }] : []), { key, write }], 'strict');
   }
 
   /**
@@ -113,19 +113,19 @@ function attachQueue(
    * the write cannot be sent either.
    */
   async function sendUnstored(cause: unknown, send: () => Promise<SqlResponse>): Promise<SqlResponse> {
-    const answer = outbox.waiting().length > 0 ? undefined : await send().catch((error: KalamError) => {
+    const response = outbox.waiting().length > 0 ? undefined : await send().catch((error: KalamError) => {
       if (error.code !== 'NETWORK') {
         throw error;
       }
     });
-    if (answer) {
-      return answer;
+    if (response) {
+      return response;
     }
     throw new KalamError('NOT_STORED', `the write cannot be sent or stored: ${(cause as Error)?.message || cause}`,
       { cause });
   }
 
-  const answerTo = (key: string, signal?: AbortSignal) => new Promise<SqlResponse>((done, fail) => {
+  const awaitResponse = (key: string, signal?: AbortSignal) => new Promise<SqlResponse>((done, fail) => {
     const stop = () => {
       if (callers.delete(key)) {
         outbox.change([{ key }]).catch(() => undefined);
@@ -167,7 +167,7 @@ function attachQueue(
       }
       return sendUnstored(cause, () => sendNow({ idempotencyKey: key }));
     }
-    return answerTo(key, signal);
+    return awaitResponse(key, signal);
   }
 
   return {
@@ -176,14 +176,14 @@ function attachQueue(
 
     async waiting() {
       await loaded;
-      await who();
+      await uid();
       return outbox.waiting().flatMap(({ row }) => row ?? []);
     },
 
-    load: async (question) => (keepsRows ? rows.load(question) : void (await rows.clear(await who()))),
-    save: async (question, kept) => void (keepsRows && await rows.save(question, kept)),
+    load: async (queryKey) => (cacheRows ? rows.load(queryKey) : void (await rows.clear(await uid()))),
+    save: async (queryKey, cached) => void (cacheRows && await rows.save(queryKey, cached)),
 
-    resume: () => void loaded.then(who).then(sendAll, () => undefined),
+    resume: () => void loaded.then(uid).then(sendAll, () => undefined),
 
     async clear(named) {
       await loaded;
@@ -196,7 +196,7 @@ function attachQueue(
       await database.write('user', undefined);
       const error = new KalamError('DISCARDED', 'the user has logged out');
       await outbox.change(mine.map(({ key, id }) => ({ key, id, error: packed(error) })), 'strict');
-      mine.filter((write) => !write.error).forEach((write) => tell(onConflict, write, error));
+      mine.filter((write) => !write.error).forEach((write) => notify(onConflict, write, error));
       outbox.user = outbox.user === user ? undefined : outbox.user;
     },
 
@@ -204,17 +204,17 @@ function attachQueue(
       outbox.change([{ key, error: packed(new KalamError('DISCARDED', 'the write was discarded')) }]),
 
     async retry(write, changes) {
-      const refusal = outbox.refused().find(({ key }) => key === write.key);
-      if (!refusal) {
+      const rejected = outbox.refused().find(({ key }) => key === write.key);
+      if (!rejected) {
         return; // another tab has already retried or discarded it
       }
-      if (changes && !refusal.row) {
+      if (changes && !rejected.row) {
         throw new KalamError('INVALID_INPUT', '`changes` requires a single-row write');
       }
       const key = newKey();
-      const { row: old, request } = refusal;
+      const { row: old, request } = rejected;
       const row = old && { ...old, id: key, values: { ...old.values, ...changes }, at: Date.now() };
-      await add(row ? rowRequest(row, request.sql!.endsWith('RETURNING *')) : request, key, row, refusal);
+      await add(row ? rowRequest(row, request.sql!.endsWith('RETURNING *')) : request, key, row, rejected);
       void sendAll();
     },
   };
@@ -242,8 +242,8 @@ export function createQueue(options: QueueOptions = {}): WriteQueue {
     if (found.length !== refused.length || found.some(({ key }, i) => key !== refused[i]!.key)) {
       refused = found.map((write) => ({ ...write, error: unpacked(write.error!) }));
     }
-    tell(options.onPending, pending);
-    listeners.forEach((listener) => tell(listener));
+    notify(options.onPending, pending);
+    listeners.forEach((listener) => notify(listener));
   }
 
   return {

@@ -16,7 +16,7 @@ export interface Stored extends QueuedWrite {
 }
 
 /** A change to one write in the outbox. If `write` is absent, the write was removed. */
-export interface News {
+export interface Update {
   key: string;
   /** The object store key of a removed write, in case this tab does not know the write. */
   id?: IDBValidKey;
@@ -47,12 +47,12 @@ export interface Outbox {
    * Returns the current user according to the credentials. If they are unavailable, falls back to the device's last
    * user, and rejects if there is none.
    */
-  who(): Promise<string>;
+  uid(): Promise<string>;
   /** Loads the writes and metadata that earlier pages have stored. */
   load(): Promise<void>;
-  change(news: readonly News[], durability?: IDBTransactionDurability): Promise<void>;
+  change(updates: readonly Update[], durability?: IDBTransactionDurability): Promise<void>;
   /** Announces changes that are already stored to this tab and the others. */
-  tell(news: readonly News[]): void;
+  emit(updates: readonly Update[]): void;
 }
 
 /** Converts an error to a plain object, because IndexedDB and messages between tabs do not preserve its class. */
@@ -63,14 +63,14 @@ export const unpacked = (error: KalamError) => new KalamError(error.code, error.
  * Matches comments and string literals, which are ignored when classifying a statement, and captures quoted names,
  * which are preserved.
  */
-const ASIDE = /("(?:[^"]|"")*")|--.*|\/\*[^]*?\*\/|'(?:[^']|'')*'/g;
+const IGNORED = /("(?:[^"]|"")*")|--.*|\/\*[^]*?\*\/|'(?:[^']|'')*'/g;
 /** Matches an INSERT, UPDATE or DELETE, and captures its table. */
 const WRITES = new RegExp('^\\s*(?:with\\b[^]*?\\b)?(?:insert\\s+into|delete\\s+from|update(?=[^]*\\sset\\b))\\s+' +
   '((?:"(?:[^"]|"")*"|[^\\s("])+)', 'i');
 
 /** Returns the target table of each statement, or '' for a statement that is not a write. */
 export const tablesOf = ({ sql = '', statements = [{ sql }] }: SqlRequest) =>
-  statements.map((one) => WRITES.exec(one.sql.replace(ASIDE, (_, name?: string) => name ?? ' '))?.[1] ?? '');
+  statements.map((one) => WRITES.exec(one.sql.replace(IGNORED, (_, name?: string) => name ?? ' '))?.[1] ?? '');
 
 /** Creates the outbox. `changed` is called with it after every change. */
 export function createOutbox(
@@ -81,7 +81,7 @@ export function createOutbox(
   (channel as { unref?(): void } | undefined)?.unref?.();
   const isWaiting = (write?: Stored) => write && !write.error && write.user === outbox.user;
 
-  function hear({ key, write, answer, error = write?.error }: News): void {
+  function apply({ key, write, answer, error = write?.error }: Update): void {
     const before = known.get(key);
     if (write) {
       known.set(key, write); // an existing write retains its position in the map
@@ -102,7 +102,7 @@ export function createOutbox(
     }
   }
   if (channel) {
-    channel.onmessage = ({ data }: MessageEvent<News[]>) => data.forEach(hear);
+    channel.onmessage = ({ data }: MessageEvent<Update[]>) => data.forEach(apply);
   }
 
   const outbox: Outbox = {
@@ -113,7 +113,7 @@ export function createOutbox(
     waiting: () => outbox.all().filter(isWaiting),
     refused: () => outbox.all().filter((write) => write.error && write.user === outbox.user),
 
-    async who() {
+    async uid() {
       try {
         const found = await tokens.user();
         if (found !== outbox.user) {
@@ -140,25 +140,25 @@ export function createOutbox(
       outbox.user ??= (await database.read('user')) as string | undefined;
       outbox.streams = ((await database.read('streams')) as string[] | undefined) ?? [];
       if (known.size > 0) {
-        await outbox.who();
+        await outbox.uid();
         changed(outbox);
       }
     },
 
-    async change(news, durability) {
+    async change(updates, durability) {
       const ids = await database.change('writes', (all) =>
-        Promise.all(news.map(({ key, write, id = write?.id ?? known.get(key)?.id }) => {
+        Promise.all(updates.map(({ key, write, id = write?.id ?? known.get(key)?.id }) => {
           if (write) {
             return settled(id ? all.put(write, id) : all.add(write));
           }
           return id && settled(all.delete(id));
         })), durability);
-      outbox.tell(news.map((one, i) => one.write ? { ...one, write: { ...one.write, id: ids[i] } } : one));
+      outbox.emit(updates.map((one, i) => one.write ? { ...one, write: { ...one.write, id: ids[i] } } : one));
     },
 
-    tell(news) {
-      channel?.postMessage(news);
-      news.forEach(hear);
+    emit(updates) {
+      channel?.postMessage(updates);
+      updates.forEach(apply);
     },
   };
   return outbox;

@@ -9,7 +9,7 @@
 import { encode } from './http.js';
 import type { Cell, Column, DataType, Row } from './messages.js';
 import { compareDigits } from './order.js';
-import { idOf, place, type Entry, type Rows } from './rows.js';
+import { idOf, findPosition, type Entry, type Rows } from './rows.js';
 import { toDate, toDay } from './values/convert.js';
 import type { RowWrite } from './writes.js';
 
@@ -24,7 +24,7 @@ interface Layer<T> {
   id?: string;
   /** The cells in the server's wire format: first the written values, and later the whole row from the response. */
   row: Row;
-  isAnswered: boolean;
+  isAcked: boolean;
   /** The rank of an inserted row, which places it after all rows with the same sort key. */
   rank: number;
   /**
@@ -61,15 +61,15 @@ export interface Overlay<T> {
    * Records a write's response: `row` is the written row, or null if nothing was written. Returns true if the live
    * query has not reported the write yet.
    */
-  answer(write: RowWrite, row?: Row | null): boolean;
+  ack(write: RowWrite, row?: Row | null): boolean;
   end(write: RowWrite): void;
   /** Removes the writes that the live query has reported. */
   settle(): void;
 }
 
 /** Converts a written value to the form in which the server would send it back. */
-function toCell(given: unknown, type?: DataType, jsonStrings?: boolean): Cell {
-  const value = given instanceof Date ? given.toJSON() : given;
+function toCell(input: unknown, type?: DataType, jsonStrings?: boolean): Cell {
+  const value = input instanceof Date ? input.toJSON() : input;
   if (value === null) {
     return value;
   }
@@ -92,7 +92,7 @@ function toCell(given: unknown, type?: DataType, jsonStrings?: boolean): Cell {
 }
 
 /** The ranks of optimistically inserted rows start here, above those of all other rows. */
-const WRITTEN = 2 ** 52;
+const INSERT_RANK = 2 ** 52;
 
 /** Types whose values have only one representation, so that the client can test them for equality. */
 const exact = new Set<unknown>(['Text', 'BigInt', 'Int', 'SmallInt', 'Boolean', 'Uuid']);
@@ -102,9 +102,9 @@ export function createOverlay<T>(
   rows: Rows<T>, { where = {}, limit = Infinity, reverse }: Condition, user: () => string | undefined): Overlay<T> {
   const layers = new Map<string, Layer<T>>();
   /** The keys of rows that are known to come from this overlay's own inserts. */
-  const ours = new Set<string>();
+  const ownKeys = new Set<string>();
   let last: readonly T[] = [];
-  let lastRank = WRITTEN;
+  let lastRank = INSERT_RANK;
 
   const typeOf = (name: string) => rows.schema.find((column) => column.name === name)?.data_type;
   const toCells = (values: object, jsonStrings?: boolean) => Object.fromEntries(
@@ -112,14 +112,14 @@ export function createOverlay<T>(
 
   const isSame = (a: Cell, b: Cell) => String(a) === String(b);
 
-  function mayBe(entry: Entry<T>, { row, since }: Layer<T>): boolean {
-    const isNew = entry.rank >= since && entry.rank < WRITTEN && !ours.has(entry.key);
+  function mayBeInsert(entry: Entry<T>, { row, since }: Layer<T>): boolean {
+    const isNew = entry.rank >= since && entry.rank < INSERT_RANK && !ownKeys.has(entry.key);
     return isNew && rows.schema.every(({ name, data_type }) =>
       !(name in row) || !exact.has(data_type) || isSame(row[name], entry.row[name]));
   }
 
   /** Tests an optimistic row against the filter. A condition whose outcome depends on the server counts as met. */
-  const meets = ({ row }: Entry<T>) => rows.schema.every(({ name, data_type, flags }) => {
+  const passesFilter = ({ row }: Entry<T>) => rows.schema.every(({ name, data_type, flags }) => {
     const isKnown = name in where && exact.has(data_type) && !(row[name] === null && flags?.includes('nn'));
     return !isKnown || [where[name]].flat().some((value) => isSame(toCell(value, data_type), row[name]));
   });
@@ -133,14 +133,14 @@ export function createOverlay<T>(
     return call === 'NOW()' ? toCell(new Date(at), data_type) : (user() ?? null);
   }
 
-  function make(layer: Layer<T>, old?: Entry<T>): Entry<T> {
+  function entryFor(layer: Layer<T>, old?: Entry<T>): Entry<T> {
     if (!layer.entry || layer.from !== old || layer.entry.schema !== rows.schema) {
       const row: Row = {};
       for (const column of rows.schema) {
-        const { [column.name]: given = old ? old.row[column.name] : defaultOf(column, layer.write) } = layer.row;
-        row[column.name] = given;
+        const { [column.name]: input = old ? old.row[column.name] : defaultOf(column, layer.write) } = layer.row;
+        row[column.name] = input;
       }
-      layer.entry = rows.make(row, (old ?? layer).rank, layer.key, !layer.isAnswered);
+      layer.entry = rows.create(row, (old ?? layer).rank, layer.key, !layer.isAcked);
       layer.from = old;
     }
     return layer.entry;
@@ -149,20 +149,20 @@ export function createOverlay<T>(
   const isOf = ({ key, id }: Layer<T>) => (entry: Entry<T>) =>
     entry.key === key || (id !== undefined && idOf(entry.row, rows.keys) === id);
 
-  function lay(entries: Entry<T>[], layer: Layer<T>): Entry<T>[] {
+  function applyLayer(entries: Entry<T>[], layer: Layer<T>): Entry<T>[] {
     const { kind } = layer.write;
     const at = entries.findIndex(isOf(layer));
     const [old] = at < 0 ? [] : entries.splice(at, 1);
     if (kind === 'remove' || (kind === 'update' && !old)) {
       return entries;
     }
-    const others = layer.since < Infinity ? entries.filter((entry) => !mayBe(entry, layer)) : entries;
-    const entry = make(layer, old);
-    others.splice(place(others, entry, rows.compare), 0, entry);
+    const others = layer.since < Infinity ? entries.filter((entry) => !mayBeInsert(entry, layer)) : entries;
+    const entry = entryFor(layer, old);
+    others.splice(findPosition(others, entry, rows.compare), 0, entry);
     return others;
   }
 
-  const entries = () => [...layers.values()].reduce(lay, [...rows.entries]);
+  const entries = () => [...layers.values()].reduce(applyLayer, [...rows.entries]);
 
   /**
    * Removes the writes that the live query has reported. A removal stays until `end`, because a row that is missing
@@ -172,15 +172,15 @@ export function createOverlay<T>(
   function settle(): void {
     const removed = new Set<string | undefined>();
     for (const [id, layer] of layers) {
-      const { write: { kind }, key, isAnswered, row } = layer;
-      const there = rows.entries.find(isOf(layer));
+      const { write: { kind }, key, isAcked, row } = layer;
+      const match = rows.entries.find(isOf(layer));
       // An insert is matched by `key`, because old rows retain their old key during a reload.
       // Any other write is reflected once the query has that version of the row, or a later one.
-      const isTold = kind === 'insert' ? there?.key === key
-        : there && row._seq && compareDigits(String(there.row._seq), String(row._seq)) > 0;
+      const isReflected = kind === 'insert' ? match?.key === key
+        : match && row._seq && compareDigits(String(match.row._seq), String(row._seq)) > 0;
       if (kind === 'remove') {
         removed.add(layer.id ?? key);
-      } else if (isAnswered && isTold && !removed.has(layer.id)) {
+      } else if (isAcked && isReflected && !removed.has(layer.id)) {
         layers.delete(id);
       }
     }
@@ -190,9 +190,9 @@ export function createOverlay<T>(
     if (!layers.size || !rows.keys.length) {
       return rows.list();
     }
-    const laid = entries();
+    const merged = entries();
     const written = new Set([...layers.values()].map(({ entry }) => entry));
-    const list = laid.filter((entry) => !written.has(entry) || meets(entry)).map((entry) => entry.shown)
+    const list = merged.filter((entry) => !written.has(entry) || passesFilter(entry)).map((entry) => entry.shown)
       .splice(reverse ? -limit : 0, limit);
     return list.length === last.length && list.every((row, i) => row === last[i]) ? last : list;
   }
@@ -210,29 +210,29 @@ export function createOverlay<T>(
       const row = toCells(values, json_strings);
       const known = kind === 'insert' ? row : toCells(keys);
       const id = rows.keys.every((name) => known[name] != null) ? idOf(known, rows.keys) : undefined;
-      const there = entries().find((entry) => entry.key === after || idOf(entry.row, rows.keys) === id);
+      const match = entries().find((entry) => entry.key === after || idOf(entry.row, rows.keys) === id);
       let since = Infinity;
       if (kind === 'insert' && id === undefined) {
-        since = at < asOf ? 0 : rows.entries.reduce((most, entry) => Math.max(most, entry.rank + 1), 0);
+        since = at < asOf ? 0 : rows.entries.reduce((max, entry) => Math.max(max, entry.rank + 1), 0);
       }
       layers.set(key, {
-        write, row, id, isAnswered: false, rank: ++lastRank, since,
-        key: there?.key ?? after ?? id ?? key,
+        write, row, id, isAcked: false, rank: ++lastRank, since,
+        key: match?.key ?? after ?? id ?? key,
       });
     },
-    answer({ id }, row) {
+    ack({ id }, row) {
       const layer = layers.get(id);
       if (!layer || row === null) {
         layers.delete(id);
         return false;
       }
-      layer.isAnswered = true;
+      layer.isAcked = true;
       layer.entry = undefined;
       layer.row = row ?? layer.row;
       if (row && layer.since < Infinity) {
         layer.since = Infinity;
         layer.id = idOf(row, rows.keys);
-        ours.add(layer.key);
+        ownKeys.add(layer.key);
         rows.rename(layer.id, layer.key);
       }
       settle();

@@ -2,7 +2,7 @@
 // support live queries. At most one request is in flight, and polling pauses while the page is hidden or there are no
 // listeners.
 import type { Tokens } from './auth.js';
-import { tell, type KalamError } from './errors.js';
+import { notify, type KalamError } from './errors.js';
 
 /** A summary of one token's changes that were neither kept nor undone. */
 export interface Pending {
@@ -43,61 +43,61 @@ interface Source {
   pending(): Promise<Pending[]>;
   tokens: Pick<Tokens, 'session'>;
   /** Callbacks that are invoked after an undo, and after a token is altered or dropped. */
-  afterAct: Set<() => void>;
+  onAction: Set<() => void>;
 }
 
 export function watchPending(source: Source, { everyMs = 2000 }: PendingOptions = {}): PendingWatch {
-  const { tokens, afterAct } = source;
+  const { tokens, onAction } = source;
   const listeners = new Set<(snapshot: PendingSnapshot) => void>();
   let snapshot: PendingSnapshot = { status: 'loading', pending: [] };
   let shownSession = tokens.session;
   let timer: ReturnType<typeof setTimeout> | undefined;
-  let isAsking = false;
-  let isWanted = false; // a refresh was requested during a poll, whose response may already be stale
+  let isFetching = false;
+  let isStale = false; // a refresh was requested during a poll, whose response may already be stale
 
   async function refresh(): Promise<void> {
     clearTimeout(timer);
-    isWanted = isAsking;
-    if (isAsking || !listeners.size) {
+    isStale = isFetching;
+    if (isFetching || !listeners.size) {
       return;
     }
     const { session } = tokens;
-    isAsking = true;
+    isFetching = true;
     const next = await source.pending().then(
       (pending): PendingSnapshot => ({ status: 'ready', pending }),
       (error: KalamError): PendingSnapshot =>
         ({ status: 'error', pending: session === shownSession ? snapshot.pending : [], error }));
-    isAsking = false;
+    isFetching = false;
     if (session !== tokens.session) {
       return refresh(); // the response belongs to the previous user
     }
     shownSession = session;
     if (JSON.stringify(next) !== JSON.stringify(snapshot)) {
       snapshot = next;
-      listeners.forEach((listener) => tell(listener, next));
+      listeners.forEach((listener) => notify(listener, next));
     }
-    if (isWanted) {
+    if (isStale) {
       return refresh();
     }
-    if (listeners.size && !isAsking) {
-      timer = setTimeout(refreshIfSeen, everyMs);
+    if (listeners.size && !isFetching) {
+      timer = setTimeout(refreshIfVisible, everyMs);
     }
   }
-  const refreshIfSeen = () => void (globalThis.document?.hidden || refresh());
+  const refreshIfVisible = () => void (globalThis.document?.hidden || refresh());
 
   return {
     getSnapshot: () => snapshot,
     refresh: () => void refresh(),
     subscribe(listener) {
       if (listeners.add(listener).size === 1) {
-        afterAct.add(refresh);
-        globalThis.document?.addEventListener('visibilitychange', refreshIfSeen);
+        onAction.add(refresh);
+        globalThis.document?.addEventListener('visibilitychange', refreshIfVisible);
         void refresh();
       }
       return () => {
         if (listeners.delete(listener) && !listeners.size) {
-          afterAct.delete(refresh);
-          globalThis.document?.removeEventListener('visibilitychange', refreshIfSeen);
+          onAction.delete(refresh);
+          globalThis.document?.removeEventListener('visibilitychange', refreshIfVisible);
           clearTimeout(timer);
         }
       };

@@ -42,12 +42,12 @@ export interface QueryResponse {
 export type Results = QueryResult[] & Pick<QueryResponse, 'changeId'>;
 
 /** The server's response, typed as both the wire format and the public `QueryResponse`. */
-export type Answer = SqlResponse & QueryResponse;
+export type Reply = SqlResponse & QueryResponse;
 
 /** Methods that run statements. If a statement or the request fails, they reject with a `KalamError`. */
 export interface QueryCalls<S extends Tables<S> = AnyTables> {
   /** Runs SQL with values for $1, $2 and so on, and returns the server's response with one result per statement. */
-  query(sql: string, params?: Params, options?: RequestOptions): Promise<Answer>;
+  query(sql: string, params?: Params, options?: RequestOptions): Promise<Reply>;
   /**
    * Runs a statement and returns its rows as plain objects. A TIMESTAMP is a `Date`, and a BIGINT is a string by
    * default. Each `${…}` is sent as a parameter:
@@ -66,12 +66,12 @@ export interface QueryCalls<S extends Tables<S> = AnyTables> {
   /** Binds an existing row to `table`, so that its files have download URLs. */
   wrapRow<T extends object = Record<string, JsonValue>>(row: T | RowData, table: string): KalamRow<T>;
   /** Runs one statement as another user. Rejects with a `TypeError` if the statement or the user is empty. */
-  executeAsUser(sql: string, user: string, params?: Params, options?: RequestOptions): Promise<Answer>;
+  executeAsUser(sql: string, user: string, params?: Params, options?: RequestOptions): Promise<Reply>;
   /** Inserts one row. Properties that are undefined are omitted, so their columns get their defaults. */
-  insert<Name extends TableName<S>>(table: Name, row: S[Name]['new'], options?: RequestOptions): Promise<Answer>;
+  insert<Name extends TableName<S>>(table: Name, row: S[Name]['new'], options?: RequestOptions): Promise<Reply>;
   /** Updates the row whose column `id` has this value. Rejects with a `TypeError` if `changes` is empty. */
   update<Name extends TableName<S>>(
-    table: Name, id: unknown, changes: Partial<S[Name]['new']>, options?: RequestOptions): Promise<Answer>;
+    table: Name, id: unknown, changes: Partial<S[Name]['new']>, options?: RequestOptions): Promise<Reply>;
   /** Deletes the row whose column `id` has this value. */
   delete(table: TableName<S>, id: unknown, options?: RequestOptions): Promise<void>;
   /**
@@ -124,23 +124,23 @@ export function createQueryCalls<S extends Tables<S>>(
   core: Pick<Core, 'servers' | 'namespace' | 'run' | 'request'>, options: PlainOptions,
 ): QueryCalls<S> {
   const { servers, namespace = 'default', run } = core;
-  async function ask(request: SqlRequest, more?: RequestOptions): Promise<Answer> {
-    const answer: Answer = await run({ ...request, reason: more?.reason }, more);
-    answer.results.forEach(addNamedRows);
-    if (answer.change_id) {
-      answer.changeId = (answer.results as Results).changeId = answer.change_id;
+  async function send(request: SqlRequest, more?: RequestOptions): Promise<Reply> {
+    const response: Reply = await run({ ...request, reason: more?.reason }, more);
+    response.results.forEach(addNamedRows);
+    if (response.change_id) {
+      response.changeId = (response.results as Results).changeId = response.change_id;
     }
-    return answer;
+    return response;
   }
-  const query: QueryCalls['query'] = (sql, params, more) => ask({ sql, params: params?.slice() }, more);
+  const query: QueryCalls['query'] = (sql, params, more) => send({ sql, params: params?.slice() }, more);
 
   /** Writes a single row. With an offline queue, watches show the write optimistically. */
   function write(
-    kind: RowWrite['kind'], table: string, given: object, keys: RowWrite['keys'], more?: RequestOptions,
-  ): Promise<Answer> {
+    kind: RowWrite['kind'], table: string, input: object, keys: RowWrite['keys'], more?: RequestOptions,
+  ): Promise<Reply> {
     const id = more?.idempotencyKey ?? newKey();
-    const row = { id, kind, table, values: toColumnValues(given), keys, at: Date.now(), json_strings: true };
-    return ask(rowRequest(row, false), { ...more, row });
+    const row = { id, kind, table, values: toColumnValues(input), keys, at: Date.now(), json_strings: true };
+    return send(rowRequest(row, false), { ...more, row });
   }
 
   /** Runs a query and returns the rows of its first statement, converted by `read`. */
@@ -184,16 +184,16 @@ export function createQueryCalls<S extends Tables<S>>(
     update: async (table, id, changes, more) => write('update', table, changes, { id }, more),
     delete: async (table, id, more) => void (await write('remove', table, {}, { id }, more)),
 
-    async transaction<T>(given: readonly Statement[] | ((tx: Transaction<S>) => T), more?: RequestOptions) {
-      if (typeof given === 'function') {
+    async transaction<T>(input: readonly Statement[] | ((tx: Transaction<S>) => T), more?: RequestOptions) {
+      if (typeof input === 'function') {
         return inTransaction(core, (run) => {
           // `tx` has no `transaction` method, because a nested transaction would commit independently.
           const { transaction: _, ...tx } = createQueryCalls<S>({ ...core, run }, options);
-          return given(tx);
+          return input(tx);
         }, more) as never;
       }
-      const statements = given.map(({ sql, params, parameters = params }) => ({ sql, params: parameters?.slice() }));
-      return (await ask({ transaction: true, statements }, more)).results as never;
+      const statements = input.map(({ sql, params, parameters = params }) => ({ sql, params: parameters?.slice() }));
+      return (await send({ transaction: true, statements }, more)).results as never;
     },
   };
 }

@@ -27,7 +27,7 @@ export interface Rows<T> {
   /** The columns that identify a row. Empty if rows can only be identified by their values. */
   readonly keys: readonly string[];
   /** Creates an entry for a version of a row, without adding it to the result. */
-  make(row: Row, rank: number, key: string, isPending?: boolean): Entry<T>;
+  create(row: Row, rank: number, key: string, isPending?: boolean): Entry<T>;
   /** Assigns a different `key` to the row with this id, now or when the row arrives. */
   rename(id: string, key: string): void;
 }
@@ -43,20 +43,20 @@ export interface Entry<T> {
   /** A key that all versions of the row share: its primary key, or a generated string. */
   key: string;
   /** The next entry with identical values, if rows are identified by their values. */
-  twin?: Entry<T>;
+  dup?: Entry<T>;
 }
 
 type Index<T> = Map<string, Entry<T>>;
 
 function put<T>(index: Index<T>, id: string, entry: Entry<T>): void {
-  entry.twin = index.get(id);
+  entry.dup = index.get(id);
   index.set(id, entry);
 }
 
 function take<T>(index: Index<T>, id: string): Entry<T> | undefined {
   const entry = index.get(id);
-  if (entry?.twin) {
-    index.set(id, entry.twin);
+  if (entry?.dup) {
+    index.set(id, entry.dup);
   } else {
     index.delete(id);
   }
@@ -75,7 +75,7 @@ export const idOf = (row: Row, keys: readonly string[]) =>
   (keys.length === 1 ? String(row[keys[0]!]) : JSON.stringify(keys.map((key) => row[key])));
 
 /** Returns the index at which an entry is, or would be inserted, in a sorted array. */
-export function place<T>(entries: readonly Entry<T>[], entry: Entry<T>, compare: Rows<T>['compare']): number {
+export function findPosition<T>(entries: readonly Entry<T>[], entry: Entry<T>, compare: Rows<T>['compare']): number {
   let [from, to] = [0, entries.length];
   while (from < to) {
     const middle = (from + to) >> 1;
@@ -112,7 +112,7 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T): Rows<T> 
   let index: Index<T> = new Map();
   /** during a full reload, the rows from before the reload */
   let before: Index<T> = new Map();
-  let ranks = 0;
+  let nextRank = 0;
   const names = new Map<string, string>();
   let complete = false;
   /** the rows of the last complete result, in order; `list` holds their `shown` values */
@@ -158,24 +158,24 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T): Rows<T> 
     list = shared ? list.slice() : list;
     shared = false;
     if (old && entry && compare(old, entry) === 0) {
-      const at = place(entries, old, compare);
+      const at = findPosition(entries, old, compare);
       entries[at] = entry;
       list[at] = entry.shown;
       return;
     }
     if (old) {
-      const at = place(entries, old, compare);
+      const at = findPosition(entries, old, compare);
       entries.splice(at, 1);
       list.splice(at, 1);
     }
     if (entry) {
-      const at = place(entries, entry, compare);
+      const at = findPosition(entries, entry, compare);
       entries.splice(at, 0, entry);
       list.splice(at, 0, entry.shown);
     }
   }
 
-  function make(row: Row, rank: number, key: string, isPending?: boolean): Entry<T> {
+  function create(row: Row, rank: number, key: string, isPending?: boolean): Entry<T> {
     const selected = hidden.length > 0 ? { ...row } : row;
     hidden.forEach((name) => delete selected[name]);
     return { row, schema, shown: show(selected, selectedColumns, key, isPending), rank, key };
@@ -190,12 +190,12 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T): Rows<T> 
     for (const { name } of schema) {
       row[name] = values[name] === undefined ? old?.row[name] : values[name];
     }
-    const rank = old?.rank ?? ranks++;
+    const rank = old?.rank ?? nextRank++;
     const key = names.get(id) ?? old?.key ?? (by === 'pk' ? id : `#${rank}`);
     if (old?.schema === schema && old.key === key && schema.every(({ name }) => isSame(old.row[name], row[name]))) {
       return old;
     }
-    return make(row, rank, key);
+    return create(row, rank, key);
   }
 
   function add(values: Row, old?: Entry<T>): void {
@@ -221,7 +221,7 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T): Rows<T> 
     before = new Map();
     entries = [];
     index.forEach((first) => {
-      for (let entry: Entry<T> | undefined = first; entry; entry = entry.twin) {
+      for (let entry: Entry<T> | undefined = first; entry; entry = entry.dup) {
         entries.push(entry);
       }
     });
@@ -252,7 +252,7 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T): Rows<T> 
       shared = true;
       return list;
     },
-    make,
+    create,
     rename(id, key) {
       names.set(id, key);
       const entry = take(index, id);

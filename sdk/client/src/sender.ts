@@ -4,7 +4,7 @@
 import { claims } from './auth.js';
 import type { Core } from './core.js';
 import { settled, type Database } from './database.js';
-import { KalamError, tell } from './errors.js';
+import { KalamError, notify } from './errors.js';
 import { isKeyless, newKey, pause, post } from './http.js';
 import type { Row, SqlResponse } from './messages.js';
 import type { QueueOptions } from './offline.js';
@@ -13,12 +13,12 @@ import { keysOf } from './rows.js';
 import { rowRequest, writtenRow, type RowWrite } from './writes.js';
 
 /** The maximum number of waiting writes per user, and of rejected writes that are retained. */
-export const MOST = 1000;
+export const MAX_QUEUED = 1000;
 const CLAIM_MS = 5000; // how long a tab's claim on a write lasts; it is safe for two tabs to send the same write
-const LONGEST_PAUSE_MS = 5000;
+const MAX_DELAY_MS = 5000;
 
 /** Returns the columns that identify the row in a response. */
-function keysOfAnswer({ results: [result] }: SqlResponse): string[] {
+function keyColumns({ results: [result] }: SqlResponse): string[] {
   const keys = result && 'schema' in result ? keysOf(result.schema) : [];
   return keys.length > 0 ? keys : ['_seq'];
 }
@@ -27,7 +27,7 @@ function keysOfAnswer({ results: [result] }: SqlResponse): string[] {
  * Returns true if the error is a permanent rejection by the server. Errors from a proxy or a captive portal do not
  * count, except for 413 (request too large).
  */
-const isForGood = ({ status, retryable, code }: KalamError) =>
+const isPermanent = ({ status, retryable, code }: KalamError) =>
   status >= 400 && status !== 401 && !retryable && (code !== 'HTTP_ERROR' || status === 413);
 
 /** Returns a copy of `write` with a different row, and the statement that writes this row. */
@@ -44,7 +44,7 @@ async function finish(outbox: Outbox, { key, id, row }: Stored, answer: SqlRespo
     ('_seq' in other.keys && other.table === row!.table && other.keys._seq === row!.keys._seq));
   const later = written ? outbox.all().filter((write) => write.key !== key && follows(write)) : [];
   await outbox.change([{ key, id, answer }, ...later.map((write) => {
-    const keys = Object.fromEntries(keysOfAnswer(answer).map((name) => [name, written![name]]));
+    const keys = Object.fromEntries(keyColumns(answer).map((name) => [name, written![name]]));
     return { key: write.key, write: withRow(write, { ...write.row!, keys, after: undefined }) };
   })]);
 }
@@ -53,19 +53,19 @@ async function finish(outbox: Outbox, { key, id, row }: Stored, answer: SqlRespo
  * Marks a write as rejected and retains it for its user. If it is an insert, later changes to the row are merged into
  * it, and a later delete discards it. Returns the rejected write.
  */
-async function refuse(outbox: Outbox, write: Stored, error: KalamError): Promise<Stored> {
+async function markRejected(outbox: Outbox, write: Stored, error: KalamError): Promise<Stored> {
   const { key, id, row } = write;
   const later = row?.kind === 'insert' ? outbox.all().filter((other) => other.row?.after === row.id) : [];
   const values = Object.assign({}, row?.values, ...later.map((other) => other.row!.values)) as Row;
-  const left = { ...(later.length > 0 ? withRow(write, { ...row!, values }) : write), id, error: packed(error) };
+  const rejected = { ...(later.length > 0 ? withRow(write, { ...row!, values }) : write), id, error: packed(error) };
   const isRemoved = later.some((other) => other.row!.kind === 'remove');
   const before = outbox.refused();
-  const gone = [...later, ...(before.length < MOST ? [] : before.slice(0, 1))];
+  const dropped = [...later, ...(before.length < MAX_QUEUED ? [] : before.slice(0, 1))];
   await outbox.change([
-    { key, id, error: left.error, ...(!isRemoved && { write: left }) },
-    ...gone.map((other) => ({ key: other.key, error: left.error })),
+    { key, id, error: rejected.error, ...(!isRemoved && { write: rejected }) },
+    ...dropped.map((other) => ({ key: other.key, error: rejected.error })),
   ]);
-  return left;
+  return rejected;
 }
 
 /**
@@ -115,7 +115,7 @@ export function createSender(
    * Removes a write to a STREAM table from the queue. Such rows are transient, so the write is sent only if it is
    * recent and its caller is still waiting.
    */
-  async function pass({ key, id, request, createdAt }: Stored): Promise<void> {
+  async function sendUnqueued({ key, id, request, createdAt }: Stored): Promise<void> {
     outbox.streams = [...new Set([...outbox.streams, ...tablesOf(request)])];
     database.write('streams', outbox.streams).catch(() => undefined);
     await database.change('writes', (all) => settled(all.delete(id!)));
@@ -123,7 +123,7 @@ export function createSender(
     const sending = isLate
       ? Promise.reject(new KalamError('DROPPED', 'the stream write has expired'))
       : run(request);
-    outbox.tell([await sending.then((answer) => ({ key, answer }), (error) => ({ key, error: packed(error) }))]);
+    outbox.emit([await sending.then((answer) => ({ key, answer }), (error) => ({ key, error: packed(error) }))]);
   }
 
   /** Sends one write. Returns true if the outcome is final, and false if the write must be retried. */
@@ -138,11 +138,11 @@ export function createSender(
     } catch (cause) {
       const error = cause as KalamError;
       if (isKeyless(error)) {
-        await pass(write);
-      } else if (isForGood(error)) {
-        tell(onConflict, await refuse(outbox, write, error), error);
+        await sendUnqueued(write);
+      } else if (isPermanent(error)) {
+        notify(onConflict, await markRejected(outbox, write, error), error);
       } else {
-        await (error.status === 401 && tokens.fresh(token));
+        await (error.status === 401 && tokens.renew(token));
         return false;
       }
     }
@@ -163,7 +163,7 @@ export function createSender(
         delayMs = 250;
       } else if (next) {
         await Promise.race([pause(delayMs), new Promise<void>((done) => (wake = done))]);
-        delayMs = Math.min(LONGEST_PAUSE_MS, 2 * delayMs);
+        delayMs = Math.min(MAX_DELAY_MS, 2 * delayMs);
       }
     }
     isSending = false;

@@ -16,12 +16,12 @@ export interface Servers {
   leave(url: string): void;
 }
 
-export function createServers(given: string | readonly string[]): Servers {
-  const [name = '', ...others] = [given].flat().map((url) => new URL(url).href.replace(/\/+$/, ''));
+export function createServers(urls: string | readonly string[]): Servers {
+  const [name = '', ...others] = [urls].flat().map((url) => new URL(url).href.replace(/\/+$/, ''));
   // Each client shuffles the fallback URLs, so that the clients of a failed server spread over the remaining ones.
   const all = [name, ...others.sort(() => Math.random() - 0.5)];
-  let left = 0;
-  const inUse = () => all[left % all.length]!;
+  let failures = 0;
+  const inUse = () => all[failures % all.length]!;
   return {
     name,
     others: others.length,
@@ -29,6 +29,6 @@ export function createServers(given: string | readonly string[]): Servers {
     get url() {
       return inUse();
     },
-    leave: (url) => void (left += Number(url === inUse())),
+    leave: (url) => void (failures += Number(url === inUse())),
   };
 }

@@ -12,7 +12,7 @@
 // close() and permanent errors lead from any state to idle. Each state has at most one timer, which is canceled when
 // the state is left. `generation` counts the connections, so that a token that arrives for an earlier one is ignored.
 import { timeLeft, type Tokens } from './auth.js';
-import { KalamError, tell, unreadable } from './errors.js';
+import { KalamError, notify, unreadable } from './errors.js';
 import { encode } from './http.js';
 import { parseJson } from './json.js';
 import type { ClientMessage, ServerMessage } from './messages.js';
@@ -89,29 +89,29 @@ export interface Socket {
   send(message: ClientMessage): void;
 }
 
-const PATIENCE = 6; // ping intervals without a response before the connection is considered lost
+const MAX_MISSED_PINGS = 6; // ping intervals without a response before the connection is considered lost
 const JOIN_MS = 15_000; // timeout for connecting and authenticating
 const MINUTE = 60_000;
 
 export function createSocket(
   servers: Servers, options: SocketOptions, tokens: Tokens, events: SocketEvents): Socket {
   const { others } = servers;
-  const mostPatience = others ? 2 : PATIENCE;
+  const basePingLimit = others ? 2 : MAX_MISSED_PINGS;
   let state: SocketState = 'idle';
   let timer: ReturnType<typeof setTimeout> | undefined;
   let wire: Wire | undefined;
   let next: Wire | undefined; // a connection to another server, which will replace `wire`
-  let dialledAt = 0; // the time at which `next` was opened
-  let current = 0;
+  let dialedAt = 0; // the time at which `next` was opened
+  let generation = 0;
   let attempts = 0;
   let token = '';
   let renewAt = 0;
-  let refusals = 0; // authentication failures since a token was last accepted
+  let rejections = 0; // authentication failures since a token was last accepted
   let wasAccepted = false;
   let openedAt = 0;
-  let heardAt = 0;
-  let askedAt = 0; // the time of the oldest ping that has no response, or 0
-  let patience = mostPatience;
+  let receivedAt = 0;
+  let pingedAt = 0; // the time of the oldest ping that has no response, or 0
+  let pingLimit = basePingLimit;
   let url = ''; // the URL that `wire` is connected to
 
   /** Returns how many times all URLs have been tried since a connection was last open. */
@@ -134,35 +134,35 @@ export function createSocket(
 
   async function open(): Promise<void> {
     enter('login');
-    const mine = current;
+    const mine = generation;
     try {
-      const next = await tokens.fresh(refusals > 0 ? token : undefined);
-      if (mine === current) {
+      const next = await tokens.renew(rejections > 0 ? token : undefined);
+      if (mine === generation) {
         token = next;
         url = servers.url;
-        enter('joining', joinMs(), () => leave('server not responding'));
+        enter('joining', joinMs(), () => failOver('server not responding'));
         wire = dial(url);
       }
     } catch (error) {
-      if (mine === current) {
-        refuse(error as KalamError, 0);
+      if (mine === generation) {
+        onAuthError(error as KalamError, 0);
       }
     }
   }
 
   function dial(to: string): Wire {
-    const made = openWire(`${to.replace(/^http/, 'ws')}/v1/ws${servers.query || '?'}`, !options.disableCompression, {
-      opened: () => authenticate(made),
+    const created = openWire(`${to.replace(/^http/, 'ws')}/v1/ws${servers.query || '?'}`, !options.disableCompression, {
+      opened: () => authenticate(created),
       message(text) {
-        if (made === next) {
+        if (created === next) {
           if (!text.includes('"auth_success"')) {
             return; // authentication failed and the server will close this connection; the old one still works
           }
           next = undefined;
           drop();
-          wire = made;
+          wire = created;
           url = to;
-          enter('joining', joinMs(), () => leave('server not responding'));
+          enter('joining', joinMs(), () => failOver('server not responding'));
         }
         try {
           receive(text);
@@ -171,14 +171,14 @@ export function createSocket(
         }
       },
       closed(message, code) {
-        if (made === wire) {
-          return leave(message, code);
+        if (created === wire) {
+          return failOver(message, code);
         }
         next = undefined;
         servers.leave(to);
       },
     });
-    return made;
+    return created;
   }
 
   /**
@@ -186,24 +186,24 @@ export function createSocket(
    * called again while that server has not responded in time, tries the one after it.
    */
   function move(withinMs: number): void {
-    const mine = current;
+    const mine = generation;
     setTimeout(() => {
-      if (mine === current && others && (!next || Date.now() - dialledAt > joinMs())) {
+      if (mine === generation && others && (!next || Date.now() - dialedAt > joinMs())) {
         if (next) {
           next.close();
           servers.leave(servers.url);
         }
         servers.leave(url);
-        dialledAt = Date.now();
+        dialedAt = Date.now();
         next = dial(servers.url);
       }
     }, Math.random() * withinMs / 2);
   }
 
   function receive(text: string): void {
-    heardAt = Date.now();
-    askedAt = 0;
-    tell(options.onReceive, text);
+    receivedAt = Date.now();
+    pingedAt = 0;
+    notify(options.onReceive, text);
     const message = parseJson(text) as ServerMessage;
     if (message.type === 'auth_success') {
       servers.query = message.cluster?.query ?? '';
@@ -211,52 +211,52 @@ export function createSocket(
         joined(message.user);
       }
     } else if (message.type === 'synced' && message.id === 0) {
-      patience = mostPatience;
+      pingLimit = basePingLimit;
     } else if (message.type === 'moving') {
       move(message.within_ms);
     } else if (message.type === 'auth_error') {
-      refuse(new KalamError('INVALID_CREDENTIALS', message.message, { status: 401 }), 1);
+      onAuthError(new KalamError('INVALID_CREDENTIALS', message.message, { status: 401 }), 1);
     } else if (message.type === 'error' && /^(TOKEN_EXPIRED|AUTH_REQUIRED)$/.test(message.code)) {
-      refusals++;
-      lose(message.message, undefined, 0);
+      rejections++;
+      onLost(message.message, undefined, 0);
     } else {
       events.message(message);
     }
   }
 
   function joined(user: string): void {
-    refusals = 0;
+    rejections = 0;
     wasAccepted = true;
-    openedAt = heardAt;
-    askedAt = 0;
+    openedAt = receivedAt;
+    pingedAt = 0;
     tick();
     log(options, LogLevel.Info, 'Connected');
     events.opened(user);
-    tell(options.onConnect);
+    notify(options.onConnect);
   }
 
   // Runs periodically while the connection is open. Sends pings, detects a dead connection, and renews the token before
   // it expires.
   function tick(): void {
     const everyMs = options.pingIntervalMs ?? 5000;
-    if (askedAt && Date.now() - askedAt > patience * everyMs) {
-      patience *= 2; // the server may be busy with a slow query of this client, which the next connection restarts
-      return leave('server not responding');
+    if (pingedAt && Date.now() - pingedAt > pingLimit * everyMs) {
+      pingLimit *= 2; // the server may be busy with a slow query of this client, which the next connection restarts
+      return failOver('server not responding');
     }
     enter('open', everyMs || MINUTE / 2, tick);
     if (Date.now() > renewAt) {
       renewAt = Infinity;
       // If the renewal fails, the server closes the connection, and the reconnect requests a token again.
-      const mine = current;
-      tokens.fresh().then((next) => {
-        if (mine === current) {
+      const mine = generation;
+      tokens.renew().then((next) => {
+        if (mine === generation) {
           token = next;
           authenticate(wire!);
         }
       }, () => undefined);
     }
     if (everyMs) {
-      askedAt ||= Date.now();
+      pingedAt ||= Date.now();
       send({ type: 'sync', id: 0 });
     }
   }
@@ -265,31 +265,31 @@ export function createSocket(
     const left = timeLeft(token); // if negative, the local clock is wrong, so rely on the server to report expiry
     renewAt = left > 0 ? Date.now() + Math.max(left / 2, left - MINUTE) : Infinity;
     by.send(JSON.stringify({ type: 'authenticate', method: 'jwt', token, moves: others > 0 }));
-    tell(options.onSend, '{"type":"authenticate"}');
+    notify(options.onSend, '{"type":"authenticate"}');
   }
 
   function send(message: ClientMessage): void {
     const text = encode(message);
-    tell(options.onSend, text);
+    notify(options.onSend, text);
     wire!.send(text);
   }
 
   // Handles an authentication failure by reconnecting or failing. Credentials that were accepted before get more
   // attempts, because the application may only just be renewing them after the device has slept.
-  function refuse(error: KalamError, moreAttempts: number): void {
-    if (error.retryable || refusals++ < (wasAccepted ? 4 : moreAttempts)) {
-      lose(error.message);
+  function onAuthError(error: KalamError, moreAttempts: number): void {
+    if (error.retryable || rejections++ < (wasAccepted ? 4 : moreAttempts)) {
+      onLost(error.message);
     } else {
       fail(error);
     }
   }
 
-  function leave(message: string, code?: number): void {
+  function failOver(message: string, code?: number): void {
     servers.leave(url);
-    lose(message, code);
+    onLost(message, code);
   }
 
-  function lose(message: string, code?: number, delayMs?: number): void {
+  function onLost(message: string, code?: number, delayMs?: number): void {
     const wasOpen = state === 'open';
     const backoffMs = () =>
       Math.min(options.maxReconnectDelayMs ?? 30_000, (options.reconnectDelayMs ?? 250) * 2 ** rounds());
@@ -307,11 +307,11 @@ export function createSocket(
       if (wasOpen) {
         events.lost();
       } else {
-        tell(options.onError, { message, recoverable: true });
+        notify(options.onError, { message, recoverable: true });
       }
     }
     if (wasOpen) {
-      tell(options.onDisconnect, { message, code });
+      notify(options.onDisconnect, { message, code });
     }
   }
 
@@ -319,14 +319,14 @@ export function createSocket(
     close();
     events.failed(error);
     log(options, LogLevel.Error, error.message);
-    tell(options.onError, { message: error.message, recoverable: false });
+    notify(options.onError, { message: error.message, recoverable: false });
   }
 
   function drop(): void {
     wire?.close();
     next?.close();
     next = undefined;
-    current++;
+    generation++;
   }
 
   function close(): void {
@@ -334,23 +334,23 @@ export function createSocket(
     if (state !== 'idle') {
       enter('idle');
     }
-    attempts = refusals = 0;
+    attempts = rejections = 0;
   }
 
   // Called when the network returns or the page becomes visible. Reconnects immediately if the socket is waiting, or
   // has received nothing for two ping intervals.
   function wake(): void {
-    if (state === 'open' && Date.now() - heardAt > 2 * (options.pingIntervalMs || 5000)) {
-      lose('connection timed out', undefined, 0);
+    if (state === 'open' && Date.now() - receivedAt > 2 * (options.pingIntervalMs || 5000)) {
+      onLost('connection timed out', undefined, 0);
     } else if (state === 'waiting') {
       void open();
     }
   }
-  const shown = () => void (document.visibilityState === 'visible' && wake());
+  const onVisible = () => void (document.visibilityState === 'visible' && wake());
   function watchPage(on: boolean): void {
     const change = on ? 'addEventListener' : 'removeEventListener';
     globalThis[change]?.('online', wake);
-    globalThis.document?.[change]('visibilitychange', shown);
+    globalThis.document?.[change]('visibilitychange', onVisible);
   }
 
   return {

@@ -64,14 +64,14 @@ export function selectFrom(table: string, { where = {}, orderBy, limit, last }: 
   });
   const reverse = last !== undefined;
   const order = orderBy ?? (reverse ? '_seq' : undefined);
-  const most = last ?? limit;
-  if (most !== undefined && !(Number.isInteger(most) && most >= 0)) {
-    throw new TypeError(`invalid row limit: ${most}`);
+  const maxRows = last ?? limit;
+  if (maxRows !== undefined && !(Number.isInteger(maxRows) && maxRows >= 0)) {
+    throw new TypeError(`invalid row limit: ${maxRows}`);
   }
   const sql = `SELECT *, _seq FROM ${quoteTable(table)}` +
     (conditions.length > 0 ? ` WHERE ${conditions.join(' AND ')}` : '') +
-    (order ? ` ORDER BY ${orderTerms(order, reverse)}` : '') + (most === undefined ? '' : ` LIMIT ${most}`);
-  return { sql, params, where, limit: most, reverse };
+    (order ? ` ORDER BY ${orderTerms(order, reverse)}` : '') + (maxRows === undefined ? '' : ` LIMIT ${maxRows}`);
+  return { sql, params, where, limit: maxRows, reverse };
 }
 
 /**

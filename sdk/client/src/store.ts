@@ -3,7 +3,7 @@
 // The subscription starts with the first listener and ends a few seconds after the last one is removed. A component
 // that is mounted again, or another component with the same query, therefore gets the rows immediately.
 import type { Tokens } from './auth.js';
-import { KalamError, tell, unreadable } from './errors.js';
+import { KalamError, notify, unreadable } from './errors.js';
 import { encode, newKey, type RequestOptions } from './http.js';
 import type { LiveEvent, LiveSource, LiveSubscription } from './live.js';
 import type { Column, Row, SqlRequest, SqlResponse, SubscriptionAck } from './messages.js';
@@ -79,11 +79,11 @@ export interface Device {
   /** Returns the single-row writes that are waiting for the server, in order. */
   waiting(): Promise<readonly RowWrite[]>;
   /** Returns the cached rows of a query, if any. */
-  load(queryKey: string): Promise<Kept | undefined>;
+  load(queryKey: string): Promise<CachedRows | undefined>;
   /** Caches the rows of a query, or deletes its cached rows if `rows` is undefined. */
-  save(queryKey: string, rows?: Kept): Promise<void>;
+  save(queryKey: string, rows?: CachedRows): Promise<void>;
 }
-export interface Kept extends Preloaded {
+export interface CachedRows extends Preloaded {
   /** The time at which the rows were last known to be current, in milliseconds since 1970. */
   readonly at: number;
 }
@@ -97,7 +97,7 @@ export interface WatchSource extends PlainOptions {
   run(statement: SqlRequest, options?: RequestOptions): Promise<SqlResponse>;
 }
 
-export interface Question extends Select {
+export interface WatchSpec extends Select {
   cells?: boolean;
   /** The table that the watch writes to. */
   table?: string;
@@ -106,7 +106,7 @@ export interface Question extends Select {
 /** How long a subscription continues after its last listener is removed. */
 const LINGER_MS = 5000;
 /** The interval at which changing rows are saved to the cache on this device. */
-const KEEP_MS = 1000;
+const SAVE_MS = 1000;
 
 /**
  * Strong references to the watches that have a subscription, so that they can be reused even if no caller holds them.
@@ -114,7 +114,7 @@ const KEEP_MS = 1000;
 const running = new Set<unknown>();
 
 /** Returns a copy of the acknowledgement with its sort order reversed. */
-function turned(ack: SubscriptionAck): SubscriptionAck {
+function reversed(ack: SubscriptionAck): SubscriptionAck {
   const order = ack.order?.map((term) => ({ ...term, desc: !term.desc, nulls_first: !term.nulls_first }));
   return { ...ack, ...(order && { order }) };
 }
@@ -122,8 +122,8 @@ function turned(ack: SubscriptionAck): SubscriptionAck {
 const isSystem = (name: string) => name === '_seq' || name === '_deleted';
 
 export function createWatch<T>(
-  source: WatchSource, writes: Writes, question: Question, initial?: Preloaded): Watch<T> {
-  const { sql, params, reverse, table, cells } = question;
+  source: WatchSource, writes: Writes, spec: WatchSpec, initial?: Preloaded): Watch<T> {
+  const { sql, params, reverse, table, cells } = spec;
   const { live, tokens, device, bigint } = source;
   const name = encode({ sql, params });
   const readers = new WeakMap<readonly Column[], (row: Row) => object>();
@@ -131,15 +131,15 @@ export function createWatch<T>(
   let subscription: LiveSubscription | undefined;
   let lingering: ReturnType<typeof setTimeout> | undefined;
   /** true if the next acknowledgement is followed by all rows, which replace the current ones */
-  let isAnew = false;
+  let needsResync = false;
   /** the table's key columns, as learned from the responses to writes */
   let keys = ['id'];
   /** the latest unconfirmed write of each row; the next write to that row waits for it */
-  const unanswered = new Map<string, Promise<SqlResponse>>();
+  const inFlight = new Map<string, Promise<SqlResponse>>();
   /** the time at which the rows were last current; undefined while they are live */
   let asOf: Date | undefined;
   let ack: SubscriptionAck | undefined;
-  let keeping: ReturnType<typeof setTimeout> | undefined;
+  let saveTimer: ReturnType<typeof setTimeout> | undefined;
   let unfollow: (() => void) | undefined;
 
   function show(row: Row, schema: readonly Column[], $key: string, $pending = false): Watched<T> {
@@ -150,9 +150,9 @@ export function createWatch<T>(
 
   let session = tokens.session;
   let rows = createRows(show);
-  const lay = () => createOverlay(rows, question, () => tokens.me);
-  let overlay = lay();
-  const take = (event: LiveEvent) => rows.apply(reverse && event.type === 'subscription_ack' ? turned(event) : event);
+  const newOverlay = () => createOverlay(rows, spec, () => tokens.me);
+  let overlay = newOverlay();
+  const take = (event: LiveEvent) => rows.apply(reverse && event.type === 'subscription_ack' ? reversed(event) : event);
   if (initial) {
     take(initial.ack);
     take(batchOf(initial.ack, [...initial.rows], initial.seq));
@@ -165,7 +165,7 @@ export function createWatch<T>(
     if (status !== snapshot.status || error !== snapshot.error || list !== snapshot.rows) {
       snapshot = { status, rows: list, ...(status === 'error' ? { error } : status === 'reconnecting' && { asOf }) } as
         Snapshot<T>;
-      listeners.forEach((listener) => tell(listener, snapshot));
+      listeners.forEach((listener) => notify(listener, snapshot));
     }
   }
 
@@ -173,12 +173,12 @@ export function createWatch<T>(
 
   function empty(): void {
     rows = createRows(show);
-    overlay = lay();
+    overlay = newOverlay();
     asOf = undefined;
   }
 
   /** Clears the rows if the session has changed, because a different user may have logged in and must not see them. */
-  function hideFromOthers(): void {
+  function clearIfUserChanged(): void {
     if (session !== tokens.session) {
       session = tokens.session;
       empty();
@@ -190,23 +190,23 @@ export function createWatch<T>(
     return rows.schema.length === 0 ? 'loading' : 'reconnecting';
   }
 
-  function hear(event: LiveEvent): void {
+  function onEvent(event: LiveEvent): void {
     if (session !== tokens.session && event.type !== 'error') { // the user has logged out or changed
       if (event.type === 'reconnecting') {
-        hideFromOthers();
+        clearIfUserChanged();
         refresh('loading');
-        void recall();
+        void restore();
       }
       return;
     }
-    const resync = isAnew && event.type === 'subscription_ack';
-    isAnew &&= !resync;
+    const resync = needsResync && event.type === 'subscription_ack';
+    needsResync &&= !resync;
     const wasComplete = rows.complete;
     take(resync ? { ...event, resync } : event);
     overlay.settle();
     if (event.type === 'error') {
       stop();
-      hideFromOthers();
+      clearIfUserChanged();
       if (event.error.sqlstate === '42501') { // the user may no longer read the table
         empty();
         device?.save(name).catch(() => undefined);
@@ -214,33 +214,33 @@ export function createWatch<T>(
       refresh('error', event.error);
     } else if (event.type === 'reconnecting') {
       refresh(stale());
-      keep(0);
+      scheduleSave(0);
     } else if (!('has_more' in event)) {
       ack = event.type === 'subscription_ack' ? event : ack;
       if (rows.complete) {
         asOf = undefined;
-        keep(KEEP_MS);
+        scheduleSave(SAVE_MS);
       }
       refresh(rows.complete ? 'live' : snapshot.status);
       if (rows.complete && !wasComplete) {
-        void recall();
+        void restore();
       }
     }
   }
 
   function start(from?: string): void {
-    hideFromOthers();
-    isAnew = !from;
+    clearIfUserChanged();
+    needsResync = !from;
     subscription = live.subscribe({ sql, params, from }, (event) => {
       try {
-        hear(event);
+        onEvent(event);
       } catch (cause) {
-        hear({ type: 'error', error: unreadable(cause) });
+        onEvent({ type: 'error', error: unreadable(cause) });
       }
     });
     unfollow ??= writes.follow(table ?? '', { began, ended });
     running.add(watch);
-    void recall();
+    void restore();
   }
 
   function stop(): void {
@@ -253,30 +253,30 @@ export function createWatch<T>(
   // ---- offline cache ----
 
   /** Shows the cached rows if none have arrived yet, and applies the writes that are waiting in the offline queue. */
-  async function recall(): Promise<void> {
+  async function restore(): Promise<void> {
     const mine = overlay;
     const isEmpty = () => rows.schema.length === 0;
-    const kept = isEmpty() ? await device?.load(name).catch(() => undefined) : undefined;
+    const cached = isEmpty() ? await device?.load(name).catch(() => undefined) : undefined;
     const waiting = await device?.waiting().catch(() => undefined);
     if (mine !== overlay || !waiting) {
       return;
     }
-    if (kept && isEmpty()) {
-      take(kept.ack);
-      take(batchOf(kept.ack, [...kept.rows]));
-      asOf = new Date(kept.at);
+    if (cached && isEmpty()) {
+      take(cached.ack);
+      take(batchOf(cached.ack, [...cached.rows]));
+      asOf = new Date(cached.at);
       refresh('reconnecting');
     }
-    const ours = waiting.filter((write) => table && writes.nameOf(write.table) === writes.nameOf(table));
-    ours.forEach((write) => overlay.begin(write, (asOf ?? new Date()).getTime()));
+    const queued = waiting.filter((write) => table && writes.nameOf(write.table) === writes.nameOf(table));
+    queued.forEach((write) => overlay.begin(write, (asOf ?? new Date()).getTime()));
     refresh();
   }
 
-  function keep(afterMs: number): void {
-    if (device && !(afterMs && keeping)) {
-      clearTimeout(keeping);
-      keeping = setTimeout(() => {
-        keeping = undefined;
+  function scheduleSave(afterMs: number): void {
+    if (device && !(afterMs && saveTimer)) {
+      clearTimeout(saveTimer);
+      saveTimer = setTimeout(() => {
+        saveTimer = undefined;
         if (session === tokens.session && ack && rows.complete) {
           const at = (asOf ?? new Date()).getTime();
           device.save(name, { ack, rows: rows.entries.map(({ row }) => row), at }).catch(() => undefined);
@@ -296,14 +296,14 @@ export function createWatch<T>(
       }
     }
     listeners.add(own);
-    tell(own, snapshot);
+    notify(own, snapshot);
     return () => {
       if (listeners.delete(own) && listeners.size === 0) {
         lingering = setTimeout(() => {
           stop();
           unfollow?.();
           unfollow = undefined;
-          overlay = lay(); // drop the optimistic writes, because their outcomes are no longer reported
+          overlay = newOverlay(); // drop the optimistic writes, because their outcomes are no longer reported
         }, LINGER_MS);
         (lingering as { unref?(): void }).unref?.();
       }
@@ -322,9 +322,9 @@ export function createWatch<T>(
    * every change that was committed before the response.
    */
   function ended(write: RowWrite, row?: Row | null): void {
-    const isUntold = overlay.answer(write, row);
+    const awaitsEvent = overlay.ack(write, row);
     refresh();
-    if (isUntold) {
+    if (awaitsEvent) {
       const end = () => {
         overlay.end(write);
         refresh();
@@ -333,7 +333,7 @@ export function createWatch<T>(
     }
   }
 
-  async function write(kind: RowWrite['kind'], given: object, target?: Target): Promise<Watched<T> | undefined> {
+  async function write(kind: RowWrite['kind'], input: object, target?: Target): Promise<Watched<T> | undefined> {
     if (!table) {
       throw new KalamError('INVALID_INPUT', 'writes need the `table` option');
     }
@@ -345,7 +345,7 @@ export function createWatch<T>(
     if (kind !== 'insert' && !selects(sql, names)) {
       throw new KalamError('INVALID_INPUT', `${kind} requires the key columns of ${table}`);
     }
-    const values: Row = Object.fromEntries(Object.entries(toColumnValues(given)).filter(([name]) =>
+    const values: Row = Object.fromEntries(Object.entries(toColumnValues(input)).filter(([name]) =>
       !isSystem(name) && !(kind === 'update' && rows.keys.includes(name))));
     const id = newKey();
     const shown = ($key === undefined ? undefined : overlay.find($key)?.shown) ?? target;
@@ -366,7 +366,7 @@ export function createWatch<T>(
 
     const isNamed = kind === 'insert' && names.every((name) => values[name] != null);
     const key = $key ?? (isNamed ? idOf(values, names) : id);
-    async function send(earlier = unanswered.get(key)): Promise<SqlResponse> {
+    async function send(earlier = inFlight.get(key)): Promise<SqlResponse> {
       const before = await earlier?.catch(() => undefined);
       const change = describe(before && (writtenRow(before) ?? undefined));
       if (change.after) {
@@ -378,17 +378,17 @@ export function createWatch<T>(
     const change = describe();
     const sending = device ? source.run(rowRequest(change), { row: change }) : writes.during(change, () => {
       const result = send();
-      const forget = () => void (unanswered.get(key) === result && unanswered.delete(key));
-      unanswered.set(key, result);
+      const forget = () => void (inFlight.get(key) === result && inFlight.delete(key));
+      inFlight.set(key, result);
       result.then(forget, forget);
       return result;
     });
-    const { results: [answer] } = await sending;
-    if (!answer || !('schema' in answer) || !answer.rows[0]) {
+    const { results: [outcome] } = await sending;
+    if (!outcome || !('schema' in outcome) || !outcome.rows[0]) {
       return undefined; // the row no longer exists
     }
-    const { schema } = answer;
-    const row = byColumn(schema, (cell) => cell)(answer.rows[0]);
+    const { schema } = outcome;
+    const row = byColumn(schema, (cell) => cell)(outcome.rows[0]);
     keys = keysOf(schema);
     keys = keys.length > 0 ? keys : ['_seq'];
     return show(row, schema, overlay.keyOf(idOf(row, keys)));
@@ -413,7 +413,7 @@ export function createWatch<T>(
         start();
         refresh(stale());
       } else if (session !== tokens.session) {
-        hideFromOthers();
+        clearIfUserChanged();
         refresh('loading');
       }
     },

@@ -2,7 +2,7 @@
 // each subscription resumes from the highest `_seq` that it has received. A listener that joins a running subscription
 // first receives the current rows.
 import type { Tokens } from './auth.js';
-import { KalamError, tell } from './errors.js';
+import { KalamError, notify } from './errors.js';
 import { encode } from './http.js';
 import type { LiveEvent, LiveQuery, LiveSource, LiveSubscription } from './live.js';
 import type { Change, InitialDataBatch, Row, ServerMessage, SubscriptionAck } from './messages.js';
@@ -13,7 +13,7 @@ import { createSocket, type Socket, type SocketOptions } from './socket.js';
 
 interface Listener {
   id: string;
-  hear(event: LiveEvent): void;
+  emit(event: LiveEvent): void;
   /** True if the listener joined a running subscription and has not received the current rows yet. */
   isBehind: boolean;
   acknowledged(): void;
@@ -36,7 +36,7 @@ interface Shared {
   isRestarting?: boolean;
 }
 
-type Told = SubscriptionAck | InitialDataBatch | Change;
+type DataEvent = SubscriptionAck | InitialDataBatch | Change;
 
 export interface Connection extends LiveSource {
   readonly socket: Socket;
@@ -53,7 +53,7 @@ export interface Connection extends LiveSource {
 }
 
 /** Returns the highest `_seq` in an event, or `before` if that is higher. */
-function highestSeq(event: Told, before?: string): string | undefined {
+function highestSeq(event: DataEvent, before?: string): string | undefined {
   const { batch_control, rows = [], old_values = [] } = event as Partial<InitialDataBatch> & { old_values?: Row[] };
   return [batch_control?.last_seq_id, ...[...rows, ...old_values].map((row) => row._seq as string | null)]
     .reduce<string | undefined>((highest, seq) => seq && compareDigits(seq, highest ?? '') > 0 ? seq : highest, before);
@@ -75,7 +75,7 @@ export function createConnection(servers: Servers, options: SocketOptions, token
       syncs.forEach((_, id) => socket.send({ type: 'sync', id }));
     },
     message: receive,
-    lost: () => all.forEach((shared) => tellAll(shared, { type: 'reconnecting' })),
+    lost: () => all.forEach((shared) => notifyAll(shared, { type: 'reconnecting' })),
     failed: (error) => (error.code === 'NOT_LOGGED_IN' ? failSyncs : endAll)(error),
   });
 
@@ -125,22 +125,22 @@ export function createConnection(servers: Servers, options: SocketOptions, token
     take(shared, resync ? { ...message, resync } : message);
   }
 
-  function take(shared: Shared, event: Told): void {
+  function take(shared: Shared, event: DataEvent): void {
     shared.lastSeq = highestSeq(event, shared.lastSeq);
     shared.rows?.apply(event);
-    tellAll(shared, event);
+    notifyAll(shared, event);
     catchUp(shared);
   }
 
-  function tellAll({ listeners }: Shared, event: LiveEvent): void {
-    listeners.forEach((listener) => void (listener.isBehind || tellOne(listener, event)));
+  function notifyAll({ listeners }: Shared, event: LiveEvent): void {
+    listeners.forEach((listener) => void (listener.isBehind || notifyOne(listener, event)));
   }
 
-  function tellOne(listener: Listener, event: LiveEvent): void {
+  function notifyOne(listener: Listener, event: LiveEvent): void {
     if (event.type === 'subscription_ack') {
       listener.acknowledged();
     }
-    tell(listener.hear, 'subscription_id' in event ? { ...event, subscription_id: listener.id } : event);
+    notify(listener.emit, 'subscription_id' in event ? { ...event, subscription_id: listener.id } : event);
   }
 
   /** Sends the acknowledgement and the current rows to the listeners that joined later. */
@@ -148,8 +148,8 @@ export function createConnection(servers: Servers, options: SocketOptions, token
     for (const listener of socket.state === 'open' && rows?.complete !== false ? listeners : []) {
       if (listener.isBehind) {
         listener.isBehind = false;
-        tellOne(listener, ack!);
-        tellOne(listener, batchOf(ack!, rows?.entries.map(({ row }) => row), lastSeq));
+        notifyOne(listener, ack!);
+        notifyOne(listener, batchOf(ack!, rows?.entries.map(({ row }) => row), lastSeq));
       }
     }
   }
@@ -158,7 +158,7 @@ export function createConnection(servers: Servers, options: SocketOptions, token
     all.delete(shared.id);
     for (const listener of shared.listeners) {
       listener.refused(error);
-      tell(listener.hear, { type: 'error', error });
+      notify(listener.emit, { type: 'error', error });
     }
     shared.listeners.clear();
   }
@@ -177,7 +177,7 @@ export function createConnection(servers: Servers, options: SocketOptions, token
    * Sends a `sync` message and resolves when the server responds. If the connection is lost, the message is sent again
    * on the next one.
    */
-  function ask(): Promise<void> {
+  function requestSync(): Promise<void> {
     return new Promise((done, fail) => {
       const id = ++count;
       syncs.set(id, { done, fail });
@@ -201,11 +201,11 @@ export function createConnection(servers: Servers, options: SocketOptions, token
     return shared;
   }
 
-  function subscribe(query: LiveQuery, hear: (event: LiveEvent) => void): LiveSubscription {
+  function subscribe(query: LiveQuery, emit: (event: LiveEvent) => void): LiveSubscription {
     const id = `s${++count}`;
     const key = query.from ? id : encode([query.sql, query.params, query.lastRows, query.batchSize]);
     const shared = [...all.values()].find((one) => one.key === key) ?? begin(id, key, query);
-    const listener = { id, hear, isBehind: shared.ack !== undefined } as Listener;
+    const listener = { id, emit, isBehind: shared.ack !== undefined } as Listener;
     const ready = new Promise<void>((done, fail) => {
       listener.acknowledged = done;
       listener.refused = fail;
@@ -239,8 +239,8 @@ export function createConnection(servers: Servers, options: SocketOptions, token
   return {
     socket,
     subscribe,
-    connect: ask,
-    sync: async () => void (all.size > 0 && await ask()),
+    connect: requestSync,
+    sync: async () => void (all.size > 0 && await requestSync()),
     restart(isOther, isLoggedIn) {
       socket.close();
       const before = [...all.values()]; // a copy, because listeners may subscribe
@@ -248,10 +248,10 @@ export function createConnection(servers: Servers, options: SocketOptions, token
         forget(shared);
         shared.query = { ...shared.query, from: undefined };
         if (isOther && shared.ack) {
-          tellAll(shared, { ...shared.ack, resync: true });
-          tellAll(shared, batchOf(shared.ack));
+          notifyAll(shared, { ...shared.ack, resync: true });
+          notifyAll(shared, batchOf(shared.ack));
         }
-        tellAll(shared, { type: 'reconnecting' });
+        notifyAll(shared, { type: 'reconnecting' });
       }
       if (syncs.size > 0 || (isLoggedIn && all.size > 0)) {
         socket.open();

@@ -10,7 +10,7 @@ import type { ClientMessage, ServerMessage } from './messages.js';
 import type { Socket, SocketEvents, SocketFactory, SocketState } from './socket.js';
 
 /** A socket event that the leader relays to the tabs. */
-type Told =
+type RelayEvent =
   | { is: 'opened'; user: string }
   | { is: 'message'; message: ServerMessage }
   | { is: 'lost' }
@@ -21,7 +21,7 @@ type Told =
  * that the leader should send to the server. Without `carry`, the leader replies with `opened` if it is connected. Tabs
  * can run different versions of the SDK, so the field names must not change.
  */
-type Letter = { told: Told; to?: string } | { from: string; carry?: ClientMessage };
+type TabMessage = { told: RelayEvent; to?: string } | { from: string; carry?: ClientMessage };
 
 interface Relay {
   readonly socket: Socket;
@@ -32,7 +32,7 @@ interface Relay {
 /**
  * Multiplexes the tabs over one socket. Each subscription id that is sent to the server is prefixed with the tab's id.
  */
-function createRelay(create: (events: SocketEvents) => Socket, tell: (event: Told, to?: string) => void): Relay {
+function createRelay(create: (events: SocketEvents) => Socket, emit: (event: RelayEvent, to?: string) => void): Relay {
   const subscriptions = new Set<string>();
   const syncs = new Map<number, { tab: string; id: number }>();
   let count = 0;
@@ -41,20 +41,20 @@ function createRelay(create: (events: SocketEvents) => Socket, tell: (event: Tol
     opened(user) { // also called without a preceding `lost` when the client moves to another server
       subscriptions.clear();
       syncs.clear();
-      tell({ is: 'opened', user });
+      emit({ is: 'opened', user });
     },
     message(message) {
       if (message.type === 'synced') {
         const { tab, id } = syncs.get(message.id)!;
         syncs.delete(message.id);
-        tell({ is: 'message', message: { ...message, id } }, tab);
+        emit({ is: 'message', message: { ...message, id } }, tab);
       } else if ('subscription_id' in message) {
         const [tab, subscription_id] = message.subscription_id.split(' ');
-        tell({ is: 'message', message: { ...message, subscription_id: subscription_id! } }, tab);
+        emit({ is: 'message', message: { ...message, subscription_id: subscription_id! } }, tab);
       }
     },
-    lost: () => tell({ is: 'lost' }),
-    failed: ({ code, message: text }) => tell({ is: 'failed', code, text }),
+    lost: () => emit({ is: 'lost' }),
+    failed: ({ code, message: text }) => emit({ is: 'failed', code, text }),
   });
 
   function end(subscription_id: string): void {
@@ -102,7 +102,7 @@ export const tabs = (create: SocketFactory): SocketFactory => (servers, options,
   let relay: Relay | undefined; // set while this tab is the leader
   let leave = () => {};
 
-  function hear(event: Told): void {
+  function receive(event: RelayEvent): void {
     if (event.is === 'opened' && state !== 'idle') {
       state = 'open';
       events.opened(event.user);
@@ -117,18 +117,18 @@ export const tabs = (create: SocketFactory): SocketFactory => (servers, options,
     }
   }
 
-  function tell(event: Told, to?: string): void {
+  function emit(event: RelayEvent, to?: string): void {
     if (to !== me) {
-      channel?.postMessage({ told: event, to } satisfies Letter);
+      channel?.postMessage({ told: event, to } satisfies TabMessage);
     }
     if (!to || to === me) {
-      hear(event);
+      receive(event);
     }
   }
 
-  function lead(name: string, user?: string): void {
+  function becomeLeader(name: string, user?: string): void {
     const known = new Set([me]);
-    tell({ is: 'lost' }); // all tabs have lost their connection through the previous leader
+    emit({ is: 'lost' }); // all tabs have lost their connection through the previous leader
     relay = createRelay((relayed) => create(servers, options, tokens, {
       ...relayed,
       opened(now) {
@@ -137,8 +137,8 @@ export const tabs = (create: SocketFactory): SocketFactory => (servers, options,
         }
         relayed.opened(now);
       },
-    }), tell);
-    channel!.onmessage = ({ data }: MessageEvent<Letter>) => {
+    }), emit);
+    channel!.onmessage = ({ data }: MessageEvent<TabMessage>) => {
       if ('from' in data) {
         if (!known.has(data.from)) {
           known.add(data.from);
@@ -147,7 +147,7 @@ export const tabs = (create: SocketFactory): SocketFactory => (servers, options,
         if (data.carry) {
           relay!.carry(data.from, data.carry);
         } else if (relay!.socket.state === 'open') {
-          tell({ is: 'opened', user: user! }, data.from);
+          emit({ is: 'opened', user: user! }, data.from);
         }
       }
     };
@@ -158,7 +158,7 @@ export const tabs = (create: SocketFactory): SocketFactory => (servers, options,
     state = 'joining';
     const left = new Promise<void>((done) => (leave = done));
     const mayLeave = leave;
-    const token = await tokens.fresh().catch(() => me); // without a token, this tab uses a channel of its own
+    const token = await tokens.renew().catch(() => me); // without a token, this tab uses a channel of its own
     if (leave !== mayLeave) {
       return; // the socket was closed in the meantime
     }
@@ -171,17 +171,17 @@ export const tabs = (create: SocketFactory): SocketFactory => (servers, options,
       mine.close();
       channel = channel === mine ? undefined : channel;
     });
-    mine.onmessage = ({ data }: MessageEvent<Letter>) => {
+    mine.onmessage = ({ data }: MessageEvent<TabMessage>) => {
       if ('told' in data && (data.to ?? me) === me) {
-        hear(data.told);
+        receive(data.told);
       }
     };
     void locks!.request(`${name} ${me}`, () => {
-      mine.postMessage({ from: me } satisfies Letter);
+      mine.postMessage({ from: me } satisfies TabMessage);
       return left;
     });
     await locks!.request(name, { signal: queue.signal }, () => {
-      lead(name, user);
+      becomeLeader(name, user);
       return left;
     }).catch(() => undefined);
   }

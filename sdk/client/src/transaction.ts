@@ -1,7 +1,7 @@
 // Interactive transactions, which span several requests and are retried after a conflict.
 import type { Core } from './core.js';
-import { tell, type KalamError } from './errors.js';
-import { isAway, pause, withParams, type PostOptions, type RequestOptions } from './http.js';
+import { notify, type KalamError } from './errors.js';
+import { isUnavailable, pause, withParams, type PostOptions, type RequestOptions } from './http.js';
 import type { SqlRequest, SqlResponse } from './messages.js';
 
 type Run = Core['run'];
@@ -18,7 +18,7 @@ export interface TransactionOptions extends RequestOptions {
 const ATTEMPTS = 5;
 
 /** Thrown to end an attempt that committed nothing and can be retried. */
-class Again {
+class Retry {
   constructor(readonly error: KalamError) {}
 }
 
@@ -29,12 +29,12 @@ class Again {
 async function attempt<T>(server: Server, work: (run: Run) => T, options?: TransactionOptions): Promise<Awaited<T>> {
   let id: string | undefined;
   let last: Promise<unknown> | undefined;
-  let again: Again | undefined; // recorded here because `work` may catch the error
+  let retry: Retry | undefined; // recorded here because `work` may catch the error
   let ended = false;
 
   const run = (statements: SqlRequest, more?: PostOptions) => {
     const before = last;
-    const answer = (async () => {
+    const response = (async () => {
       if (ended) {
         throw new TypeError('the transaction has ended: await its statements');
       }
@@ -48,15 +48,15 @@ async function attempt<T>(server: Server, work: (run: Run) => T, options?: Trans
         transaction_id: id,
       }, rest);
     })();
-    last = answer.catch((error: KalamError) => {
-      again ??= error.sqlstate === '40001' || (!ended && isAway(error)) ? new Again(error) : undefined;
+    last = response.catch((error: KalamError) => {
+      retry ??= error.sqlstate === '40001' || (!ended && isUnavailable(error)) ? new Retry(error) : undefined;
     });
-    return answer;
+    return response;
   };
   const end = (sql: string, more?: PostOptions) => {
-    const answer = run({ sql }, more);
+    const response = run({ sql }, more);
     ended = true;
-    return answer;
+    return response;
   };
 
   // BEGIN is retried, because the server may temporarily have too many open transactions.
@@ -64,16 +64,16 @@ async function attempt<T>(server: Server, work: (run: Run) => T, options?: Trans
   try {
     const result = await work(run);
     await last;
-    if (again) {
-      throw again;
+    if (retry) {
+      throw retry;
     }
-    tell(options?.onCommit, (await end('COMMIT', { idempotencyKey: id })).change_id);
+    notify(options?.onCommit, (await end('COMMIT', { idempotencyKey: id })).change_id);
     return result;
   } catch (error) {
     if (!ended) { // roll back now instead of waiting for the server's timeout
       await end('ROLLBACK', { signal: undefined, repeatable: true }).catch(() => undefined);
     }
-    throw again ?? error;
+    throw retry ?? error;
   }
 }
 
@@ -82,8 +82,8 @@ export async function inTransaction<T>(server: Server, work: (run: Run) => T, op
     try {
       return await attempt(server, work, options);
     } catch (error) {
-      if (!(error instanceof Again) || n === ATTEMPTS) {
-        throw error instanceof Again ? error.error : error;
+      if (!(error instanceof Retry) || n === ATTEMPTS) {
+        throw error instanceof Retry ? error.error : error;
       }
       await pause(Math.random() * 10 * 2 ** n, options?.signal);
     }

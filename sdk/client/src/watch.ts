@@ -1,12 +1,12 @@
 // `watch` and `preload`: live queries as stores. Callers with the same query share one store.
-import { KalamError, tell } from './errors.js';
+import { KalamError, notify } from './errors.js';
 import { encode } from './http.js';
 import type { SubscriptionAck } from './messages.js';
 import { createRows } from './rows.js';
 import type { AnyTables, SqlText, TableName, Tables } from './schema.js';
 import { selectFrom, type TableQuery } from './statements.js';
 import { createWrites } from './writes.js';
-import { createWatch, type Preloaded, type Question, type Snapshot, type Watch, type WatchSource } from './store.js';
+import { createWatch, type Preloaded, type WatchSpec, type Snapshot, type Watch, type WatchSource } from './store.js';
 
 export type { Preloaded, Snapshot, Target, Watch, Watched } from './store.js';
 export type { TableQuery } from './statements.js';
@@ -44,26 +44,26 @@ export interface WatchCalls<S extends Tables<S> = AnyTables> {
 
 const IDLE: Snapshot<never> = { status: 'idle', rows: [] };
 
-async function refuse(): Promise<never> {
+async function reject(): Promise<never> {
   throw new KalamError('INVALID_INPUT', 'the query is null');
 }
 
 const idle: Watch<never> = {
   subscribe(listener) {
-    tell(listener, IDLE);
+    notify(listener, IDLE);
     return () => undefined;
   },
   getSnapshot: () => IDLE,
   getServerSnapshot: () => IDLE,
   ready: async () => undefined,
   refetch: () => undefined,
-  insert: refuse,
-  update: refuse,
-  remove: refuse,
+  insert: reject,
+  update: reject,
+  remove: reject,
 };
 
 /** Builds the description of a watch. A `source` without whitespace is a table name, and any other is SQL. */
-function toQuestion(source: string, query: WatchQuery = [], table?: string): Question {
+function toSpec(source: string, query: WatchQuery = [], table?: string): WatchSpec {
   const isList = Array.isArray(query);
   if (!/\s/.test(source.trim())) {
     return { ...selectFrom(source.trim(), isList ? {} : (query as TableQuery)), table: source.trim() };
@@ -96,11 +96,11 @@ export function createWatches<S extends Tables<S> = AnyTables>(
       if (from === null) {
         return idle;
       }
-      const question = { ...toQuestion(from, query, table), cells };
-      const key = encode([question, source.tokens.session]);
+      const spec = { ...toSpec(from, query, table), cells };
+      const key = encode([spec, source.tokens.session]);
       let store = stores.get(key)?.deref() as Watch<T> | undefined;
       if (!store) {
-        store = createWatch<T>(source, writes, question, initial);
+        store = createWatch<T>(source, writes, spec, initial);
         stores.set(key, new WeakRef(store as Watch<never>));
         unused.register(store, key);
       }
@@ -108,7 +108,7 @@ export function createWatches<S extends Tables<S> = AnyTables>(
     }) as WatchCalls<S>['watch'],
 
     preload(from, query) {
-      const { sql, params } = toQuestion(from, query);
+      const { sql, params } = toSpec(from, query);
       const rows = createRows();
       return new Promise((done, fail) => {
         let ack: SubscriptionAck;

@@ -71,10 +71,10 @@ export function createWrites(namespace = 'default'): Writes {
       return table; // the name was extracted from a SELECT that the server will reject
     }
   }
-  const others = (table: string) => [...listeners].filter(([, name]) => name === nameOf(table));
-  const began: Writes['began'] = (write) => others(write.table).forEach(([listener]) => listener.began(write));
+  const listenersOf = (table: string) => [...listeners].filter(([, name]) => name === nameOf(table));
+  const began: Writes['began'] = (write) => listenersOf(write.table).forEach(([listener]) => listener.began(write));
   const ended: Writes['ended'] = (write, row) =>
-    others(write.table).forEach(([listener]) => listener.ended(write, row));
+    listenersOf(write.table).forEach(([listener]) => listener.ended(write, row));
   return {
     began,
     ended,
@@ -83,9 +83,9 @@ export function createWrites(namespace = 'default'): Writes {
       began(write);
       let row: Row | null | undefined = null;
       try {
-        const answer = await send();
-        row = writtenRow(answer);
-        return answer;
+        const response = await send();
+        row = writtenRow(response);
+        return response;
       } finally {
         ended(write, row);
       }

@@ -5,7 +5,7 @@ import {
 } from '@kalamdb/client';
 import { readMessage, startOnWire, type ConsumeMessage, type ConsumeRequest, type ConsumeResponse }
   from './messages.js';
-import { insist } from './retry.js';
+import { withRetries } from './retry.js';
 import { createTransaction, type Transaction } from './sql.js';
 
 export interface ConsumerRequest<T = Record<string, unknown>> extends ConsumeRequest {
@@ -56,13 +56,13 @@ export interface ConsumerHandle<T = Record<string, unknown>> {
 export const consumerName = () => `${Date.now().toString(36)}-${Math.random().toString(36).slice(2)}`;
 
 /** Sends an idempotent topic request. If there are several servers, a failed request is retried on the next one. */
-const ask = <T>(client: Client, what: string, body: object, signal?: AbortSignal) =>
-  client[core].request<T>(`/v1/api/topics/${what}`, body, { signal, repeatable: client[core].servers.others > 0 });
+const post = <T>(client: Client, action: string, body: object, signal?: AbortSignal) =>
+  client[core].request<T>(`/v1/api/topics/${action}`, body, { signal, repeatable: client[core].servers.others > 0 });
 
 export async function consumeBatch<T>(client: Client, consumer: string, request: ConsumeRequest, signal?: AbortSignal):
   Promise<ConsumeResponse<T>> {
   const { topic, group_id, start, batch_size = 10, partition_id, timeout_seconds = 0 } = request;
-  const { messages, next_offset, has_more } = await ask<Batch>(client, 'consume', {
+  const { messages, next_offset, has_more } = await post<Batch>(client, 'consume', {
     topic_id: topic, group_id, consumer_id: consumer, start: startOnWire(start), limit: batch_size, partition_id,
     timeout_seconds,
   }, signal);
@@ -104,20 +104,20 @@ interface Holder {
 
 function hold<T>({ client, consumer, alone, stopped, settled }: Holder, message: ConsumeMessage<T>): ConsumeContext<T> {
   const { topic, group_id, partition_id, offset, user } = message;
-  const tell = (what: 'ack' | 'nack', which: object) => ask(client, what,
-    { topic_id: topic, group_id, consumer_id: consumer, partition_id, ...which });
+  const send = (action: 'ack' | 'nack', fields: object) => post(client, action,
+    { topic_id: topic, group_id, consumer_id: consumer, partition_id, ...fields });
   const context: ConsumeContext<T> = {
     user,
     message,
     async ack() {
-      await insist(() => tell('ack', alone ? { offset } : { upto_offset: offset }), stopped);
+      await withRetries(() => send('ack', alone ? { offset } : { upto_offset: offset }), stopped);
       settled(context);
     },
-    async nack(delay_seconds = 0, why?: unknown) {
+    async nack(delay_seconds = 0, cause?: unknown) {
       settled(context);
-      const reason = why === undefined ? undefined : textOf(why);
+      const reason = cause === undefined ? undefined : textOf(cause);
       // A failure is ignored, because the lease expires anyway.
-      await tell('nack', { offset, delay_seconds, reason }).catch(() => undefined);
+      await send('nack', { offset, delay_seconds, reason }).catch(() => undefined);
     },
     async once(work) {
       // The ACK comes first. If a response is lost and the transaction is sent again, the ACK's error shows that it has
@@ -128,7 +128,7 @@ function hold<T>({ client, consumer, alone, stopped, settled }: Holder, message:
         params: [group_id],
       }];
       await work(createTransaction(statements));
-      await insist(() => client.transaction(statements), stopped).catch((error: KalamError) => {
+      await withRetries(() => client.transaction(statements), stopped).catch((error: KalamError) => {
         if (error.sqlstate !== ACKNOWLEDGED) {
           throw countFromWork(error);
         }
@@ -151,8 +151,8 @@ const RENEW_MS = 300;
 
 export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): ConsumerHandle<T> {
   const { batch_size = 10, auto_ack } = request;
-  const given = request.concurrency ?? request.concurrency_per_partition;
-  const concurrency = given ?? 1;
+  const configured = request.concurrency ?? request.concurrency_per_partition;
+  const concurrency = configured ?? 1;
   const { order_by = ({ user, key, offset }) => key === undefined ? offset : JSON.stringify([user, key]) } = request;
   const consumer = consumerName();
   const stopped = new AbortController(); // aborted by stop()
@@ -175,7 +175,7 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
     };
 
     const holder: Holder = {
-      client, consumer, alone: given !== undefined, stopped: stopped.signal,
+      client, consumer, alone: configured !== undefined, stopped: stopped.signal,
       settled: (context) => void held.delete(context as ConsumeContext<T>),
     };
 
@@ -184,11 +184,11 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
     async function renew(): Promise<void> {
       const messages = [...held].map(({ message: { partition_id, offset } }) => ({ partition_id, offset }));
       const { topic: topic_id, group_id } = request;
-      const answer = messages.length > 0 && await ask<TopicRenewResponse>(client, 'renew',
+      const response = messages.length > 0 && await post<TopicRenewResponse>(client, 'renew',
         { topic_id, group_id, consumer_id: consumer, messages }).catch(() => undefined);
-      if (answer) {
-        renewMs = answer.visibility_timeout_seconds * 1000 / 3;
-        const isLost = ({ message }: ConsumeContext<T>) => answer.lost.some((lost) =>
+      if (response) {
+        renewMs = response.visibility_timeout_seconds * 1000 / 3;
+        const isLost = ({ message }: ConsumeContext<T>) => response.lost.some((lost) =>
           lost.partition_id === message.partition_id && lost.offset === message.offset);
         waiting = waiting.filter((context) => !isLost(context) || !held.delete(context));
         wake();
@@ -200,7 +200,7 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
     }
 
     async function work(context: ConsumeContext<T>, key: unknown): Promise<void> {
-      const begun = Date.now();
+      const startedAt = Date.now();
       try {
         await handler(context);
         await (auto_ack && context.ack());
@@ -208,7 +208,7 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
         fail(error);
         await context.nack(0, error);
       }
-      ahead = AHEAD_MS / (Date.now() - begun + 1);
+      ahead = AHEAD_MS / (Date.now() - startedAt + 1);
       held.delete(context);
       busy.delete(key);
       begin();
@@ -230,14 +230,14 @@ export function createConsumer<T>(client: Client, request: ConsumerRequest<T>): 
 
     while (!signal.aborted) {
       const taken = busy.size + waiting.length;
-      const most = Math.max(concurrency, Math.min(batch_size, Math.floor(concurrency * ahead)));
-      if (taken >= concurrency && taken > most / 2) {
+      const maxHeld = Math.max(concurrency, Math.min(batch_size, Math.floor(concurrency * ahead)));
+      if (taken >= concurrency && taken > maxHeld / 2) {
         await change();
         continue;
       }
       try {
         const timeout_seconds = Math.min(request.timeout_seconds || 20, 20);
-        const wanted = { ...request, batch_size: most - taken, timeout_seconds };
+        const wanted = { ...request, batch_size: maxHeld - taken, timeout_seconds };
         const { messages } = await consumeBatch<T>(client, consumer, wanted, signal);
         hooks?.onBatchSuccess?.();
         for (const message of messages) {

@@ -39,14 +39,14 @@ export function createLLM(model: LLMAdapter, known: LLMInput): LLM {
 }
 
 type Content = string | { text?: string }[];
-type Answer = string | { content: unknown };
+type Output = string | { content: unknown };
 export interface LangChainModel {
-  invoke(messages: [role: string, content: string][]): Promise<Answer>;
-  stream?(messages: [role: string, content: string][]): AsyncIterable<Answer> | Promise<AsyncIterable<Answer>>;
+  invoke(messages: [role: string, content: string][]): Promise<Output>;
+  stream?(messages: [role: string, content: string][]): AsyncIterable<Output> | Promise<AsyncIterable<Output>>;
 }
 
-function textOf(answer: Answer): string {
-  const content = (typeof answer === 'string' ? answer : answer.content) as Content;
+function textOf(output: Output): string {
+  const content = (typeof output === 'string' ? output : output.content) as Content;
   return typeof content === 'string' ? content : content.map((part) => part.text ?? '').join('');
 }
 

@@ -41,25 +41,25 @@ export function pause(ms: number, signal?: AbortSignal): Promise<void> {
  * Returns true if the server is unreachable or temporarily unavailable. The name is checked because errors of other
  * libraries can also have a `status`.
  */
-export function isAway(error: unknown): boolean {
+export function isUnavailable(error: unknown): boolean {
   const { name, code, status } = Object(error) as Partial<KalamError>;
   return name === 'KalamError' && (code === 'NETWORK' || [502, 503, 504, 507].includes(status!));
 }
 
 const TRIES = 9;
-const TRIES_WHILE_AWAY = 130; // about ten minutes, because a restart with much data can take that long
+const TRIES_WHILE_UNAVAILABLE = 130; // about ten minutes, because a restart with much data can take that long
 
 /**
  * Sends an idempotent request, and repeats it a few times after retryable errors. While the server is unavailable, it
  * retries for much longer, unless `stopped` is aborted.
  */
-export async function insist<T>(request: () => Promise<T>, stopped: AbortSignal): Promise<T> {
+export async function withRetries<T>(request: () => Promise<T>, stopped: AbortSignal): Promise<T> {
   for (let attempt = 1; ; attempt++) {
     try {
       return await request();
     } catch (error) {
-      const most = isAway(error) && !stopped.aborted ? TRIES_WHILE_AWAY : TRIES;
-      if (attempt > most || !(error as KalamError).retryable) {
+      const limit = isUnavailable(error) && !stopped.aborted ? TRIES_WHILE_UNAVAILABLE : TRIES;
+      if (attempt > limit || !(error as KalamError).retryable) {
         throw error;
       }
     }

@@ -3,7 +3,7 @@ import type { KalamError, QueryCalls } from '@kalamdb/client';
 import type { ConsumeContext, ConsumerHandle, ConsumerRequest } from './consumer.js';
 import { createLLM, type LLM, type LLMAdapter } from './llm.js';
 import type { ConsumeMessage, ConsumeStart } from './messages.js';
-import { backoffMs, isAway, pause, type RetryPolicy } from './retry.js';
+import { backoffMs, isUnavailable, pause, type RetryPolicy } from './retry.js';
 import { createSql, type Sql } from './sql.js';
 
 export interface Change<T> {
@@ -144,7 +144,7 @@ export async function runConsumer<T = Record<string, unknown>>(options: RunConsu
   let { start } = options;
   let hasWorked = false;
   const policy = {
-    maxAttempts: Infinity, jitterRatio: 0.5, shouldRetry: (error: unknown) => hasWorked || mayPass(error),
+    maxAttempts: Infinity, jitterRatio: 0.5, shouldRetry: (error: unknown) => hasWorked || isTransient(error),
     ...options.connectionRetry,
   };
   const { onConnectionRetry = ({ error }) => console.warn(`${options.name}: ${error}; reconnecting`) } = options;
@@ -184,7 +184,7 @@ export async function runConsumer<T = Record<string, unknown>>(options: RunConsu
 export const runAgent = runConsumer;
 
 // Returns true if a retry may succeed. Other errors, such as a missing topic, would only occur again.
-function mayPass(error: unknown): boolean {
+function isTransient(error: unknown): boolean {
   const { status = 0, retryable = false } = Object(error) as Partial<KalamError>;
   return retryable || status < 400 || status >= 500;
 }
@@ -230,7 +230,7 @@ function createWork<T>(options: RunConsumerOptions<T>): (held: ConsumeContext<T>
   const { runKeyFactory = ({ message: m }) => [name, m.topic, m.partition_id, m.offset].join(':') } = options;
   const { onError = ({ runKey, error }) => console.error(`${runKey}:`, error) } = options;
   const { onRetry = ({ runKey, error }) =>
-    void (isAway(error) && console.warn(`${runKey}: ${error}; retrying`)) } = options;
+    void (isUnavailable(error) && console.warn(`${runKey}: ${error}; retrying`)) } = options;
   const parse = options.changeParser ?? options.rowParser ?? rowOf;
   const handle = createHandler(options);
   const query: typeof client.query = (...call) => client.query(...call);
@@ -244,13 +244,13 @@ function createWork<T>(options: RunConsumerOptions<T>): (held: ConsumeContext<T>
   return async ({ message, ack, nack, once }) => {
     const runKey = runKeyFactory({ name, message });
     let settled = false;
-    const settle = async (how: Promise<unknown> | undefined) => {
-      await how;
+    const settle = async (outcome: Promise<unknown> | undefined) => {
+      await outcome;
       settled = true;
     };
     // Releases the message with a delay that doubles with each delivery, so that a long outage does not exhaust its
     // deliveries.
-    const giveBack = (error?: unknown) => {
+    const release = (error?: unknown) => {
       const seconds = 2 ** (message.delivery_count - 1) * (retry.maxBackoffMs ?? 5000) / 1000;
       return settle(nack?.(Math.min(300, Math.round(seconds)), error));
     };
@@ -275,23 +275,23 @@ function createWork<T>(options: RunConsumerOptions<T>): (held: ConsumeContext<T>
           if (settled || isLost(error)) {
             throw error;
           }
-          const away = isAway(error); // an outage does not count as a failed attempt
-          if ((attempt >= maxAttempts && !away) || !shouldRetry(error, attempt)) {
+          const isOutage = isUnavailable(error); // an outage does not count as a failed attempt
+          if ((attempt >= maxAttempts && !isOutage) || !shouldRetry(error, attempt)) {
             if (!onFailed) {
               throw error;
             }
             await onFailed({ ...context, error }, change);
-            return await (ackOnFailed ? context.ack() : giveBack(error));
+            return await (ackOnFailed ? context.ack() : release(error));
           }
           const ms = backoffMs(retry, tries);
           onRetry({ error, attempt, maxAttempts, backoffMs: ms, runKey, message });
           await pause(ms, stopSignal);
-          attempt += away ? 0 : 1;
+          attempt += isOutage ? 0 : 1;
           continue;
         }
         return await context.ack(); // outside the try block, so that a failed ack does not rerun the handler
       }
-      await giveBack();
+      await release();
     }
     try {
       const data = parse(message);
@@ -300,7 +300,7 @@ function createWork<T>(options: RunConsumerOptions<T>): (held: ConsumeContext<T>
       try {
         onError({ error, runKey, message });
       } finally {
-        await (settled || isLost(error) ? undefined : giveBack(error));
+        await (settled || isLost(error) ? undefined : release(error));
       }
     }
   };

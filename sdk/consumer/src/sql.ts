@@ -41,9 +41,9 @@ export function statement(text: Text, values: unknown[], user?: string): SqlStat
 export function createSql(query: (sql: string, params?: unknown[]) => Promise<QueryResponse>, user?: string): Sql {
   return (async (text: Text, ...values: unknown[]) => {
     const { sql, params } = statement(text, values, user);
-    const answer = await query(sql, params);
-    const { schema = [], rows = [] } = answer.results[0] ?? {};
-    return typeof text === 'string' ? answer : rows.map(plain(schema));
+    const response = await query(sql, params);
+    const { schema = [], rows = [] } = response.results[0] ?? {};
+    return typeof text === 'string' ? response : rows.map(plain(schema));
   }) as Sql;
 }
 

@@ -36,7 +36,7 @@ export function kalamDialect(client: Queryable): Dialect {
       throw new Error('streaming is not supported; use execute() or a live query');
     },
   };
-  const refuse = async () => {
+  const unsupported = async () => {
     throw new Error('cannot retry a Kysely transaction after a conflict; use client.transaction((tx) => …) ' +
       'with a new Kysely({ dialect: kalamDialect(tx) })');
   };
@@ -47,7 +47,7 @@ export function kalamDialect(client: Queryable): Dialect {
     createIntrospector: introspector,
     createDriver: () => ({
       init: nothing, acquireConnection: async () => connection, releaseConnection: nothing, destroy: nothing,
-      beginTransaction: refuse, commitTransaction: refuse, rollbackTransaction: refuse,
+      beginTransaction: unsupported, commitTransaction: unsupported, rollbackTransaction: unsupported,
     }),
   };
 }

@@ -18,20 +18,20 @@ const usage = `kalamdb-orm --password PASSWORD [OPTION...]
   --no-type-aliases                  omit the type aliases for rows
 `;
 
-function choose<const T extends string>(option: string, given: string, choices: readonly T[]): T {
-  if (!choices.includes(given as T)) {
-    throw new Error(`unsupported ${option} "${given}"; expected ${choices.join(', ')}`);
+function choose<const T extends string>(option: string, input: string, choices: readonly T[]): T {
+  if (!choices.includes(input as T)) {
+    throw new Error(`unsupported ${option} "${input}"; expected ${choices.join(', ')}`);
   }
-  return given as T;
+  return input as T;
 }
 
 async function main(args: string[]): Promise<void> {
   const { env } = process;
   // The value of --include-system-columns is optional, which parseArgs does not support, so a default is inserted.
-  const given = args.flatMap((arg, i) =>
+  const input = args.flatMap((arg, i) =>
     arg === '--include-system-columns' && (args[i + 1] ?? '--').startsWith('--') ? [arg, 'all'] : [arg]);
   const { values } = parseArgs({
-    args: given,
+    args: input,
     options: {
       url: { type: 'string', default: env.KALAMDB_URL || 'http://localhost:8080' },
       user: { type: 'string', default: env.KALAMDB_USER || 'admin' },

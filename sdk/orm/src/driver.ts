@@ -38,7 +38,7 @@ export function kalamDriver(client: Queryable): RemoteCallback {
   return async (sql, params, method) => rowsFor(method, (await client.query(splitNames(sql), params)).results[0]);
 }
 
-type Answers<Q extends readonly PromiseLike<unknown>[]> = { -readonly [I in keyof Q]: Awaited<Q[I]> };
+type Results<Q extends readonly PromiseLike<unknown>[]> = { -readonly [I in keyof Q]: Awaited<Q[I]> };
 
 export interface KalamDatabase<S extends Record<string, unknown>> extends Omit<PgRemoteDatabase<S>, 'transaction'> {
   /**
@@ -49,7 +49,7 @@ export interface KalamDatabase<S extends Record<string, unknown>> extends Omit<P
    *       tx.update(stock).set({ left: sql`${stock.left} - 1` }).where(eq(stock.item, 'tea')),
    *     ]);
    */
-  batch<const Q extends readonly PromiseLike<unknown>[]>(build: (tx: PgRemoteDatabase<S>) => Q): Promise<Answers<Q>>;
+  batch<const Q extends readonly PromiseLike<unknown>[]>(build: (tx: PgRemoteDatabase<S>) => Q): Promise<Results<Q>>;
   /**
    * Runs an interactive transaction, which commits when `work` returns and rolls back if it throws. After a conflict,
    * `work` runs again, up to five times in total, so it must have no other side effects.
@@ -69,30 +69,30 @@ export function drizzle<S extends Record<string, unknown> = Record<string, never
 }
 
 async function runBatch<S extends Record<string, unknown>, Q extends readonly PromiseLike<unknown>[]>(
-  client: Queryable, config: DrizzleConfig<S>, build: (tx: PgRemoteDatabase<S>) => Q): Promise<Answers<Q>> {
+  client: Queryable, config: DrizzleConfig<S>, build: (tx: PgRemoteDatabase<S>) => Q): Promise<Results<Q>> {
   const statements: string[] = [];
   const values: unknown[] = [];
   let arrived = () => {};
   let send = (_results: Promise<SqlResult[]>) => {};
   const sent = new Promise<SqlResult[]>((done) => (send = done));
   const tx = proxy(async (sql, params, method) => {
-    const place = statements.push(shiftParams(splitNames(sql), values.length));
+    const position = statements.push(shiftParams(splitNames(sql), values.length));
     values.push(...params);
     arrived();
-    return rowsFor(method, (await sent)[place]); // `position` is one-based, which skips the result of BEGIN
+    return rowsFor(method, (await sent)[position]); // `position` is one-based, which skips the result of BEGIN
   }, config);
 
-  const answers: Promise<unknown>[] = [];
+  const promises: Promise<unknown>[] = [];
   for (const query of build(tx)) {
     // Start the queries one at a time to preserve their order, because Drizzle takes longer to prepare some than
     // others.
     const arrival = new Promise<void>((done) => (arrived = done));
-    const answer = Promise.resolve(query);
-    answers.push(answer);
-    await Promise.race([arrival, answer]);
+    const promise = Promise.resolve(query);
+    promises.push(promise);
+    await Promise.race([arrival, promise]);
   }
   if (statements.length > 0) {
     send(client.query(['BEGIN', ...statements, 'COMMIT'].join(';\n'), values).then(({ results }) => results));
   }
-  return await Promise.all(answers) as Answers<Q>;
+  return await Promise.all(promises) as Results<Q>;
 }

@@ -46,15 +46,15 @@ const comment = (value: string | null, indent = '') =>
  * Returns the `.default(…)` call for a column, or ''. The SQL in it is only documentation, because Drizzle sends
  * DEFAULT and the server computes the value.
  */
-function defaultOf({ default_value: given }: ColumnRow): string {
-  if (given === 'None') {
+function defaultOf({ default_value: preset }: ColumnRow): string {
+  if (preset === 'None') {
     return '';
   }
   let sql: string;
-  if ('FunctionCall' in given) {
-    sql = given.FunctionCall.name.replace(/^\w+$/, '$&()');
+  if ('FunctionCall' in preset) {
+    sql = preset.FunctionCall.name.replace(/^\w+$/, '$&()');
   } else {
-    const { Literal: literal } = given;
+    const { Literal: literal } = preset;
     sql = typeof literal === 'string' ? `'${literal.replaceAll("'", "''")}'` : String(literal).toUpperCase();
   }
   return `.default(sql\`${sql.replace(/[\\`]|\$\{/g, '\\$&')}\`)`;
@@ -85,7 +85,7 @@ function builderOf(type: unknown, bigint: GenerateOptions['bigIntMode']): [name:
   }
 }
 
-const ours = ['bytes', 'embedding', 'file', 'getKalamTableConfig', 'int64', 'kTable'];
+const kalamExports = ['bytes', 'embedding', 'file', 'getKalamTableConfig', 'int64', 'kTable'];
 const identifier = /^[A-Za-z_$][\w$]*$/;
 
 function importsOf(code: string, names: Set<string>): string {
@@ -94,9 +94,9 @@ function importsOf(code: string, names: Set<string>): string {
     const wrapped = list.length > 80 ? `\n${list.replace(/(.{1,110})(?:, |$)/g, '  $1,\n')}` : ` ${list} `;
     return list && `import {${wrapped}} from '${module}';\n`;
   };
-  return from('@kalamdb/orm', [...names].filter((name) => ours.includes(name))) +
+  return from('@kalamdb/orm', [...names].filter((name) => kalamExports.includes(name))) +
     (code.includes('.default(sql`') ? from('drizzle-orm', ['sql']) : '') +
-    from('drizzle-orm/pg-core', [...names].filter((name) => !ours.includes(name)));
+    from('drizzle-orm/pg-core', [...names].filter((name) => !kalamExports.includes(name)));
 }
 
 /** Returns the TypeScript source of a Drizzle schema for the tables that `SHOW TABLES` lists. */

@@ -50,8 +50,8 @@ function reader<T extends PgTable>(table: T): (row: Row) => T['$inferSelect'] {
 
 function queryOf<T extends PgTable>(table: T, options: LiveTableOptions<T>): { sql: string; options: object } {
   const { where, orderBy, limit, subscriptionOptions, onError } = options;
-  const of = <V>(given: V | ((table: T) => V)) =>
-    typeof given === 'function' ? (given as (table: T) => V)(table) : given;
+  const of = <V>(option: V | ((table: T) => V)) =>
+    typeof option === 'function' ? (option as (table: T) => V)(table) : option;
   const query = new QueryBuilder().select().from(table as PgTable).where(of(where)).$dynamic();
   if (orderBy) {
     query.orderBy(of(orderBy));

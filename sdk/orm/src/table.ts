@@ -79,12 +79,12 @@ function tableOf<K extends KalamSystemColumnName>(kind?: KalamTableType): KalamT
     const all: KalamSystemColumnName[] = tableType === 'stream' ? ['_seq'] : ['_seq', '_deleted'];
     const names = wanted === true ? all : wanted || [];
     const [, namespace, name] = /^(?:([^.]*)\.)?(.*)$/.exec(qualifiedName)!;
-    const make = (namespace ? new PgSchema(namespace).table : pgTable) as typeof pgTable;
+    const define = (namespace ? new PgSchema(namespace).table : pgTable) as typeof pgTable;
     const config: KalamTableConfig = {
       qualifiedName, namespace, name: name!, tableId: namespace ? `${namespace}:${name}` : name!, tableType,
       systemColumns: names,
     };
-    const table = make(name!, { ...columns, ...kSystemColumns(names) }, extra);
+    const table = define(name!, { ...columns, ...kSystemColumns(names) }, extra);
     return Object.assign(table, { [kalamTableConfigSymbol]: config });
   }
   return create as unknown as KalamTableFunction<K>;

@@ -30,8 +30,8 @@ export interface PendingChanges extends PendingSnapshot {
  *       </p>
  *     ));
  */
-export function usePendingChanges({ client: given, everyMs, refreshOn }: PendingChangesOptions = {}): PendingChanges {
-  const client = useKalamClient(given);
+export function usePendingChanges({ client: own, everyMs, refreshOn }: PendingChangesOptions = {}): PendingChanges {
+  const client = useKalamClient(own);
   const agents = useMemo(() => createAgents(client), [client]);
   const watch = useMemo(() => agents.watchPending({ everyMs }), [agents, everyMs]);
   const snapshot = useSyncExternalStore(watch.subscribe, watch.getSnapshot, watch.getSnapshot);

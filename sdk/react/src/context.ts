@@ -17,10 +17,10 @@ export function KalamProvider({ client, children }: KalamProviderProps): ReactEl
 /**
  * Returns `explicit` if it is set, and otherwise the client of the nearest `KalamProvider`. Throws if there is neither.
  */
-export function useKalamClient(given?: Client): Client {
+export function useKalamClient(explicit?: Client): Client {
   const client = useContext(Context);
-  if (!(given ?? client)) {
+  if (!(explicit ?? client)) {
     throw new Error('no client; wrap the component in <KalamProvider client={…}>');
   }
-  return given ?? client!;
+  return explicit ?? client!;
 }

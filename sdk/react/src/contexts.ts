@@ -83,18 +83,18 @@ function combine(watches: readonly Watch<Row>[]) {
     getSnapshot: reader((watch) => watch.getSnapshot()),
     getServerSnapshot: reader((watch) => watch.getServerSnapshot()),
     /** Caches the Drizzle form of each row, keyed by the watch's row object. */
-    made: new WeakMap<Row, Row>(),
+    memo: new WeakMap<Row, Row>(),
   };
 }
 
-function useContexts(definitions: readonly LiveQueryDefinition[], given?: Client) {
-  const client = useKalamClient(given);
+function useContexts(definitions: readonly LiveQueryDefinition[], explicit?: Client) {
+  const client = useKalamClient(explicit);
   // equal queries return the same watches on every render
   const watches = definitions.map((definition) => toWatch(client, definition));
-  const kept = useRef<ReturnType<typeof combine>>(undefined);
-  const last = kept.current;
+  const storeRef = useRef<ReturnType<typeof combine>>(undefined);
+  const last = storeRef.current;
   const isSame = last?.watches.length === watches.length && last.watches.every((watch, i) => watch === watches[i]);
-  const store = (kept.current = isSame ? last : combine(watches));
+  const store = (storeRef.current = isSame ? last : combine(watches));
   const snapshots = useSyncExternalStore(store.subscribe, store.getSnapshot, store.getServerSnapshot);
   const mutations = useMutationActions(client, store.watches);
 
@@ -103,9 +103,9 @@ function useContexts(definitions: readonly LiveQueryDefinition[], given?: Client
       return rows.slice(0, definition.limit);
     }
     return rows.map((row) => {
-      const made = store.made.get(row) ?? toFields(definition.table, row);
-      store.made.set(row, made);
-      return made;
+      const memo = store.memo.get(row) ?? toFields(definition.table, row);
+      store.memo.set(row, memo);
+      return memo;
     });
   }
 

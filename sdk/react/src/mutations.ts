@@ -83,16 +83,16 @@ export function useMutationActions(
     return {
       insert(table: string | DrizzleTable, row?: Columns) {
         const name = tableName(table);
-        const values = (given: Columns) => run('insert', '', () => {
-          const columns = toColumns(table, given);
+        const values = (fields: Columns) => run('insert', '', () => {
+          const columns = toColumns(table, fields);
           return watchOf(name)?.insert(columns) ?? client.insert(name, columns);
         });
         return row ? values(row) : { values };
       },
       update(table: string | DrizzleTable, key: RowKey, changes?: Columns) {
         const name = tableName(table);
-        const set = (given: Columns) => run('update', key, () => {
-          const columns = toColumns(table, given);
+        const set = (fields: Columns) => run('update', key, () => {
+          const columns = toColumns(table, fields);
           return watchOf(name)?.update(key, columns) ?? client.update(name, key, columns);
         });
         return changes ? set(changes) : { set };

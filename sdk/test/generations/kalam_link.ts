@@ -3,9 +3,9 @@ import KalamDBClient, {
   Auth, ChangeType, MessageType, SeqId, UserId, createClient, type RowData, type ServerMessage,
   type SubscriptionOptions, type Unsubscribe,
 } from 'kalam-link';
-import type { Surroundings } from './lib.js';
+import type { ProgramContext } from './lib.js';
 
-export async function run({ url, token, show, until }: Surroundings): Promise<void> {
+export async function run({ url, token, show, until }: ProgramContext): Promise<void> {
   const renderRows = (rows: RowData[]) => show(rows.map((row) => row.content!.asString()).join());
   const client = createClient({ url, authProvider: async () => Auth.jwt(token) });
   const stop = await client.live(
@@ -39,12 +39,12 @@ export async function run({ url, token, show, until }: Surroundings): Promise<vo
   // Use the client class, the exported constants and the list of subscriptions.
   const c3: KalamDBClient = new KalamDBClient({ url, auth: Auth.jwt(token) });
   const options: SubscriptionOptions = { last_rows: 10 };
-  const hear = (event: ServerMessage): void => {
+  const onEvent = (event: ServerMessage): void => {
     if (event.type === MessageType.Change && event.change_type === ChangeType.Delete) {
       show(`${event.old_values?.[0]?.who} is gone`);
     }
   };
-  const end: Unsubscribe = await c3.subscribe('chat.typing_events', hear, options);
+  const end: Unsubscribe = await c3.subscribe('chat.typing_events', onEvent, options);
   await c3.delete('chat.typing_events', 1);
   await until((shown) => shown === 'ann is gone');
   const [subscription] = c3.getSubscriptions();

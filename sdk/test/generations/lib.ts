@@ -1,5 +1,5 @@
 /** The environment that is passed to a test program. */
-export interface Surroundings {
+export interface ProgramContext {
   url: string;
   /** An access token of the local root user. */
   token: string;
@@ -10,27 +10,27 @@ export interface Surroundings {
 
 /** Runs a test program on Node or in a page. A timeout error lists the values that the program has shown so far. */
 export async function runProgram(
-  { run }: { run(surroundings: Surroundings): Promise<void> }, url: string, token: string,
+  { run }: { run(context: ProgramContext): Promise<void> }, url: string, token: string,
 ): Promise<void> {
   const shown: unknown[] = [];
   const waiting = new Set<() => void>();
   function until(match: (shown: unknown) => boolean): Promise<void> {
     return new Promise((done, fail) => {
       const timer = setTimeout(() => fail(new Error(`timed out on ${match}; shown: ${JSON.stringify(shown)}`)), 10_000);
-      const look = () => {
+      const check = () => {
         if (shown.some(match)) {
           clearTimeout(timer);
-          waiting.delete(look);
+          waiting.delete(check);
           done();
         }
       };
-      waiting.add(look);
-      look();
+      waiting.add(check);
+      check();
     });
   }
   function show(something: unknown): void {
     shown.push(something);
-    waiting.forEach((look) => look());
+    waiting.forEach((check) => check());
   }
   await run({ url, token, show, until });
 }

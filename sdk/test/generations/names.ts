@@ -23,15 +23,15 @@ export type All = [
 ];
 
 // Values that applications construct themselves must still match the types.
-const answer: QueryResponse = {
+const response: QueryResponse = {
   status: 'success',
   results: [{ schema: [{ name: 'id', data_type: 'BigInt', index: 0 }], rows: [[1]], row_count: 1 }],
 };
 const failure: QueryResponse = { status: 'error', results: [], error: { code: 'NOT_FOUND', message: 'No such table' } };
-const hear: TypedSubscriptionCallback<{ id: string }> = (event) => {
+const onEvent: TypedSubscriptionCallback<{ id: string }> = (event) => {
   if (event.type === 'change' && event.rows) {
     const ids: string[] = event.rows.map((row) => row.id);
     console.log(ids);
   }
 };
-export const examples = [answer, failure, hear];
+export const examples = [response, failure, onEvent];

@@ -2,14 +2,14 @@
 import {
   Auth, KalamDBClient, SeqId, createClient, type AuthProvider, type KalamChange, type LiveRowsOptions, type RowData,
 } from '@kalamdb/client';
-import type { Surroundings } from './lib.js';
+import type { ProgramContext } from './lib.js';
 
 interface Note {
   id: string;
   body: string;
 }
 
-export async function run({ url, token, show, until }: Surroundings): Promise<void> {
+export async function run({ url, token, show, until }: ProgramContext): Promise<void> {
   const authProvider: AuthProvider = async () => Auth.jwt(token);
   const client: KalamDBClient = createClient({ url, authProvider, wsLazyConnect: true });
 

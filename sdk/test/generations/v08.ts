@@ -3,9 +3,9 @@ import {
   Auth, ChangeType, MessageType, VersionId, createClient, createRawSqlLiveDescriptor, type LiveCheckpoint,
   type LiveEventsOptions, type LiveOptions, type LiveQueryController, type RowData,
 } from '@kalamdb/client';
-import type { Surroundings } from './lib.js';
+import type { ProgramContext } from './lib.js';
 
-export async function run({ url, token, show, until }: Surroundings): Promise<void> {
+export async function run({ url, token, show, until }: ProgramContext): Promise<void> {
   const client = createClient({ url, authProvider: async () => Auth.jwt(token), namespace: 'chat' });
   const checkpoints: LiveCheckpoint[] = [];
   const options: LiveOptions<RowData> = {

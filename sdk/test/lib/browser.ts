@@ -10,8 +10,8 @@ const root = resolve(import.meta.dirname, '../../..');
 
 // Returns the path of Chromium's headless shell, which has no user interface and starts much faster than the browser.
 function findChromium(): string {
-  for (const folder of (process.env.PATH ?? '').split(':')) {
-    const path = join(folder, 'chromium-headless-shell');
+  for (const dir of (process.env.PATH ?? '').split(':')) {
+    const path = join(dir, 'chromium-headless-shell');
     try {
       accessSync(path, constants.X_OK);
       return path;
@@ -49,7 +49,7 @@ const types: Record<string, string> = { html: 'text/html', js: 'text/javascript'
 /** Serves `files` by path. Its policy allows only the site's own scripts and styles, and connections to `server`. */
 export class Site {
   /** Uncaught exceptions and console errors of the opened pages, including Content-Security-Policy violations. */
-  readonly complaints: string[] = [];
+  readonly errors: string[] = [];
   private constructor(private readonly http: HttpServer) {}
 
   static async start(files: Record<string, string>, server: string): Promise<Site> {
@@ -78,8 +78,8 @@ export class Site {
 
   async open(browser: Browser, query = ''): Promise<Page> {
     const page = await (await browser.newContext()).newPage();
-    page.on('pageerror', (error) => this.complaints.push(String(error)));
-    page.on('console', (message) => void (message.type() === 'error' && this.complaints.push(message.text())));
+    page.on('pageerror', (error) => this.errors.push(String(error)));
+    page.on('console', (message) => void (message.type() === 'error' && this.errors.push(message.text())));
     await page.goto(`${this.url}/${query}`);
     return page;
   }

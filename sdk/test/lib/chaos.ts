@@ -11,28 +11,28 @@ import { sleep, type Random } from '../../../tests/it/lib/random.js';
  * - `leaveClient` and `leaveServer` half-close the connection, so that only the named side sees the end of the stream.
  * - `hold` stops forwarding data, and notifies neither side.
  */
-export const troubles = ['cut', 'tear', 'leaveClient', 'leaveServer', 'hold'] as const;
-export type Trouble = (typeof troubles)[number];
+export const faultKinds = ['cut', 'tear', 'leaveClient', 'leaveServer', 'hold'] as const;
+export type FaultKind = (typeof faultKinds)[number];
 
-interface Line {
+interface Link {
   client: Socket;
   server: Socket;
   /** Number of bytes that are still forwarded to the client before the connection is closed. */
-  left: number;
+  remaining: number;
   held: boolean;
 }
 
 export class Chaos {
   /** Maximum random delay for each chunk of data, in milliseconds. */
   delayMs = 0;
-  private readonly lines = new Set<Line>();
+  private readonly links = new Set<Link>();
   private constructor(
     private readonly listener: Listener, private readonly port: number, private readonly random: Random) {}
 
   static async start(port: number, random: Random): Promise<Chaos> {
     const listener = createServer({ allowHalfOpen: true, noDelay: true });
     const chaos = new Chaos(listener, await freePort(), random);
-    listener.on('connection', (client) => chaos.join(client, port));
+    listener.on('connection', (client) => chaos.accept(client, port));
     await chaos.open();
     return chaos;
   }
@@ -48,13 +48,13 @@ export class Chaos {
   /** Simulates a server crash: drops all open connections and refuses new ones. */
   stop(): void {
     this.listener.close();
-    for (const { client, server } of this.lines) {
+    for (const { client, server } of this.links) {
       client.destroy();
       server.destroy();
     }
   }
 
-  private join(client: Socket, port: number): void {
+  private accept(client: Socket, port: number): void {
     const server = connect({ port, host: '127.0.0.1', allowHalfOpen: true, noDelay: true });
     client.on('error', () => undefined);
     server.on('error', () => client.destroy());
@@ -62,56 +62,56 @@ export class Chaos {
       if (!this.listener.listening) {
         client.destroy();
       }
-      const line: Line = { client, server, left: Infinity, held: false };
-      this.lines.add(line);
-      this.carry(line, client, server);
-      this.carry(line, server, client);
+      const link: Link = { client, server, remaining: Infinity, held: false };
+      this.links.add(link);
+      this.forward(link, client, server);
+      this.forward(link, server, client);
     });
   }
 
-  private carry(line: Line, from: Socket, to: Socket): void {
+  private forward(link: Link, from: Socket, to: Socket): void {
     from.on('data', async (data) => {
       from.pause();
       if (this.delayMs > 0) {
         await sleep(this.random.int(this.delayMs + 1));
       }
-      if (line.held) {
+      if (link.held) {
         return;
       }
-      const part = to === line.client ? data.subarray(0, line.left) : data;
+      const part = to === link.client ? data.subarray(0, link.remaining) : data;
       to.write(part);
       if (part.length < data.length) {
         to.end();
         from.destroy();
       } else {
-        line.left -= to === line.client ? part.length : 0;
+        link.remaining -= to === link.client ? part.length : 0;
         from.resume();
       }
     });
-    from.on('end', () => void (line.held || to.end()));
+    from.on('end', () => void (link.held || to.end()));
     from.on('close', () => {
-      this.lines.delete(line);
-      void (line.held || to.destroySoon());
+      this.links.delete(link);
+      void (link.held || to.destroySoon());
     });
   }
 
   /** Injects the fault into all healthy connections, and returns their number. */
-  trouble(kind: Trouble): number {
-    const lines = [...this.lines].filter((line) => !line.held && line.left === Infinity);
-    for (const line of lines) {
+  injectFault(kind: FaultKind): number {
+    const links = [...this.links].filter((link) => !link.held && link.remaining === Infinity);
+    for (const link of links) {
       if (kind === 'cut') {
-        line.client[line.client.writableEnded ? 'destroy' : 'resetAndDestroy'](); // Node hangs on a reset after end()
-        line.server.destroy();
+        link.client[link.client.writableEnded ? 'destroy' : 'resetAndDestroy'](); // Node hangs on a reset after end()
+        link.server.destroy();
       } else if (kind === 'tear') {
-        line.left = this.random.int(100);
+        link.remaining = this.random.int(100);
       } else if (kind === 'leaveClient') {
-        line.client.end();
+        link.client.end();
       } else if (kind === 'leaveServer') {
-        line.server.end();
+        link.server.end();
       } else {
-        line.held = true;
+        link.held = true;
       }
     }
-    return lines.length;
+    return links.length;
   }
 }

@@ -6,33 +6,33 @@
 // clients' initial connections are distributed round-robin over the URLs.
 import { Auth, core, createClient, LogLevel } from '@kalamdb/client';
 
-export interface Heard {
+export interface Report {
   /** The lowest number of rows that any client has received. */
-  least: number;
+  minReceived: number;
   /** The first five errors and unexpected events. */
-  complaints: unknown[];
+  errors: unknown[];
 }
 
-const AT_ONCE = 30;
+const BATCH_SIZE = 30;
 const [token, clients, ...urls] = process.argv.slice(2);
-const complaints: unknown[] = [];
-const complain = (what: unknown) => void complaints.push(what);
-const heard = Array.from({ length: Number(clients) }, () => 0);
-const tell = () => process.send!({ least: Math.min(...heard), complaints: complaints.slice(0, 5) } satisfies Heard);
+const errors: unknown[] = [];
+const addError = (error: unknown) => void errors.push(error);
+const counts = Array.from({ length: Number(clients) }, () => 0);
+const report = () => process.send!({ minReceived: Math.min(...counts), errors: errors.slice(0, 5) } satisfies Report);
 
 function listen(i: number): Promise<void> {
   const url = [...urls.slice(i % urls.length), ...urls.slice(0, i % urls.length)];
   const client =
-    createClient({ url, auth: Auth.jwt(token!), logLevel: LogLevel.None, onDisconnect: complain, onError: complain });
+    createClient({ url, auth: Auth.jwt(token!), logLevel: LogLevel.None, onDisconnect: addError, onError: addError });
   return client[core].live.subscribe({ sql: 'SELECT n FROM app.news' }, (event) => {
-    if ('rows' in event ? event.rows.some(({ n }) => n !== ++heard[i]!) : event.type !== 'subscription_ack') {
-      complain(event);
+    if ('rows' in event ? event.rows.some(({ n }) => n !== ++counts[i]!) : event.type !== 'subscription_ack') {
+      addError(event);
     }
   }).ready;
 }
 
-for (let i = 0; i < heard.length; i += AT_ONCE) {
-  await Promise.all(heard.slice(i, i + AT_ONCE).map((_, k) => listen(i + k)));
+for (let i = 0; i < counts.length; i += BATCH_SIZE) {
+  await Promise.all(counts.slice(i, i + BATCH_SIZE).map((_, k) => listen(i + k)));
 }
-process.on('message', tell).on('disconnect', () => process.exit());
-tell();
+process.on('message', report).on('disconnect', () => process.exit());
+report();

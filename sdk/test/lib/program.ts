@@ -39,7 +39,7 @@ export async function runInPage(browser: Browser, program: string, server: Serve
     const page = await site.open(browser, `#${server.url},${server.rootToken()}`);
     await page.waitForFunction(() => document.title !== '');
     assert.equal(await page.title(), 'done');
-    return site.complaints;
+    return site.errors;
   } finally {
     site.stop();
   }

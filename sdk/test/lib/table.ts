@@ -8,7 +8,7 @@ import type { WatchSource } from '../../client/src/store.js';
 import { ack, batch, column, insert, remove, update } from './events.js';
 
 type Step = () => void;
-type Refuses = (kind: string, values: Row, keys: Row) => boolean;
+type RejectRule = (kind: string, values: Row, keys: Row) => boolean;
 
 export class Table implements WatchSource {
   readonly rows: Row[] = [];
@@ -19,12 +19,12 @@ export class Table implements WatchSource {
   /** The sequence number from which the latest subscription resumes. */
   from: string | undefined;
   /** Returns true if a write should be rejected. */
-  refuses: Refuses = () => false;
+  rejects: RejectRule = () => false;
   readonly tokens = { session: 0, me: 'root' };
   private events: Step[] = [];
   private syncs = new Set<Step>();
-  private readonly answers: Step[] = [];
-  private hear: ((event: LiveEvent) => void) | undefined;
+  private readonly responses: Step[] = [];
+  private deliver: ((event: LiveEvent) => void) | undefined;
   private seq = 1_000_000_000;
 
   constructor(readonly hasKey = true, readonly more: Partial<SubscriptionAck> = {}) {
@@ -40,9 +40,9 @@ export class Table implements WatchSource {
       let isOn = true;
       this.open++;
       this.opened++;
-      const hear = this.hear = (event) => void (isOn && listener(event));
-      this.tell(ack(this.schema, this.more));
-      this.tell(batch([...this.rows]));
+      const deliver = this.deliver = (event) => void (isOn && listener(event));
+      this.emit(ack(this.schema, this.more));
+      this.emit(batch([...this.rows]));
       const stop = () => {
         this.open -= Number(isOn);
         isOn = false;
@@ -55,15 +55,15 @@ export class Table implements WatchSource {
     }),
   };
   /** Queues an event for the current subscriber. */
-  tell(event: LiveEvent): void {
-    const { hear } = this;
-    this.events.push(() => hear?.(event));
+  emit(event: LiveEvent): void {
+    const { deliver } = this;
+    this.events.push(() => deliver?.(event));
   }
 
   /** Replaces all queued events with the given ones. */
-  hold(...events: LiveEvent[]): void {
+  replaceEvents(...events: LiveEvent[]): void {
     this.events = [];
-    events.forEach((event) => this.tell(event));
+    events.forEach((event) => this.emit(event));
   }
 
   /**
@@ -73,10 +73,10 @@ export class Table implements WatchSource {
     const missed = this.events.filter((step) => !this.syncs.has(step));
     const syncs = this.events.filter((step) => this.syncs.has(step));
     this.events = [];
-    this.tell({ type: 'reconnecting' });
-    this.tell(ack(this.schema, { ...this.more, resync }));
+    this.emit({ type: 'reconnecting' });
+    this.emit(ack(this.schema, { ...this.more, resync }));
     this.events.push(...(resync ? [] : missed));
-    this.tell(batch(resync ? [...this.rows] : []));
+    this.emit(batch(resync ? [...this.rows] : []));
     this.events.push(...syncs);
   }
 
@@ -89,21 +89,21 @@ export class Table implements WatchSource {
     if (kind === 'INSERT') {
       const row = { id: String(this.seq), body: null, uid: null, n: null, m: null, ...values, _seq };
       this.rows.push(row);
-      this.tell(insert(row));
+      this.emit(insert(row));
       return row;
     }
     if (at < 0) {
       return undefined;
     }
     const old = this.rows[at];
-    const gone = { id: old.id, _seq, _prev_seq: old._seq };
+    const oldValues = { id: old.id, _seq, _prev_seq: old._seq };
     if (kind === 'DELETE') {
       this.rows.splice(at, 1);
-      this.tell(remove(gone));
+      this.emit(remove(oldValues));
       return old;
     }
     const row = this.rows[at] = { ...old, ...values, _seq };
-    this.tell(update(row, gone));
+    this.emit(update(row, oldValues));
     return row;
   }
 
@@ -114,11 +114,11 @@ export class Table implements WatchSource {
     const count = names(changed).length;
     const write = [kind, Object.fromEntries(pairs.slice(0, count)), Object.fromEntries(pairs.slice(count))] as const;
     return new Promise((done, fail) => {
-      this.answers.push(() => {
-        const row = this.refuses(...write) ? null : this.commit(...write);
+      this.responses.push(() => {
+        const row = this.rejects(...write) ? null : this.commit(...write);
         const rows = row ? [this.schema.map(({ name }) => row[name])] : [];
         const results = [{ schema: this.schema, rows, row_count: rows.length, as_user: 'root' }];
-        this.answers.push(() => row === null ? fail(new KalamError('REFUSED', 'This write was refused')) :
+        this.responses.push(() => row === null ? fail(new KalamError('REFUSED', 'This write was refused')) :
           done({ status: 'success', results, took: 0 }));
       });
     });
@@ -126,12 +126,12 @@ export class Table implements WatchSource {
 
   /** Delivers one queued event or response, selected by `pick`. Returns false if nothing is queued. */
   async step(pick: (below: number) => number = () => 0): Promise<boolean> {
-    const others = () => new Promise(setImmediate); // lets pending promise callbacks run
-    await others();
-    const at = pick(this.answers.length + (this.events.length > 0 ? 1 : 0));
-    const [step] = at < this.answers.length ? this.answers.splice(at, 1) : this.events.splice(0, 1);
+    const flush = () => new Promise(setImmediate); // lets pending promise callbacks run
+    await flush();
+    const at = pick(this.responses.length + (this.events.length > 0 ? 1 : 0));
+    const [step] = at < this.responses.length ? this.responses.splice(at, 1) : this.events.splice(0, 1);
     step?.();
-    await others();
+    await flush();
     return step !== undefined;
   }
   async settle(): Promise<void> {

@@ -25,9 +25,9 @@
 #define ROW_BYTES 256      /* overhead charged for each call: its key, and its values in system.calls */
 #define EXCERPT_BYTES 8192 /* bytes of the arguments that are stored for a call that is rejected as too large */
 #define ERROR_MAX 720
-#define DROP_AT_ONCE 1088
+#define DROP_BATCH 1088
 
-_Static_assert(DROP_AT_ONCE *ROW_BYTES > KL_CALL_ARGUMENTS_MAX + 4096, "one step must free the space of any call");
+_Static_assert(DROP_BATCH *ROW_BYTES > KL_CALL_ARGUMENTS_MAX + 4096, "one step must free the space of any call");
 
 /* ---- records ---- */
 
@@ -72,7 +72,7 @@ enum kl_rc kl__call_decode(struct kl_slice record, int64_t id, struct kl__logged
     ret->rows_written = kl_read_varint(&r);
     ret->change = (int64_t)kl_read_varint(&r);
     ret->dropped = kl_read_varint(&r);
-    bool good = !r.failed && format == FORMAT && ret->state >= KL__CALL_BEGUN && ret->state <= KL__CALL_REFUSED &&
+    bool good = !r.failed && format == FORMAT && ret->state >= KL__CALL_BEGUN && ret->state <= KL__CALL_REJECTED &&
                 ret->token_id.len <= KL_AGENT_ID_BYTES && ret->token_name.len <= KL_AGENT_NAME_MAX;
     return good ? KL_OK : kl_fail(err, KL_E_CORRUPT, "a record in the call log is corrupt");
 }
@@ -151,18 +151,18 @@ static void put_call(struct log *l, const struct kl__logged_call *c) {
 static void uncount_record(struct log *l, size_t len) { l->bytes -= KL_MIN(l->bytes, (uint64_t)len + ROW_BYTES); }
 
 /* Parameters and results of one step that removes the oldest calls. */
-struct cut {
+struct trim {
     int64_t before_ms; /* only calls older than this time are removed */
     uint64_t to_bytes; /* removal stops when the log has shrunk to this size */
     /* results */
     /* ids of the removed calls, and the id of the oldest remaining call, or 0 if none remains */
-    int64_t ids[DROP_AT_ONCE], next_id;
+    int64_t ids[DROP_BATCH], next_id;
     size_t n;
     uint64_t dropped; /* number of removed calls that were less than 30 days old */
 };
 
 /* Deletes up to DROP_BATCH of the oldest calls, within the limits in `x`, and stores the results in `x`. */
-static enum kl_rc cut_oldest(struct log *l, struct cut *x, struct kl_err *err) {
+static enum kl_rc trim_oldest(struct log *l, struct trim *x, struct kl_err *err) {
     struct kl_key prefix, k;
     struct kl__logged_call c;
     int64_t expired_ms = kl_clock_wall_ms() - KEEP_MS;
@@ -171,8 +171,8 @@ static enum kl_rc cut_oldest(struct log *l, struct cut *x, struct kl_err *err) {
     struct kl_iter *it = kl_batch_iter(l->batch, &o);
     for (kl_iter_seek(it, call_key(&k, &l->scope, (int64_t)l->first_id)); kl_iter_valid(it); kl_iter_next(it)) {
         int64_t id = kl_key_row_seq(kl_iter_key(it));
-        bool stays = x->n == DROP_AT_ONCE || l->bytes <= x->to_bytes || kl_snowflake_ms(id) >= x->before_ms;
-        if (stays || (rc = kl__call_decode(kl_iter_value(it), id, &c, err)) != KL_OK) {
+        bool retain = x->n == DROP_BATCH || l->bytes <= x->to_bytes || kl_snowflake_ms(id) >= x->before_ms;
+        if (retain || (rc = kl__call_decode(kl_iter_value(it), id, &c, err)) != KL_OK) {
             x->next_id = id;
             break;
         }
@@ -190,10 +190,10 @@ static enum kl_rc cut_oldest(struct log *l, struct cut *x, struct kl_err *err) {
 
 /* Frees space in a full log by dropping the oldest calls and adding a placeholder record for them. Returns KL_E_BUDGET
  * if the log is still full, because calls from the last 24 hours cannot be dropped. */
-static enum kl_rc make_room(struct log *l, struct kl_err *err) {
-    struct cut x = {.before_ms = kl_clock_wall_ms() - SAFE_MS, .to_bytes = LOG_BYTES - LOG_BYTES / 128};
+static enum kl_rc free_space(struct log *l, struct kl_err *err) {
+    struct trim x = {.before_ms = kl_clock_wall_ms() - SAFE_MS, .to_bytes = LOG_BYTES - LOG_BYTES / 128};
     char text[160];
-    KL_TRY(cut_oldest(l, &x, err));
+    KL_TRY(trim_oldest(l, &x, err));
     if (x.dropped > 0) {
         snprintf(text, sizeof(text), "The log was full: %llu calls up to this time were dropped before their 30 days",
             (unsigned long long)x.dropped);
@@ -226,7 +226,7 @@ static enum kl_rc get_usage(struct log *l, struct kl_slice key, struct kl_agent_
 
 /* Marks the call as rejected if its reads exceed the token's budget. `counted` is the number of its rows that the usage
  * already includes. */
-static void check_reads(struct kl__call_note *n, struct kl__logged_call *c, uint64_t counted) {
+static void check_reads(struct kl__call_event *n, struct kl__logged_call *c, uint64_t counted) {
     uint64_t wanted = c->state == KL__CALL_BEGUN ? 1 : c->rows_read - counted;
     if (n->max_reads == 0 || wanted == 0 || n->usage.reads + wanted <= n->max_reads) {
         return;
@@ -234,17 +234,17 @@ static void check_reads(struct kl__call_note *n, struct kl__logged_call *c, uint
     struct kl_agent agent = {.max_reads = n->max_reads};
     snprintf(agent.id, sizeof(agent.id), "%.*s", KL_FMT(c->token_id));
     snprintf(agent.name, sizeof(agent.name), "%.*s", KL_FMT(c->token_name));
-    kl__fail_budget(&agent, &n->usage, false, c->rows_read - counted, &n->refusal);
-    c->state = KL__CALL_REFUSED;
+    kl__fail_budget(&agent, &n->usage, false, c->rows_read - counted, &n->rejection);
+    c->state = KL__CALL_REJECTED;
     c->rows_read = counted;
-    c->error = kl_slice_str(n->refusal.msg);
+    c->error = kl_slice_str(n->rejection.msg);
 }
 
-enum kl_rc kl__call_put(struct kl__call_note *n, struct kl__writer *w, struct kl__shard *s, struct kl_err *err) {
-    struct kl__logged_call c = n->call, had = {0};
+enum kl_rc kl__call_put(struct kl__call_event *n, struct kl__writer *w, struct kl__shard *s, struct kl_err *err) {
+    struct kl__logged_call c = n->call, stored_call = {0};
     struct kl_key k, usage;
     struct log l;
-    kl_err_clear(&n->refusal);
+    kl_err_clear(&n->rejection);
     if (kl__is_erased_since(w->engine, n->user, n->begun_ns)) {
         return kl_fail(err, KL_E_NOT_FOUND, "user \"%.*s\" was dropped", KL_FMT(n->user));
     }
@@ -252,25 +252,25 @@ enum kl_rc kl__call_put(struct kl__call_note *n, struct kl__writer *w, struct kl
     KL_TRY(get_usage(&l, make_key(&usage, &l.scope, 't', c.token_id), &n->usage, err));
     enum kl_rc rc = kl_batch_get(s->batch, KL_CF_DEAD, call_key(&k, &l.scope, c.id), l.tmp, err);
     if (rc == KL_OK) {
-        KL_TRY(kl__call_decode(kl_buf_view(l.tmp), c.id, &had, err));
-        if (had.state == KL__CALL_REFUSED) {
-            kl_fail(&n->refusal, KL_E_BUDGET, "%.*s", KL_FMT(had.error));
+        KL_TRY(kl__call_decode(kl_buf_view(l.tmp), c.id, &stored_call, err));
+        if (stored_call.state == KL__CALL_REJECTED) {
+            kl_fail(&n->rejection, KL_E_BUDGET, "%.*s", KL_FMT(stored_call.error));
         }
-        bool is_next_page = had.state == KL__CALL_ENDED && c.rows_read > had.rows_read;
-        if (had.state != KL__CALL_BEGUN && !is_next_page) {
+        bool is_next_page = stored_call.state == KL__CALL_ENDED && c.rows_read > stored_call.rows_read;
+        if (stored_call.state != KL__CALL_BEGUN && !is_next_page) {
             return KL_OK;
         }
         uncount_record(&l, l.tmp->len);
     } else if (rc == KL_E_NOT_FOUND && c.state == KL__CALL_BEGUN) {
-        KL_TRY(kl__check_room(w->engine, err));
+        KL_TRY(kl__check_disk_space(w->engine, err));
         if (l.bytes >= LOG_BYTES) {
-            KL_TRY(make_room(&l, err));
+            KL_TRY(free_space(&l, err));
         }
     } else {
         return rc == KL_E_NOT_FOUND ? kl_fail(err, rc, "the user's call log was erased during the call") : rc;
     }
-    check_reads(n, &c, had.rows_read);
-    n->usage.reads += c.rows_read - had.rows_read;
+    check_reads(n, &c, stored_call.rows_read);
+    n->usage.reads += c.rows_read - stored_call.rows_read;
     n->usage.writes += c.rows_written;
     put_numbers(&l, kl_key_view(&usage), (uint64_t[]){(uint64_t)n->usage.since_us, n->usage.reads, n->usage.writes}, 3);
     put_call(&l, &c);
@@ -357,12 +357,12 @@ static enum kl_rc remove_usage(struct log *l, struct kl_err *err) {
 
 static enum kl_rc remove_expired(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct sweep *sweep = KL_CONTAINER_OF(c, struct sweep, awaited.cmd);
-    struct cut x = {.before_ms = kl_clock_wall_ms() - KEEP_MS};
+    struct trim x = {.before_ms = kl_clock_wall_ms() - KEEP_MS};
     struct kl_key k;
     struct log l;
     KL_TRY(open_log(&l, sweep->user, w, s, &c->err));
-    KL_TRY(cut_oldest(&l, &x, &c->err));
-    sweep->more = x.n == DROP_AT_ONCE;
+    KL_TRY(trim_oldest(&l, &x, &c->err));
+    sweep->more = x.n == DROP_BATCH;
     if (x.next_id != 0) {
         close_log(&l);
     } else {

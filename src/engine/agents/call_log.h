@@ -3,11 +3,11 @@
 #define KL_ENGINE_AGENTS_CALL_LOG_H
 
 #include "engine/dml/allowance.h"
-#include "engine/shard/ask.h"
+#include "engine/shard/peer_requests.h"
 #include "engine/scan/user_records.h"
 
 /* the values are stored on disk */
-enum kl__call_state { KL__CALL_BEGUN = 1, KL__CALL_ENDED = 2, KL__CALL_REFUSED = 3 };
+enum kl__call_state { KL__CALL_BEGUN = 1, KL__CALL_ENDED = 2, KL__CALL_REJECTED = 3 };
 struct kl__logged_call {
     int64_t id; /* snowflake id, which also encodes the time of the call */
     enum kl__call_state state;
@@ -28,20 +28,20 @@ static inline bool kl__is_call_key(struct kl_slice rest) {
 }
 
 /* The start or end of a call, as submitted to the writer thread. */
-struct kl__call_note {
+struct kl__call_event {
     struct kl_slice user;
     struct kl__logged_call call;
     uint64_t max_reads; /* the token's read limit; if 0, reads are counted but never rejected */
     int64_t begun_ns;
     /* results */
     struct kl_agent_usage usage; /* the token's usage in the current hour, including this call */
-    struct kl_err refusal;       /* its rc is KL_E_BUDGET if the call was logged as rejected */
+    struct kl_err rejection;     /* its rc is KL_E_BUDGET if the call was logged as rejected */
 };
 /* Logs the start or end of a call and updates the token's usage. Idempotent: a duplicate event is counted only once.
  * Runs on the writer thread of the user's shard. */
-enum kl_rc kl__call_put(struct kl__call_note *n, struct kl__writer *w, struct kl__shard *s, struct kl_err *err);
+enum kl_rc kl__call_put(struct kl__call_event *n, struct kl__writer *w, struct kl__shard *s, struct kl_err *err);
 /* receives the call events that followers forward to the leader (calls.c) */
-extern const struct kl_peer_source kl__call_notes;
+extern const struct kl_peer_source kl__call_peer_source;
 /* Adds a call from a backup to the user's log, unless the log already contains it, has dropped it, or is full. `record`
  * has the part of a key after KL_CALLS_ID and its value; records that are not calls are ignored. Runs on the writer
  * thread of the user's shard. */

@@ -42,7 +42,7 @@ void kl__gc_horizon_raise(struct kl_engine *e, struct kl_batch *b, uint32_t tabl
 /* Appends the table's options as a JSON object, including its effective flush policy. */
 void kl__table_options_json(const struct kl_engine *e, const struct kl_table *t, struct kl_buf *out);
 /* Starts a flush job for each table that is due. Runs on the background thread. */
-void kl__flush_look(struct kl_engine *e);
+void kl__flush_check(struct kl_engine *e);
 /* Sets *ret to whether the partition is due for a flush under its table's flush policy. */
 enum kl_rc kl__flush_due(
     struct kl_engine *e, struct kl_table *t, const struct kl_scope *scope, bool *ret, struct kl_err *err);

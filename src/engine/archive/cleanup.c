@@ -57,8 +57,8 @@ static enum kl_rc remove_staged(void *ctx, const struct kl_scope *scope, struct 
 /* Lists the segments in a partition of a table that is no longer in the catalog. */
 static enum kl_rc segments_of(struct kl_engine *e, uint32_t table, const struct kl_scope *scope, struct kl_arena *arena,
     struct kl_segment **ret, size_t *ret_n, struct kl_err *err) {
-    struct kl_table gone = {.id = table, .qualified = KL_S("that was dropped")};
-    struct kl__partition p = {.engine = e, .table = &gone, .scope = *scope};
+    struct kl_table dropped = {.id = table, .qualified = KL_S("that was dropped")};
+    struct kl__partition p = {.engine = e, .table = &dropped, .scope = *scope};
     return kl__segments(&p, arena, ret, ret_n, err);
 }
 
@@ -71,7 +71,7 @@ static enum kl_rc apply_forget_files(struct kl__cmd *c, struct kl__writer *w, st
     const struct forget_files *f = KL_CONTAINER_OF(c, struct forget_files, awaited.cmd);
     char key[KL__COLD_KEY_BYTES];
     kl__garbage_segments(w, s, &f->files);
-    kl_batch_del(s->batch, KL_CF_META, kl__cold_table_key(f->files.gone, s->id, key));
+    kl_batch_del(s->batch, KL_CF_META, kl__cold_table_key(f->files.dropped_table, s->id, key));
     return KL_OK;
 }
 
@@ -79,7 +79,7 @@ static enum kl_rc apply_forget_files(struct kl__cmd *c, struct kl__writer *w, st
  * removed last, because a resumed job finds partitions by them. */
 static enum kl_rc remove_segments(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct removal *r = ctx;
-    struct forget_files f = {.files = {.scope = *scope, .gone = r->table}};
+    struct forget_files f = {.files = {.scope = *scope, .dropped_table = r->table}};
     struct kl_segment *list;
     struct kl_arena arena;
     kl_arena_init(&arena, SEGMENTS_BYTES);
@@ -115,13 +115,13 @@ static enum kl_rc run_cleanup(struct kl_engine *e, struct kl__job *job, struct k
     }
     KL_TRY(rc);
     kl__vector_drop(e, r.table);
-    KL_TRY(kl__each_in(e, KL_CF_ROW, r.table, remove_rows, &r, err));
-    KL_TRY(kl__each_in(e, KL_CF_SEG, r.table, remove_segments, &r, err));
-    KL_TRY(kl__each_in(e, KL_CF_IDX, r.table, remove_entries, &r, err));
-    KL_TRY(kl__each_in(e, KL_CF_DEAD, r.table, remove_staged, &r, err));
+    KL_TRY(kl__each_partition_in(e, KL_CF_ROW, r.table, remove_rows, &r, err));
+    KL_TRY(kl__each_partition_in(e, KL_CF_SEG, r.table, remove_segments, &r, err));
+    KL_TRY(kl__each_partition_in(e, KL_CF_IDX, r.table, remove_entries, &r, err));
+    KL_TRY(kl__each_partition_in(e, KL_CF_DEAD, r.table, remove_staged, &r, err));
     KL_TRY(kl__history_drop_table(e, r.table, r.stop, err));
     kl__garbage_sweep(e, 1000);
-    kl__job_say(job, "Cleaned up");
+    kl__job_set_message(job, "Cleaned up");
     return KL_OK;
 }
 
@@ -234,8 +234,8 @@ static enum kl_rc visit_uploads(void *ctx, const struct kl_scope *scope, struct 
 static enum kl_rc files_of(void *ctx, uint32_t id, struct kl_err *err) {
     struct files *f = ctx;
     f->table = id;
-    KL_TRY(kl__each_in(f->engine, KL_CF_SEG, id, visit_files, f, err));
-    return kl__each_in(f->engine, KL_CF_IDX, id, visit_uploads, f, err);
+    KL_TRY(kl__each_partition_in(f->engine, KL_CF_SEG, id, visit_files, f, err));
+    return kl__each_partition_in(f->engine, KL_CF_IDX, id, visit_uploads, f, err);
 }
 
 enum kl_rc kl__cleanup_each_file(struct kl_engine *e, kl__visit_file *visit, void *ctx, struct kl_err *err) {

@@ -30,15 +30,15 @@ struct merging {
 /* ---- rows ---- */
 
 /* A source that omits the tombstones whose retention period has passed. */
-struct kept {
+struct filtered {
     struct kl_source source;
     struct kl_source *from;
     int64_t swept;
     struct kl__job_rows *progress;
 };
 
-static enum kl_rc kept_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
-    struct kept *k = KL_CONTAINER_OF(source, struct kept, source);
+static enum kl_rc filtered_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
+    struct filtered *k = KL_CONTAINER_OF(source, struct filtered, source);
     do {
         KL_TRY(k->from->next(k->from, row, err));
         kl__job_rows(k->progress, 1);
@@ -46,7 +46,7 @@ static enum kl_rc kept_next(struct kl_source *source, struct kl_val *row, struct
     return KL_OK;
 }
 
-static void kept_close(struct kl_source *source) { (void)source; }
+static void filtered_close(struct kl_source *source) { (void)source; }
 
 /* ---- commit ---- */
 
@@ -63,7 +63,7 @@ static enum kl_rc apply_merge(struct kl__cmd *c, struct kl__writer *w, struct kl
     for (size_t i = 0; i < g->n_old; i++) {
         const struct kl_segment *old = &g->old[i];
         const struct kl__garbage_segments one = {.scope = g->m.scope, .list = old, .n = 1};
-        if (old->rows > 0 && g->m.segment.path != NULL && kl__segments_are_neighbours(old, &g->m.segment)) {
+        if (old->rows > 0 && g->m.segment.path != NULL && kl__segments_share_dir(old, &g->m.segment)) {
             kl__garbage_put(s, old->storage_id, old->path); /* keep the manifest, which the new segment shares */
         } else {
             kl__garbage_segments(w, s, &one);
@@ -120,14 +120,15 @@ static enum kl_rc drop_marks(struct merging *g, const struct kl__partition *p, s
 
 static enum kl_rc merge_at(struct merging *g, struct kl_snapshot *snap, struct kl_arena *values, struct kl_err *err) {
     struct kl_scan scan;
-    struct kept kept = {.source = {.next = kept_next, .close = kept_close}, .swept = g->swept, .progress = g->progress};
+    struct filtered filtered = {
+        .source = {.next = filtered_next, .close = filtered_close}, .swept = g->swept, .progress = g->progress};
     KL_TRY(kl__segment_build_refresh(&g->m, err));
     KL_TRY(kl__segment_build_scan(&g->m, snap, values, &scan, err));
     scan.after_seq = g->m.covers_from - 1;
     struct kl__partition p = kl__partition_of(g->m.engine, &scan);
-    kept.from = kl__scan_archived(&p, &scan, g->m.covers_to);
-    enum kl_rc rc = kl__make_segment(&g->m, &kept.source, err);
-    kept.from->close(kept.from);
+    filtered.from = kl__scan_archived(&p, &scan, g->m.covers_to);
+    enum kl_rc rc = kl__segment_build_write(&g->m, &filtered.source, err);
+    filtered.from->close(filtered.from);
     rc = rc == KL_E_END ? commit_empty(g, err) : rc;
     return rc == KL_OK ? drop_marks(g, &p, err) : rc;
 }
@@ -189,9 +190,9 @@ static size_t next_run(
     while (end < n && rows + list[end].rows <= KL__SEGMENT_ROWS) {
         rows += list[end++].rows;
     }
-    bool better =
+    bool is_worthwhile =
         end - at > 1 || (list[at].rows > 0 && (strcmp(list[at].storage_id, home) != 0 || dead_rows(p, &list[at]) > 0));
-    return better ? end - at : 0;
+    return is_worthwhile ? end - at : 0;
 }
 
 enum kl_rc kl__compact_partition(
@@ -263,9 +264,9 @@ static enum kl_rc compact_scope(void *ctx, const struct kl_scope *scope, struct 
     if (*c->m.stop) {
         return kl_fail(err, KL_E_CANCELLED, "the compaction was stopped");
     }
-    kl__cold_hold_still(c->m.engine, c->m.table->id);
+    kl__cold_lock_exclusive(c->m.engine, c->m.table->id);
     enum kl_rc rc = kl__compact_partition(&c->m, true, &c->progress, &c->merged, err);
-    kl__cold_let_move(c->m.engine, c->m.table->id);
+    kl__cold_unlock(c->m.engine, c->m.table->id);
     return rc;
 }
 
@@ -274,11 +275,12 @@ static enum kl_rc run_compaction(struct kl_engine *e, struct kl__job *job, struc
     struct compaction c = {0};
     enum kl_rc rc = kl__segment_build_init(&c.m, e, kl__job_table(job), kl__job_stop(job));
     if (rc == KL_OK) {
-        rc = kl__each_in(e, KL_CF_SEG, c.m.table->id, count_partition, &c, err);
+        rc = kl__each_partition_in(e, KL_CF_SEG, c.m.table->id, count_partition, &c, err);
         c.progress.job = job;
-        kl__job_say(job, "Compacting %llu rows of %s", (unsigned long long)c.progress.known, c.m.table->qualified.ptr);
+        kl__job_set_message(
+            job, "Compacting %llu rows of %s", (unsigned long long)c.progress.known, c.m.table->qualified.ptr);
         rc = rc == KL_OK ? kl__each_partition(e, c.m.table->id, compact_scope, &c, err) : rc;
-        kl__job_say(job, "Compaction completed: %s:%s (%llu files merged)", c.m.table->ns, c.m.table->name,
+        kl__job_set_message(job, "Compaction completed: %s:%s (%llu files merged)", c.m.table->ns, c.m.table->name,
             (unsigned long long)c.merged);
     }
     rc = kl__segment_build_ended(&c.m, rc, err);

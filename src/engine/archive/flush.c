@@ -87,15 +87,15 @@ static enum kl_rc apply_commit(struct kl__cmd *c, struct kl__writer *w, struct k
 /* ---- reading the rows ---- */
 
 /* A source that returns at most KL__SEGMENT_ROWS rows of another source, and reports progress. */
-struct taken {
+struct limited {
     struct kl_source source;
     struct kl_source *from;
     struct flush *flush;
 };
 
 /* Returns the next row and updates the job's progress. Returns KL_E_END once the segment is full. */
-static enum kl_rc taken_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
-    struct taken *t = KL_CONTAINER_OF(source, struct taken, source);
+static enum kl_rc limited_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
+    struct limited *t = KL_CONTAINER_OF(source, struct limited, source);
     struct flush *f = t->flush;
     if (f->n == KL__SEGMENT_ROWS) {
         return KL_E_END;
@@ -111,26 +111,26 @@ static enum kl_rc taken_next(struct kl_source *source, struct kl_val *row, struc
     return KL_OK;
 }
 
-static void taken_close(struct kl_source *source) { (void)source; }
+static void limited_close(struct kl_source *source) { (void)source; }
 
 static enum kl_rc write_rows(struct flush *f, struct kl_snapshot *snap, struct kl_arena *values, struct kl_err *err) {
-    struct taken taken = {.source = {.next = taken_next, .close = taken_close}, .flush = f};
+    struct limited limited = {.source = {.next = limited_next, .close = limited_close}, .flush = f};
     struct kl_scan scan;
     KL_TRY(kl__segment_build_refresh(&f->m, err));
     KL_TRY(kl__segment_build_scan(&f->m, snap, values, &scan, err));
     scan.after_seq = f->watermark;
     scan.upto_seq = f->upto;
-    KL_TRY(kl__scan_rows(f->m.engine, &scan, &taken.from));
-    enum kl_rc rc = kl__make_segment(&f->m, &taken.source, err);
-    taken.from->close(taken.from);
+    KL_TRY(kl__scan_rows(f->m.engine, &scan, &limited.from));
+    enum kl_rc rc = kl__segment_build_write(&f->m, &limited.source, err);
+    limited.from->close(limited.from);
     return rc;
 }
 
 /* ---- hot copies ---- */
 
-static struct kl_slice key_of(const struct flush *f, int64_t seq, struct kl_key *room) {
-    kl_key_row(room, &f->m.scope, f->m.table->id, seq);
-    return kl_key_view(room);
+static struct kl_slice key_of(const struct flush *f, int64_t seq, struct kl_key *key) {
+    kl_key_row(key, &f->m.scope, f->m.table->id, seq);
+    return kl_key_view(key);
 }
 
 /* Deletes a group of hot copies in the writer's next batch. The job's thread does not write them itself, because it has
@@ -190,18 +190,18 @@ static enum kl_rc delete_copies(struct flush *f, struct kl_err *err) {
 
 /* ---- flushing a partition ---- */
 
-static void tell_listener(const struct flush *f) {
+static void notify_listener(const struct flush *f) {
     const struct kl_engine_listener *l = &f->m.engine->o.listener;
-    const struct kl_flushed what = {
+    const struct kl_flushed flushed = {
         .table = f->m.table, .user = f->m.scope.user, .rows = f->m.segment.rows, .last_seq = f->m.segment.last_seq};
     if (l->flushed != NULL) {
-        l->flushed(l->ctx, &what);
+        l->flushed(l->ctx, &flushed);
     }
 }
 
 /* Flushes one segment of the partition, and then compacts the newest segments. Returns KL_E_END if there were no
  * rows. */
-static enum kl_rc flush_once(struct flush *f, struct kl_err *err) {
+static enum kl_rc flush_segment(struct flush *f, struct kl_err *err) {
     struct kl_err ignored;
     struct kl_arena values;
     if (f->first == 0) { /* a crash or failure in the last flush may have left hot copies */
@@ -221,7 +221,7 @@ static enum kl_rc flush_once(struct flush *f, struct kl_err *err) {
         f->rows += f->m.segment.rows;
         f->files++;
         f->bytes += f->m.segment.bytes;
-        tell_listener(f);
+        notify_listener(f);
         f->watermark = f->m.segment.last_seq;
         rc = delete_copies(f, err);
     }
@@ -239,9 +239,9 @@ static enum kl_rc flush_partition(struct flush *f, const struct kl_scope *scope,
         if (*f->m.stop) {
             return kl_fail(err, KL_E_CANCELLED, "the flush was stopped");
         }
-        kl__cold_move_partition(f->m.engine, f->m.table->id);
-        rc = flush_once(f, err);
-        kl__cold_let_move(f->m.engine, f->m.table->id);
+        kl__cold_lock_shared(f->m.engine, f->m.table->id);
+        rc = flush_segment(f, err);
+        kl__cold_unlock(f->m.engine, f->m.table->id);
     } while (rc == KL_OK && f->n == KL__SEGMENT_ROWS);
     return rc == KL_E_END ? KL_OK : rc;
 }
@@ -269,7 +269,7 @@ static void end_partition(struct flushes *all, enum kl_rc rc, const struct kl_er
 
 /* Flushes partitions from the shared list until it is empty or one has failed, then adds its totals to the job's. Runs
  * on each of the job's threads. */
-static void *flush_some(void *arg) {
+static void *flush_thread(void *arg) {
     struct flushes *all = arg;
     struct flush f = {.all = all};
     struct listed *l;
@@ -305,10 +305,10 @@ static void free_list(struct flushes *all) {
 static enum kl_rc flush_listed(struct flushes *all, struct kl_err *err) {
     pthread_t threads[THREADS];
     size_t n = 1; /* counts the calling thread */
-    while (n < KL_MIN(all->listed, (size_t)THREADS) && kl_thread_start(&threads[n], flush_some, all) == 0) {
+    while (n < KL_MIN(all->listed, (size_t)THREADS) && kl_thread_start(&threads[n], flush_thread, all) == 0) {
         n++;
     }
-    flush_some(all);
+    flush_thread(all);
     while (--n > 0) {
         pthread_join(threads[n], NULL);
     }
@@ -361,10 +361,10 @@ static enum kl_rc find_and_flush(void *ctx, const struct kl_scope *scope, struct
  * first pass is used directly unless it exceeds LISTED_MAX. In that case, a second pass flushes them in groups. */
 static enum kl_rc flush_partitions(struct flushes *all, struct kl_err *err) {
     struct kl_engine *e = all->m.engine;
-    enum kl_rc rc = kl__each_in(e, KL_CF_ROW, all->m.table->id, find_partition, all, err);
+    enum kl_rc rc = kl__each_partition_in(e, KL_CF_ROW, all->m.table->id, find_partition, all, err);
     if (rc == KL_OK && all->partitions > LISTED_MAX) {
         free_list(all);
-        rc = kl__each_in(e, KL_CF_ROW, all->m.table->id, find_and_flush, all, err);
+        rc = kl__each_partition_in(e, KL_CF_ROW, all->m.table->id, find_and_flush, all, err);
     }
     rc = rc == KL_OK ? flush_listed(all, err) : rc;
     free_list(all);
@@ -383,11 +383,11 @@ static enum kl_rc run_flush(struct kl_engine *e, struct kl__job *job, struct kl_
     }
     const struct kl_table *t = all.m.table;
     all.only_due = kl_slice_eq(kl_slice_str(kl__job_subject(job)), KL__FLUSH_DUE);
-    kl__cold_note(e, t->id);
-    kl__job_say(job, "Moving rows of %s", t->qualified.ptr);
+    kl__cold_register_table(e, t->id);
+    kl__job_set_message(job, "Moving rows of %s", t->qualified.ptr);
     enum kl_rc rc = flush_partitions(&all, err);
-    kl__job_say(job, "Flushed %s:%s successfully (%llu rows, %llu files)", t->ns, t->name, (unsigned long long)all.rows,
-        (unsigned long long)all.files);
+    kl__job_set_message(job, "Flushed %s:%s successfully (%llu rows, %llu files)", t->ns, t->name,
+        (unsigned long long)all.rows, (unsigned long long)all.files);
     rc = kl__segment_build_ended(&all.m, rc, err);
     kl__segment_build_deinit(&all.m);
     if (rc == KL_OK) { /* rows take at least twice as much space in the hot store as in a segment */

@@ -21,7 +21,7 @@
 struct policy {
     uint32_t rows, interval_s;
 };
-struct look {
+struct flush_check {
     struct kl_engine *engine;
     struct kl_table *table;
     struct policy policy;
@@ -50,25 +50,25 @@ void kl__table_options_json(const struct kl_engine *e, const struct kl_table *t,
     kl_table_options_json(t, &shown, out);
 }
 
-static bool is_old(const struct look *l, int64_t first_seq) {
+static bool is_old(const struct flush_check *l, int64_t first_seq) {
     uint32_t s = l->policy.interval_s;
     return s > 0 && first_seq <= kl_snowflake_floor(l->now_ms - (int64_t)s * 1000);
 }
 
-static bool is_full(const struct look *l, struct kl_iter *it) {
-    uint32_t most = l->policy.rows, n = 0;
+static bool is_full(const struct flush_check *l, struct kl_iter *it) {
+    uint32_t max_rows = l->policy.rows, n = 0;
     kl_iter_seek_last(it);
-    if (most == 0 || !kl_iter_valid(it) || kl_key_row_seq(kl_iter_key(it)) <= l->since) {
+    if (max_rows == 0 || !kl_iter_valid(it) || kl_key_row_seq(kl_iter_key(it)) <= l->since) {
         return false;
     }
-    for (; n < most && kl_iter_valid(it); n++) {
+    for (; n < max_rows && kl_iter_valid(it); n++) {
         kl_iter_prev(it);
     }
-    return n == most;
+    return n == max_rows;
 }
 
-static enum kl_rc look_at(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
-    struct look *l = ctx;
+static enum kl_rc check_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
+    struct flush_check *l = ctx;
     struct kl__partition p = {.engine = l->engine, .table = l->table, .scope = *scope};
     struct kl_iter *it = kl__partition_iter(&p, KL_CF_ROW);
     kl_iter_seek_first(it);
@@ -80,8 +80,8 @@ static enum kl_rc look_at(void *ctx, const struct kl_scope *scope, struct kl_err
 
 enum kl_rc kl__flush_due(
     struct kl_engine *e, struct kl_table *t, const struct kl_scope *scope, bool *ret, struct kl_err *err) {
-    struct look l = {.engine = e, .table = t, .policy = find_policy(e, t), .now_ms = kl_clock_wall_ms()};
-    enum kl_rc rc = look_at(&l, scope, err);
+    struct flush_check l = {.engine = e, .table = t, .policy = find_policy(e, t), .now_ms = kl_clock_wall_ms()};
+    enum kl_rc rc = check_partition(&l, scope, err);
     *ret = l.due;
     return rc == KL_E_END ? KL_OK : rc;
 }
@@ -89,23 +89,23 @@ enum kl_rc kl__flush_due(
 /* ---- checking all tables ---- */
 
 /* Returns the slot that holds the _seq of the table's last check, creating it if necessary. */
-static int64_t *last_look(struct kl_engine *e, uint32_t table) {
+static int64_t *last_check(struct kl_engine *e, uint32_t table) {
     struct kl_slice key = kl_slice(&table, sizeof(table));
-    int64_t *seq = kl_map_get(&e->looked_at, key);
+    int64_t *seq = kl_map_get(&e->flush_checked_seqs, key);
     if (seq == NULL) {
         seq = kl_xcalloc(1, sizeof(*seq));
-        kl_map_put(&e->looked_at, key, seq);
+        kl_map_put(&e->flush_checked_seqs, key, seq);
     }
     return seq;
 }
 
 static enum kl_rc consider_table(struct kl_engine *e, struct kl_table *t, struct kl_err *err) {
-    int64_t *since = last_look(e, t->id);
-    struct look l = {
+    int64_t *since = last_check(e, t->id);
+    struct flush_check l = {
         .engine = e, .table = t, .policy = find_policy(e, t), .since = *since, .now_ms = kl_clock_wall_ms()};
     int64_t stored = kl_snowflake_floor(l.now_ms - COMMIT_MS);
     char id[KL__JOB_ID_BYTES];
-    enum kl_rc rc = kl__each_in(e, KL_CF_ROW, t->id, look_at, &l, err);
+    enum kl_rc rc = kl__each_partition_in(e, KL_CF_ROW, t->id, check_partition, &l, err);
     if (rc != KL_OK && rc != KL_E_END) {
         return rc;
     }
@@ -114,7 +114,7 @@ static enum kl_rc consider_table(struct kl_engine *e, struct kl_table *t, struct
     return rc == KL_E_EXISTS ? KL_OK : rc;
 }
 
-void kl__flush_look(struct kl_engine *e) {
+void kl__flush_check(struct kl_engine *e) {
     struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
     struct kl_err err;
     enum kl_rc rc = KL_OK;
@@ -135,8 +135,8 @@ void kl__flush_look(struct kl_engine *e) {
 
 void kl__flush_policy_free(struct kl_engine *e) {
     struct kl_map_entry *en;
-    for (size_t it = 0; (en = kl_map_next(&e->looked_at, &it)) != NULL;) {
+    for (size_t it = 0; (en = kl_map_next(&e->flush_checked_seqs, &it)) != NULL;) {
         free(en->value);
     }
-    kl_map_deinit(&e->looked_at);
+    kl_map_deinit(&e->flush_checked_seqs);
 }

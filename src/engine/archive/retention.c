@@ -182,7 +182,7 @@ static enum kl_rc sweep_table(struct kl_engine *e, const struct kl_table *t, str
     struct step raise = {.put_key = kl_table_key(KL_META_GC_HORIZON, t->id, key), .put_value = horizon_value(h, value)};
     KL_TRY(run_step(e, KL_SHARD_META, &raise, err));
     raise_horizon(e, t->id, h);
-    return kl__each_in(e, KL_CF_ROW, t->id, sweep_partition, &s, err);
+    return kl__each_partition_in(e, KL_CF_ROW, t->id, sweep_partition, &s, err);
 }
 
 void kl__retention_sweep(struct kl_engine *e) {

@@ -26,9 +26,9 @@ void kl__segment_build_deinit(struct kl__segment_build *m) {
 
 enum kl_rc kl__segment_build_ended(const struct kl__segment_build *m, enum kl_rc rc, struct kl_err *err) {
     struct kl_cat *cat = kl_catalog_acquire(m->engine->o.catalog);
-    bool there = m->table != NULL && kl_cat_table_by_id(cat, m->table->id) != NULL;
+    bool exists = m->table != NULL && kl_cat_table_by_id(cat, m->table->id) != NULL;
     kl_cat_release(cat);
-    return there ? rc : kl_fail(err, KL_E_CANCELLED, "the table was dropped");
+    return exists ? rc : kl_fail(err, KL_E_CANCELLED, "the table was dropped");
 }
 
 enum kl_rc kl__segment_build_refresh(struct kl__segment_build *m, struct kl_err *err) {
@@ -61,7 +61,7 @@ enum kl_rc kl__segment_build_scan(struct kl__segment_build *m, struct kl_snapsho
         slots[SYSTEM_SLOTS + i] = (int16_t)i;
     }
     *ret = (struct kl_scan){.table = m->table,
-        .sees_all = true,
+        .bypass_policies = true,
         .user = m->scope.user,
         .snap = snap,
         .slots = slots,
@@ -96,7 +96,7 @@ void kl__segment_build_put(struct kl__segment_build *m, struct kl__shard *s, int
     if (m->segment.path != NULL) {
         kl__garbage_drop(s, m->segment.storage_id, m->segment.path);
         /* a dropped table with the same name may have marked this manifest as garbage */
-        kl__manifest_beside(m->segment.path, manifest);
+        kl__manifest_path(m->segment.path, manifest);
         kl__garbage_drop(s, m->segment.storage_id, manifest);
     }
 }
@@ -111,13 +111,13 @@ static enum kl_rc apply_announce(struct kl__cmd *c, struct kl__writer *w, struct
 
 /* Announces the file, moves it to the storage, replicates it and commits the segment. After a failure, garbage.c
  * removes the file unless the commit succeeded after all. */
-static enum kl_rc put_and_name(
+static enum kl_rc store_and_commit(
     struct kl__segment_build *m, struct kl__open_storage *o, const char *file, struct kl_err *err) {
     KL_TRY(kl_fault_check("segment.announce", err));
     KL_TRY(kl__segment_build_step(m, apply_announce, err));
     KL_TRY(kl_fault_check("segment.put", err));
     KL_TRY(kl_blob_move_file(kl__archive_blob(o), m->segment.path, file, &m->until, err));
-    KL_TRY(kl__replicas_make(m->engine, o, m->segment.path, m->stop, err));
+    KL_TRY(kl__replicate_file(m->engine, o, m->segment.path, m->stop, err));
     m->segment.created_us = kl_clock_wall_us();
     kl_buf_clear(&m->record);
     kl_segment_encode(&m->segment, &m->record);
@@ -127,7 +127,7 @@ static enum kl_rc put_and_name(
 
 /* Chooses the segment's file name, and then stores and commits the file while holding a claim on its path. */
 static enum kl_rc commit_file(
-    struct kl__segment_build *m, struct kl__open_storage *o, const char *folder, const char *file, struct kl_err *err) {
+    struct kl__segment_build *m, struct kl__open_storage *o, const char *dir, const char *file, struct kl_err *err) {
     /* File names are never reused, because an old file may still be read or awaiting removal, and a dropped table with
      * the same name used the same directory. File numbers are therefore based on the clock. In a cluster they are ids,
      * which include the node number, because the next leader's clock may be behind. */
@@ -140,12 +140,12 @@ static enum kl_rc commit_file(
     for (size_t i = 0; i < n; i++) {
         m->segment.number = KL_MAX(m->segment.number, list[i].number + 1);
     }
-    m->segment.path = kl_arena_printf(&m->arena, "%sbatch-%llu.parquet", folder, (unsigned long long)m->segment.number);
+    m->segment.path = kl_arena_printf(&m->arena, "%sbatch-%llu.parquet", dir, (unsigned long long)m->segment.number);
     if (m->segment.path == NULL) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
     kl__archive_claim(m->engine, m->segment.storage_id, m->segment.path, true);
-    enum kl_rc rc = put_and_name(m, o, file, err);
+    enum kl_rc rc = store_and_commit(m, o, file, err);
     kl__archive_release(m->engine, m->segment.storage_id, m->segment.path);
     return rc;
 }
@@ -153,26 +153,26 @@ static enum kl_rc commit_file(
 /* Opens the partition's storage, and commits the local file as a segment in the partition's directory. */
 static enum kl_rc archive_file(struct kl__segment_build *m, const char *file, struct kl_err *err) {
     struct kl__open_storage *o;
-    struct kl_buf folder = {0};
+    struct kl_buf dir = {0};
     KL_TRY(kl__archive_storage(m->engine, m->table, m->scope.user, &m->arena, &m->segment.storage_id, err));
     struct kl_cat *cat = kl_catalog_acquire(m->engine->o.catalog);
     const struct kl_storage *s = kl_cat_storage(cat, kl_slice_str(m->segment.storage_id));
-    enum kl_rc rc = s != NULL ? kl__archive_folder(s, m->table, &m->scope, &folder, err)
+    enum kl_rc rc = s != NULL ? kl__archive_partition_dir(s, m->table, &m->scope, &dir, err)
                               : kl_fail(err, KL_E_NOT_FOUND, "Storage '%s' does not exist", m->segment.storage_id);
     kl_cat_release(cat);
-    kl_buf_u8(&folder, 0);
+    kl_buf_u8(&dir, 0);
     if (rc == KL_OK) {
         rc = kl__archive_open(m->engine, m->segment.storage_id, &o, err);
     }
     if (rc == KL_OK) {
-        rc = commit_file(m, o, folder.data, file, err);
+        rc = commit_file(m, o, dir.data, file, err);
         kl__archive_close(m->engine, o);
     }
-    kl_buf_deinit(&folder);
+    kl_buf_deinit(&dir);
     return rc;
 }
 
-enum kl_rc kl__make_segment(struct kl__segment_build *m, struct kl_source *rows, struct kl_err *err) {
+enum kl_rc kl__segment_build_write(struct kl__segment_build *m, struct kl_source *rows, struct kl_err *err) {
     char file[KL__SEGMENT_PATH_BYTES];
     const struct kl_cold_write w = {.table = m->table, .rows = rows, .file = file, .cancelled = m->stop};
     snprintf(
@@ -195,7 +195,7 @@ enum kl_rc kl__make_segment(struct kl__segment_build *m, struct kl_source *rows,
 /* Writes the manifest next to the newest segment file, listing the segments in that directory. Writes nothing if there
  * are no files, because the manifest was removed with the last one. */
 static enum kl_rc put_manifest(
-    const struct kl__partition *p, bool only_folder, struct kl_arena *arena, struct kl_buf *json, struct kl_err *err) {
+    const struct kl__partition *p, bool only_local, struct kl_arena *arena, struct kl_buf *json, struct kl_err *err) {
     struct kl_manifest manifest = {.table = p->table, .user = p->scope.user, .now_us = kl_clock_wall_us()};
     char path[KL_BLOB_PATH_MAX + sizeof(KL__MANIFEST)];
     struct kl_segment *list;
@@ -210,7 +210,7 @@ static enum kl_rc put_manifest(
     }
     const struct kl_segment newest = list[n - 1];
     for (size_t i = 0; i < n; i++) {
-        if (list[i].rows > 0 && kl__segments_are_neighbours(&list[i], &newest)) {
+        if (list[i].rows > 0 && kl__segments_share_dir(&list[i], &newest)) {
             list[manifest.n_segments++] = list[i];
         }
     }
@@ -219,11 +219,11 @@ static enum kl_rc put_manifest(
     if (json->failed) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
-    kl__manifest_beside(newest.path, path);
+    kl__manifest_path(newest.path, path);
     KL_TRY(kl_fault_check("segment.manifest", err));
     KL_TRY(kl__archive_open(p->engine, newest.storage_id, &o, err));
     enum kl_rc rc = KL_OK;
-    if (!only_folder || kl__archive_is_folder(o)) {
+    if (!only_local || kl__archive_is_filesystem(o)) {
         kl__archive_claim(p->engine, newest.storage_id, path, true);
         rc = kl_blob_put(kl__archive_blob(o), path, kl_buf_view(json), p->until, err);
         kl__archive_release(p->engine, newest.storage_id, path);
@@ -232,11 +232,11 @@ static enum kl_rc put_manifest(
     return rc;
 }
 
-void kl__manifest_write(const struct kl__partition *p, bool only_folder, struct kl_arena *arena) {
+void kl__manifest_write(const struct kl__partition *p, bool only_local, struct kl_arena *arena) {
     struct kl_buf json = {0};
     struct kl_err err;
     kl_err_clear(&err);
-    if (put_manifest(p, only_folder, arena, &json, &err) != KL_OK) {
+    if (put_manifest(p, only_local, arena, &json, &err) != KL_OK) {
         kl_log_warn(TARGET, "could not write the manifest of table \"%s\": %s", p->table->qualified.ptr, err.msg);
     }
     kl_buf_deinit(&json);

@@ -1,5 +1,5 @@
 /* Builds a segment from a source of rows. Shared by flush and compaction. Use only in jobs, while holding the table's
- * lock from kl__cold_hold_still or kl__cold_move_partition. */
+ * lock from kl__cold_lock_exclusive or kl__cold_lock_shared. */
 #ifndef KL_ENGINE_ARCHIVE_SEGMENT_WRITER_H
 #define KL_ENGINE_ARCHIVE_SEGMENT_WRITER_H
 
@@ -11,8 +11,8 @@
 struct kl__segment_build {
     struct kl_engine *engine;
     const _Atomic bool *stop;
-    struct kl_until until;  /* cancelled when *stop is set */
-    struct kl_table *table; /* latest table version, holding a reference; see kl__segment_build_refresh */
+    struct kl_deadline until; /* cancelled when *stop is set */
+    struct kl_table *table;   /* latest table version, holding a reference; see kl__segment_build_refresh */
     struct kl_scope scope;
     struct kl_arena arena; /* memory for building one segment */
     struct kl_segment segment;
@@ -54,13 +54,13 @@ enum kl_rc kl__segment_build_scan(struct kl__segment_build *m, struct kl_snapsho
     struct kl_scan *ret, struct kl_err *err);
 /* Writes the rows to a file, moves it to the partition's storage, commits the segment and updates the manifest. Returns
  * KL_E_END if there were no rows. */
-enum kl_rc kl__make_segment(struct kl__segment_build *m, struct kl_source *rows, struct kl_err *err);
+enum kl_rc kl__segment_build_write(struct kl__segment_build *m, struct kl_source *rows, struct kl_err *err);
 /* Rewrites the manifest that is stored next to the segment files. The manifest is only for people and external tools,
  * so a failure is just logged. */
 void kl__segment_build_manifest(struct kl__segment_build *m);
 /* Rewrites the manifest of any partition. If only_local is true, remote storages are skipped, because the leader has
  * already written their manifest. */
-void kl__manifest_write(const struct kl__partition *p, bool only_folder, struct kl_arena *arena);
+void kl__manifest_write(const struct kl__partition *p, bool only_local, struct kl_arena *arena);
 
 struct kl__job_rows; /* defined in jobs.h */
 /* Merges segments of the partition that `like` refers to (compact.c). If `thorough` is true, it merges wherever that

@@ -32,13 +32,13 @@ struct job {
     uint32_t *ids;     /* ids of the tables and topics, in the order of their definitions */
 };
 
-static bool is_whole(const struct job *j) { return j->subject.ns.len == 0 && j->subject.users.len == 0; }
+static bool is_full_backup(const struct job *j) { return j->subject.ns.len == 0 && j->subject.users.len == 0; }
 
 static bool is_table_wanted(const struct job *j, const struct kl_table *t) {
     if (j->subject.users.len > 0) {
         return t->type == KL_TABLE_USER;
     }
-    return t->type != KL_TABLE_SYSTEM && kl__backup_wants(j->subject.ns, t->ns);
+    return t->type != KL_TABLE_SYSTEM && kl__backup_has_namespace(j->subject.ns, t->ns);
 }
 
 /* ---- definitions ---- */
@@ -64,7 +64,7 @@ static enum kl_rc put_meta_record(struct job *j, enum kl__backup_kind kind, stru
 }
 
 static bool uses_storage(const struct job *j, const char *id) {
-    bool used = is_whole(j);
+    bool used = is_full_backup(j);
     for (size_t i = 0; !used && i < kl_cat_n_tables(j->cat); i++) {
         const struct kl_table *t = kl_cat_table_at(j->cat, i);
         used = is_table_wanted(j, t) && (t->options.use_user_storage || /* users may choose any storage */
@@ -86,32 +86,32 @@ static enum kl_rc write_storages(struct job *j, struct kl_err *err) {
 }
 
 /* Writes the included namespaces and lists their names in `info`. Fails if there are none. */
-static enum kl_rc write_namespaces(struct job *j, struct kl_backup_about *about, struct kl_err *err) {
+static enum kl_rc write_namespaces(struct job *j, struct kl_backup_info *info, struct kl_err *err) {
     const char **names = KL_ARENA_ARRAY(&j->arena, const char *, kl_cat_n_namespaces(j->cat) + 1);
     if (names == NULL) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
     for (size_t i = 0; i < kl_cat_n_namespaces(j->cat); i++) {
         const struct kl_namespace *ns = kl_cat_namespace_at(j->cat, i);
-        if (!kl_namespace_is_system(kl_slice_str(ns->name)) && kl__backup_wants(j->subject.ns, ns->name)) {
-            names[about->n_holds++] = ns->name;
+        if (!kl_namespace_is_system(kl_slice_str(ns->name)) && kl__backup_has_namespace(j->subject.ns, ns->name)) {
+            names[info->n_namespaces++] = ns->name;
             begin_record(j, KL__BACKUP_NAMESPACE, ns->name);
             kl_namespace_encode(ns, &j->record);
             KL_TRY(put_record(j, err));
         }
     }
-    about->holds = names;
-    if (about->n_holds == 0) {
+    info->namespaces = names;
+    if (info->n_namespaces == 0) {
         return kl_fail(err, KL_E_NOT_FOUND, "namespace \"%.*s\" no longer exists", KL_FMT(j->subject.ns));
     }
     return KL_OK;
 }
 
-static enum kl_rc write_tables(struct job *j, struct kl_backup_about *about, struct kl_err *err) {
+static enum kl_rc write_tables(struct job *j, struct kl_backup_info *info, struct kl_err *err) {
     for (size_t i = 0; i < kl_cat_n_tables(j->cat); i++) {
         const struct kl_table *t = kl_cat_table_at(j->cat, i);
         if (is_table_wanted(j, t)) {
-            j->ids[about->n_ids++] = t->id;
+            j->ids[info->n_ids++] = t->id;
             kl_buf_u8(&j->record, KL__BACKUP_TABLE);
             kl_buf_le32(&j->record, j->files[i]);
             KL_TRY(kl_table_encode(t, &j->record, err));
@@ -121,11 +121,11 @@ static enum kl_rc write_tables(struct job *j, struct kl_backup_about *about, str
     return KL_OK;
 }
 
-static enum kl_rc write_topics(struct job *j, struct kl_backup_about *about, struct kl_err *err) {
+static enum kl_rc write_topics(struct job *j, struct kl_backup_info *info, struct kl_err *err) {
     for (size_t i = 0; i < kl_cat_n_topics(j->cat); i++) {
         const struct kl_topic *t = kl_cat_topic_at(j->cat, i);
-        if (kl__backup_wants(j->subject.ns, t->ns)) {
-            j->ids[about->n_ids++] = t->id;
+        if (kl__backup_has_namespace(j->subject.ns, t->ns)) {
+            j->ids[info->n_ids++] = t->id;
             begin_record(j, KL__BACKUP_TOPIC, t->ns);
             kl_topic_encode(j->cat, t, &j->record);
             KL_TRY(put_record(j, err));
@@ -146,7 +146,7 @@ static enum kl_rc write_users(struct job *j, struct kl_err *err) {
         }
     }
     KL_TRY(kl_iter_end(it, rc, err));
-    if (!any && !is_whole(j)) {
+    if (!any && !is_full_backup(j)) {
         return kl_fail(err, KL_E_NOT_FOUND, "no user matches \"%.*s\"", KL_FMT(j->subject.users));
     }
     return KL_OK;
@@ -174,7 +174,7 @@ static enum kl_rc write_schedule(void *ctx, const struct kl_backup_schedule *s, 
     if (s->every_us == 0) { /* the schedule's record is corrupt */
         return KL_OK;
     }
-    const struct kl_backup_schedule plain = kl__schedule_plain(s);
+    const struct kl_backup_schedule plain = kl__schedule_without_state(s);
     kl_buf_u8(&j->record, KL__BACKUP_SCHEDULE);
     kl_buf_lstr(&j->record, s->name);
     kl_backup_schedule_encode(&plain, &j->record);
@@ -182,32 +182,32 @@ static enum kl_rc write_schedule(void *ctx, const struct kl_backup_schedule *s, 
 }
 
 /* Writes the last file of the backup, which contains the definitions, and adds the namespaces and ids to `info`. */
-static enum kl_rc write_definitions(struct job *j, struct kl_backup_about *about, struct kl_err *err) {
+static enum kl_rc write_definitions(struct job *j, struct kl_backup_info *info, struct kl_err *err) {
     uint32_t file;
     KL_TRY(kl_backup_out_new(j->run.backup, &j->out, &file, err));
-    KL_TRY(write_namespaces(j, about, err));
+    KL_TRY(write_namespaces(j, info, err));
     KL_TRY(write_storages(j, err));
-    about->ids = j->ids = KL_ARENA_ARRAY(&j->arena, uint32_t, kl_cat_n_tables(j->cat) + kl_cat_n_topics(j->cat) + 1);
+    info->ids = j->ids = KL_ARENA_ARRAY(&j->arena, uint32_t, kl_cat_n_tables(j->cat) + kl_cat_n_topics(j->cat) + 1);
     if (j->ids == NULL) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
-    KL_TRY(write_tables(j, about, err));
+    KL_TRY(write_tables(j, info, err));
     if (j->records_file != 0) {
         kl_buf_u8(&j->record, KL__BACKUP_USER_RECORDS);
         kl_buf_le32(&j->record, j->records_file);
         KL_TRY(put_record(j, err));
     }
     if (j->subject.users.len == 0) {
-        KL_TRY(write_topics(j, about, err));
+        KL_TRY(write_topics(j, info, err));
         KL_TRY(kl__backup_queries(&j->run, j->cat, j->subject.ns, j->out, err));
     }
     if (j->subject.ns.len == 0) {
         KL_TRY(write_users(j, err));
     }
-    if (j->subject.ns.len == 0 && about->has_user_records) {
+    if (j->subject.ns.len == 0 && info->has_user_records) {
         KL_TRY(write_tokens(j, err));
     }
-    if (is_whole(j)) {
+    if (is_full_backup(j)) {
         KL_TRY(kl_backup_schedules_each(j->run.engine->o.store, j->run.snap, &j->arena, write_schedule, j, err));
     }
     struct kl_backup_out *out = j->out;
@@ -217,37 +217,37 @@ static enum kl_rc write_definitions(struct job *j, struct kl_backup_about *about
 
 /* ---- the job ---- */
 
-static enum kl_rc publish_backup(struct job *j, const struct kl_backup_about *about, struct kl_err *err) {
+static enum kl_rc publish_backup(struct job *j, const struct kl_backup_info *info, struct kl_err *err) {
     if (kl__backup_is_remote(j->subject.path)) {
-        KL_TRY(kl_backup_finish(j->run.backup, about, err));
+        KL_TRY(kl_backup_finish(j->run.backup, info, err));
         return kl__backup_upload(j->run.engine, j->job, j->run.backup, j->subject.path, err);
     }
     if (!kl__job_last_step(j->job)) {
         return kl_fail(err, KL_E_CANCELLED, "the backup was stopped");
     }
-    return kl_backup_finish(j->run.backup, about, err);
+    return kl_backup_finish(j->run.backup, info, err);
 }
 
 #define AT_NODE_BYTES 16
 /* Returns the message suffix " at node N" for a backup in a node's directory, or "" for a remote backup or a single
  * server. Node 0 means this node. */
-static const char *at_node(const struct job *j, uint16_t node, char ret[AT_NODE_BYTES]) {
+static const char *node_suffix(const struct job *j, uint16_t node, char ret[AT_NODE_BYTES]) {
     const struct kl_engine *e = j->run.engine;
-    snprintf(ret, AT_NODE_BYTES, " at node %u", node != 0 ? node : (uint16_t)e->o.facts.node_id);
+    snprintf(ret, AT_NODE_BYTES, " at node %u", node != 0 ? node : (uint16_t)e->o.server_info.node_id);
     return e->cluster != NULL && !kl__backup_is_remote(j->subject.path) ? ret : "";
 }
 
 /* Writes the contents of the backup from the snapshot, releases the snapshot, and completes the backup. */
 static enum kl_rc write_all(struct job *j, struct kl_err *err) {
-    struct kl_backup_about about = {.server_version = KL_VERSION,
+    struct kl_backup_info info = {.server_version = KL_VERSION,
         .taken_us = j->taken_us,
         .has_user_records = kl_format() >= KL_FORMAT_LIMITS,
         .job = kl__job_id(j->job),
         .position = j->position,
         .log_id = j->log_id};
     struct kl_slice only = kl_arena_dup(&j->arena, j->subject.ns);
-    about.only = only.len > 0 ? only.ptr : NULL;
-    about.users = j->subject.users.len > 0 ? kl_arena_dup(&j->arena, j->subject.users).ptr : NULL;
+    info.only_namespace = only.len > 0 ? only.ptr : NULL;
+    info.users = j->subject.users.len > 0 ? kl_arena_dup(&j->arena, j->subject.users).ptr : NULL;
     KL_TRY(kl_catalog_at(j->run.engine->o.catalog, j->run.snap, &j->cat, err));
     j->cat = kl_cat_without_temporary(j->cat, 0);
     size_t n = kl_cat_n_tables(j->cat);
@@ -258,38 +258,39 @@ static enum kl_rc write_all(struct job *j, struct kl_err *err) {
             return kl_fail(err, KL_E_CANCELLED, "the backup was stopped");
         }
         if (is_table_wanted(j, t) && kl_table_is_stored(t)) {
-            kl__job_say(j->job, "Writing %s", t->qualified.ptr);
+            kl__job_set_message(j->job, "Writing %s", t->qualified.ptr);
             KL_TRY(kl__backup_rows(&j->run, t, &j->files[i], err));
             kl_map_put(&j->stored, kl_slice(&t->id, sizeof(t->id)), t);
         }
         j->tables += is_table_wanted(j, t);
         kl__job_progress(j->job, (double)(i + 1) / (double)(n + 1));
     }
-    if (about.has_user_records) {
-        KL_TRY(kl__backup_user_records(&j->run, &j->stored, about.only == NULL, &j->records_file, err));
+    if (info.has_user_records) {
+        KL_TRY(kl__backup_user_records(&j->run, &j->stored, info.only_namespace == NULL, &j->records_file, err));
     }
-    KL_TRY(write_definitions(j, &about, err));
+    KL_TRY(write_definitions(j, &info, err));
     kl_snapshot_release(j->run.engine->o.store, j->run.snap);
     j->run.snap = NULL;
-    kl__log_readers_close(j->run.engine); /* the previous backup's log must reach the time of this backup */
-    KL_TRY(publish_backup(j, &about, err));
+    kl__log_readers_flush(j->run.engine); /* the previous backup's log must reach the time of this backup */
+    KL_TRY(publish_backup(j, &info, err));
     char node[AT_NODE_BYTES];
-    kl__job_say(j->job, "Backed up %zu table(s) and view(s): %u files, %llu bytes in %s%s", j->tables,
+    kl__job_set_message(j->job, "Backed up %zu table(s) and view(s): %u files, %llu bytes in %s%s", j->tables,
         kl_backup_n_files(j->run.backup), (unsigned long long)kl_backup_bytes(j->run.backup), j->subject.path,
-        at_node(j, 0, node));
+        node_suffix(j, 0, node));
     return KL_OK;
 }
 
 /* Returns true if an earlier run of this job completed the backup, but the server stopped before recording that. */
-static bool was_made(const struct job *j, const struct kl_backup_rules *rules) {
-    struct kl__backup_listed list;
+static bool was_completed(const struct job *j, const struct kl_backup_rules *rules) {
+    struct kl__backup_summary summary;
     struct kl_err ignored = {0};
     char node[AT_NODE_BYTES];
-    if (kl__backup_read_list(j->run.engine, rules, j->subject.path, &list, &ignored) != KL_OK ||
-        strcmp(list.job, kl__job_id(j->job)) != 0) {
+    if (kl__backup_read_summary(j->run.engine, rules, j->subject.path, &summary, &ignored) != KL_OK ||
+        strcmp(summary.job, kl__job_id(j->job)) != 0) {
         return false;
     }
-    kl__job_say(j->job, "Backed up before the server stopped, in %s%s", j->subject.path, at_node(j, list.node, node));
+    kl__job_set_message(
+        j->job, "Backed up before the server stopped, in %s%s", j->subject.path, node_suffix(j, summary.node, node));
     return true;
 }
 
@@ -318,19 +319,19 @@ static enum kl_rc run_backup(struct kl_engine *e, struct kl__job *job, struct kl
     bool remote = kl__backup_is_remote(j.subject.path);
     kl_dir_remove(stage); /* remove leftovers of a run that a shutdown interrupted */
     enum kl_rc rc = kl__backup_location(e, location, err);
-    bool made = rc == KL_OK && was_made(&j, &location->rules);
-    if (rc == KL_OK && !made) {
+    bool completed = rc == KL_OK && was_completed(&j, &location->rules);
+    if (rc == KL_OK && !completed) {
         rc = kl_backup_create(remote ? &staged : &location->rules, remote ? stage : j.subject.path, &j.run.backup, err);
         rc = rc == KL_OK ? find_position(&j, err) : rc;
     }
-    if (rc == KL_OK && !made) {
+    if (rc == KL_OK && !completed) {
         j.run.snap = kl_snapshot_take(e->o.store);
         j.taken_us = kl_clock_wall_us();
-        kl__job_say(job, "Writing"); /* the BACKUP statement waits for this first status message */
+        kl__job_set_message(job, "Writing"); /* the BACKUP statement waits for this first status message */
         rc = write_all(&j, err);
         kl_snapshot_release(e->o.store, j.run.snap);
     }
-    kl_backup_out_drop(j.out);
+    kl_backup_out_abort(j.out);
     kl_backup_close(j.run.backup);
     kl_dir_remove(stage);
     kl_cat_release(j.cat);

@@ -35,7 +35,7 @@
 #define KL_ENGINE_BACKUP_H
 
 #include "auth/agent.h"
-#include "engine/backup/folder.h"
+#include "engine/backup/directory.h"
 #include "engine/scan/storages.h"
 #include "engine/jobs/jobs.h"
 #include "engine/request/run.h"
@@ -75,44 +75,44 @@ enum kl_rc kl__backup_location(struct kl_engine *e, struct kl__backup_location *
 /* Builds in `ret` and returns the job key of a backup to `path`. */
 struct kl_slice kl__backup_key(const char *path, char ret[KL__BACKUP_KEY_BYTES]);
 /* Parameters for submitting a backup or restore job. */
-struct kl__backup_order {
+struct kl__backup_request {
     bool restore;
-    int64_t moment_us;     /* target time of a point-in-time restore; 0 restores the state in the backup */
-    struct kl_slice ns;    /* namespace to back up or restore; empty means the whole database */
-    struct kl_slice users; /* user pattern of BACKUP USER; empty means all users */
+    int64_t restore_time_us; /* target time of a point-in-time restore; 0 restores the state in the backup */
+    struct kl_slice ns;      /* namespace to back up or restore; empty means the whole database */
+    struct kl_slice users;   /* user pattern of BACKUP USER; empty means all users */
     const char *path;
     struct kl_slice schedule; /* name of the schedule that requests the backup; empty if a statement does */
 };
 /* Queues a backup or restore job and stores its id in ret_id. Blocks and fails like kl__job_submit. */
 enum kl_rc kl__backup_submit(
-    struct kl_engine *e, const struct kl__backup_order *o, char ret_id[KL__JOB_ID_BYTES], struct kl_err *err);
+    struct kl_engine *e, const struct kl__backup_request *o, char ret_id[KL__JOB_ID_BYTES], struct kl_err *err);
 /* Summary of a backup's manifest, and the node that stores the backup. */
-struct kl__backup_listed {
+struct kl__backup_summary {
     char job[KL__JOB_ID_BYTES]; /* id of the job that created the backup; empty if the manifest does not record it */
     uint64_t position;          /* position at which the backup's log starts; 0 if the backup cannot have a log */
     int64_t log_id, taken_us;   /* id of the cluster's log and time of the snapshot, as in struct kl_backup_info */
     uint16_t node; /* the other node that stores the backup (peer.h); 0 if this node can access it directly */
-    uint16_t away; /* a node that could not be queried, or 0; also set if the result is KL_E_NOT_FOUND */
+    uint16_t unreachable_node; /* a node that could not be queried, or 0; also set if the result is KL_E_NOT_FOUND */
 };
 /* Reads the manifest of the backup at `path` into *ret. In a cluster, it also queries the other nodes for a directory
  * path and picks the newest backup. Blocks. Returns KL_E_NOT_FOUND if there is no backup. */
-enum kl_rc kl__backup_read_list(struct kl_engine *e, const struct kl_backup_rules *rules, const char *path,
-    struct kl__backup_listed *ret, struct kl_err *err);
+enum kl_rc kl__backup_read_summary(struct kl_engine *e, const struct kl_backup_rules *rules, const char *path,
+    struct kl__backup_summary *ret, struct kl_err *err);
 /* The parsed subject of a backup or restore job, which has two lines. The first is the namespace (empty for the whole
  * database), optionally followed by '@' and the target time. For BACKUP USER, it is '=' and the user pattern instead.
  * The second line is the backup's location. */
 struct kl__backup_subject {
     struct kl_slice ns, users;
-    int64_t moment_us;
+    int64_t restore_time_us;
     const char *path;
 };
 /* Parses the subject of a backup or restore job. The result points into the job and is valid while the job runs. */
 struct kl__backup_subject kl__backup_subject(const struct kl__job *job);
 /* Returns true if a backup job for this path is queued or running. A restore from the path waits for that job. */
-bool kl__backup_under_way(struct kl_engine *e, const char *path);
+bool kl__backup_in_progress(struct kl_engine *e, const char *path);
 /* Returns true if the namespace `name` matches the filter `ns`, ignoring case. An empty filter matches all
  * namespaces. */
-static inline bool kl__backup_wants(struct kl_slice ns, const char *name) {
+static inline bool kl__backup_has_namespace(struct kl_slice ns, const char *name) {
     return ns.len == 0 || kl_slice_ieq_str(ns, name);
 }
 
@@ -120,7 +120,7 @@ static inline bool kl__backup_wants(struct kl_slice ns, const char *name) {
 /* Resolves the path or URL in a statement to a location, which is an absolute local path or "storage://id/path". In a
  * cluster, a relative path stays relative, because each node has its own base directory. Returns KL_E_NOT_FOUND if no
  * storage covers the URL. */
-enum kl_rc kl__backup_find_location(struct kl_engine *e, const struct kl_backup_rules *rules, struct kl_slice given,
+enum kl_rc kl__backup_find_location(struct kl_engine *e, const struct kl_backup_rules *rules, struct kl_slice input,
     char ret[KL_BACKUP_PATH_MAX], struct kl_err *err);
 /* Returns true for a remote location, which has the form "storage://id/path". */
 bool kl__backup_is_remote(const char *location);
@@ -129,7 +129,7 @@ bool kl__backup_is_remote(const char *location);
 enum kl_rc kl__backup_storage(struct kl_engine *e, const char *location, struct kl__open_storage **ret,
     const char **ret_path, struct kl_err *err);
 /* Checks that a new backup can be written to a remote location. Returns KL_E_EXISTS if the location is not empty. */
-enum kl_rc kl__backup_remote_free(struct kl_engine *e, const char *location, struct kl_err *err);
+enum kl_rc kl__backup_remote_check_empty(struct kl_engine *e, const char *location, struct kl_err *err);
 /* Builds the path of the local staging directory for the job `id`, and returns rules that allow that path. The caller
  * that uses the directory must remove it. */
 struct kl_backup_rules kl__backup_stage(const struct kl_engine *e, const char *id, char ret_path[KL_BACKUP_PATH_MAX]);

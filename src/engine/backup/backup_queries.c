@@ -19,7 +19,7 @@ static enum kl_rc write_query(void *ctx, struct kl_slice key, struct kl_slice re
     struct kl__standing_definition d;
     KL_TRY(kl__standing_definition_decode(key, record, &d, err));
     w->topic = w->topic != NULL && w->topic->id == d.topic ? w->topic : kl_cat_topic_by_id(w->cat, d.topic);
-    if (w->topic == NULL || !kl__backup_wants(w->ns, w->topic->ns)) {
+    if (w->topic == NULL || !kl__backup_has_namespace(w->ns, w->topic->ns)) {
         return KL_OK;
     }
     kl_buf_clear(&w->record);
@@ -66,7 +66,7 @@ enum kl_rc kl__restore_query(
     if (t == NULL || (before != NULL && before->id == t->id) || is_erased) {
         return KL_OK;
     }
-    KL_TRY(kl_format_need(KL_FORMAT_AGENTS, "A standing query", err));
+    KL_TRY(kl_format_require(KL_FORMAT_AGENTS, "A standing query", err));
     d.topic = t->id;
     d.id = kl_snowflake_next(run->engine->o.ids);
     d.stamp = d.table_id = d.table_version = 0;
@@ -74,7 +74,7 @@ enum kl_rc kl__restore_query(
     kl__standing_definition_put(
         run->engine, kl__shard(run->engine, kl__standing_scope(run->engine, d.user).shard)->batch, &d);
     kl__standing_definition_key(run->engine, &d, &key);
-    return kl__restore_keep(run, keys, kl__standing_key_view(&key), KL_S(""), err);
+    return kl__restore_list_add(run, keys, kl__standing_key_view(&key), KL_S(""), err);
 }
 
 struct reading {

@@ -19,7 +19,7 @@ enum kl_rc kl__backup_definitions(struct kl_backup *b, kl__visit_definition *vis
     struct kl_backup_in *in;
     struct kl_slice bytes;
     struct kl__backup_definition d;
-    const struct kl_backup_about *about = kl_backup_about(b);
+    const struct kl_backup_info *info = kl_backup_info(b);
     size_t n_ids = 0;
     KL_TRY(kl_backup_in_new(b, kl_backup_n_files(b), &in, err));
     enum kl_rc rc;
@@ -29,8 +29,8 @@ enum kl_rc kl__backup_definitions(struct kl_backup *b, kl__visit_definition *vis
         } else if (d.file > kl_backup_n_files(b)) {
             rc = kl_fail(err, KL_E_CORRUPT, "the backup is corrupt: the rows of a table are missing");
         } else {
-            if ((d.kind == KL__BACKUP_TABLE || d.kind == KL__BACKUP_TOPIC) && n_ids < about->n_ids) {
-                d.id = about->ids[n_ids++];
+            if ((d.kind == KL__BACKUP_TABLE || d.kind == KL__BACKUP_TOPIC) && n_ids < info->n_ids) {
+                d.id = info->ids[n_ids++];
             }
             rc = visit(ctx, &d, err);
         }
@@ -92,8 +92,8 @@ enum kl_rc kl__backup_fail_records(struct kl_err *err) {
 
 enum kl_rc kl__backup_each_user_record(
     struct kl_backup *b, uint32_t file, kl__visit_user_record *visit, void *ctx, struct kl_err *err) {
-    char room[KL_USER_ID_MAX + 1];
-    struct kl_buf user = kl_buf_on(room, sizeof(room));
+    char user_buf[KL_USER_ID_MAX + 1];
+    struct kl_buf user = kl_buf_on(user_buf, sizeof(user_buf));
     struct kl_backup_in *in;
     struct kl_slice bytes;
     enum kl_rc rc;
@@ -105,7 +105,7 @@ enum kl_rc kl__backup_each_user_record(
             kl_buf_clear(&user);
             kl_buf_slice(&user, x.value);
         } else if (good && x.kind == KL__BACKUP_USER_RECORD) {
-            rc = visit(ctx, kl_slice(room, user.len), &x, err);
+            rc = visit(ctx, kl_slice(user_buf, user.len), &x, err);
         } else {
             rc = kl__backup_fail_records(err);
         }

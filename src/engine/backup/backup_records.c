@@ -28,7 +28,7 @@ static enum kl_rc is_included(struct dump *d, const struct kl_scope *scope, stru
     struct kl__change_record c;
     bool is_time;
     if (d->id != KL_CHANGES_ID) {
-        *ret = d->id != KL_PAST_ID || has_table(d, kl__past_key_table(rest, &is_time));
+        *ret = d->id != KL_HISTORY_ID || has_table(d, kl__past_key_table(rest, &is_time));
         return KL_OK;
     }
     if (kl__is_record_key(kl_iter_key(it), scope)) {
@@ -98,15 +98,16 @@ static enum kl_rc dump_scope(void *ctx, const struct kl_scope *scope, struct kl_
 
 static enum kl_rc dump_scopes(struct dump *d, uint32_t id, struct kl_err *err) {
     d->id = id;
-    return kl__each_at(d->run->engine, &(struct kl__keys_at){KL_CF_DEAD, id, d->run->snap}, dump_scope, d, err);
+    return kl__each_partition_at(
+        d->run->engine, &(struct kl__keys_at){KL_CF_DEAD, id, d->run->snap}, dump_scope, d, err);
 }
 
 static enum kl_rc dump_all(struct dump *d, bool with_activity, struct kl_err *err) {
     /* the scope that stores the start time of each table's history */
     const struct kl_scope times = {KL_SHARD_META, KL_SCOPE_SHARED, KL_S("")};
-    d->id = KL_PAST_ID;
+    d->id = KL_HISTORY_ID;
     KL_TRY(dump_scope(d, &times, err));
-    KL_TRY(dump_scopes(d, KL_PAST_ID, err));
+    KL_TRY(dump_scopes(d, KL_HISTORY_ID, err));
     KL_TRY(dump_scopes(d, KL_CHANGES_ID, err));
     if (!with_activity) {
         return KL_OK;
@@ -124,7 +125,7 @@ enum kl_rc kl__backup_user_records(struct kl__backup_run *run, const struct kl_m
     if (rc == KL_OK && d.out != NULL) {
         rc = kl_backup_out_end(d.out, err);
     } else {
-        kl_backup_out_drop(d.out);
+        kl_backup_out_abort(d.out);
     }
     kl_buf_deinit(&d.record);
     kl_arena_deinit(&d.arena);

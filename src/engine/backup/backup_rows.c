@@ -53,18 +53,18 @@ struct original {
 
 /* Copies a file from its storage into the backup, and verifies its size and checksum. Sets *ret_file to its number. */
 static enum kl_rc copy_file(struct dump *d, const struct original *s, uint32_t *ret_file, struct kl_err *err) {
-    const struct kl_until until = {.cancelled = d->run->stop};
+    const struct kl_deadline until = {.cancelled = d->run->stop};
     char path[KL_BACKUP_FILE_PATH_BYTES];
     struct kl__open_storage *o;
     KL_TRY(kl_backup_reserve(d->run->backup, ret_file, err));
     kl_backup_file_path(d->run->backup, *ret_file, path);
     const struct kl__stored_file file = {s->storage_id, s->path, s->bytes, s->checksum};
-    KL_TRY(kl__replica_need(d->run->engine, &file, &until, err));
+    KL_TRY(kl__replica_ensure(d->run->engine, &file, &until, err));
     KL_TRY(kl__archive_open(d->run->engine, s->storage_id, &o, err));
     enum kl_rc rc = kl_blob_get_file(kl__archive_blob(o), s->path, NULL, path, &until, err);
     kl__archive_close(d->run->engine, o);
     if (rc == KL_OK) {
-        rc = kl_backup_keep(d->run->backup, *ret_file, s->bytes, s->checksum, err);
+        rc = kl_backup_finish_file(d->run->backup, *ret_file, s->bytes, s->checksum, err);
     }
     if (rc != KL_OK && rc != KL_E_CANCELLED) {
         kl_err_prefix(
@@ -199,12 +199,12 @@ static enum kl_rc dump_kind(struct dump *d, enum kl__backup_kind kind, enum kl_c
     const struct kl__keys_at at = {cf, d->id, d->run->snap};
     d->kind = kind;
     d->cf = cf;
-    return kl__each_at(d->run->engine, &at, dump_partition, d, err);
+    return kl__each_partition_at(d->run->engine, &at, dump_partition, d, err);
 }
 
 /* Writes the table's segments, dead-row markers, hot rows, primary keys, files and fully built indexes. */
 static enum kl_rc dump_all(struct dump *d, struct kl_err *err) {
-    if (kl__cold_any(d->run->engine, d->id)) {
+    if (kl__may_have_segments(d->run->engine, d->id)) {
         KL_TRY(dump_kind(d, KL__BACKUP_SEGMENT, KL_CF_SEG, err));
         KL_TRY(dump_kind(d, KL__BACKUP_DEAD, KL_CF_DEAD, err));
     }
@@ -229,7 +229,7 @@ enum kl_rc kl__backup_rows(struct kl__backup_run *run, struct kl_table *t, uint3
     if (rc == KL_OK && d.out != NULL) {
         rc = kl_backup_out_end(d.out, err);
     } else {
-        kl_backup_out_drop(d.out);
+        kl_backup_out_abort(d.out);
     }
     kl_buf_deinit(&d.record);
     kl_arena_deinit(&d.arena);

@@ -7,17 +7,17 @@
  *
  * In this file, a location is an absolute local path or "storage://id/path". */
 #include "engine/backup/backup.h"
-#include "engine/backup/folder_internal.h"
+#include "engine/backup/directory_internal.h"
 #include "engine/backup/peer.h"
 
 #include <stdio.h>
 #include <stdlib.h>
 
 #define SCHEME "storage://"
-#define LIST "backup.json"
+#define MANIFEST "backup.json"
 #define PARTIAL "backup.json.partial" /* marker object that identifies an unfinished or interrupted upload */
 #define OBJECT_BYTES (KL_BACKUP_PATH_MAX + 40)
-#define TIDY_NS 10000000000ll
+#define CLEANUP_TIMEOUT_NS 10000000000ll
 
 bool kl__backup_is_remote(const char *location) { return strncmp(location, SCHEME, strlen(SCHEME)) == 0; }
 
@@ -66,16 +66,16 @@ static const struct kl_storage *find_storage(
 }
 
 /* Builds the location of `path` in a storage: a local path for a file system storage, otherwise a "storage://" URL. */
-static enum kl_rc place_in(const struct kl_engine *e, const struct kl_storage *s, struct kl_slice path,
+static enum kl_rc location_in_storage(const struct kl_engine *e, const struct kl_storage *s, struct kl_slice path,
     const struct kl_backup_rules *rules, char ret[KL_BACKUP_PATH_MAX], struct kl_err *err) {
-    char *folder = NULL;
+    char *dir = NULL;
     if (path.len == 0) {
         return kl_fail(err, KL_E_INVALID_INPUT, "a backup in storage \"%s\" requires a non-empty path", s->id);
     }
     if (strcmp(s->type, "filesystem") == 0) {
-        folder = kl_xprintf("%s/%.*s", kl__storage_base(e, s), KL_FMT(path));
-        enum kl_rc rc = kl_backup_path(rules, kl_slice_str(folder), ret, err);
-        free(folder);
+        dir = kl_xprintf("%s/%.*s", kl__storage_base(e, s), KL_FMT(path));
+        enum kl_rc rc = kl_backup_path(rules, kl_slice_str(dir), ret, err);
+        free(dir);
         return rc;
     }
     int n = snprintf(ret, KL_BACKUP_PATH_MAX, SCHEME "%s/%.*s", s->id, KL_FMT(path));
@@ -85,10 +85,10 @@ static enum kl_rc place_in(const struct kl_engine *e, const struct kl_storage *s
     return KL_OK;
 }
 
-static enum kl_rc place_in_folder(const struct kl_engine *e, const struct kl_backup_rules *rules, struct kl_slice given,
-    char ret[KL_BACKUP_PATH_MAX], struct kl_err *err) {
-    KL_TRY(kl_backup_path(rules, given, ret, err));
-    if (e->cluster != NULL && given.ptr[0] != '/') {
+static enum kl_rc location_in_directory(const struct kl_engine *e, const struct kl_backup_rules *rules,
+    struct kl_slice input, char ret[KL_BACKUP_PATH_MAX], struct kl_err *err) {
+    KL_TRY(kl_backup_path(rules, input, ret, err));
+    if (e->cluster != NULL && input.ptr[0] != '/') {
         const char *rest = ret + strlen(rules->base);
         if (rest[0] == '/' && strchr("~$", rest[1]) == NULL) {
             /* a relative path must not be empty or start with '~' or '$' */
@@ -98,19 +98,19 @@ static enum kl_rc place_in_folder(const struct kl_engine *e, const struct kl_bac
     return KL_OK;
 }
 
-enum kl_rc kl__backup_find_location(struct kl_engine *e, const struct kl_backup_rules *rules, struct kl_slice given,
+enum kl_rc kl__backup_find_location(struct kl_engine *e, const struct kl_backup_rules *rules, struct kl_slice input,
     char ret[KL_BACKUP_PATH_MAX], struct kl_err *err) {
-    if (given.len == 0 || memmem(given.ptr, given.len, "://", 3) == NULL) {
-        return place_in_folder(e, rules, given, ret, err);
+    if (input.len == 0 || memmem(input.ptr, input.len, "://", 3) == NULL) {
+        return location_in_directory(e, rules, input, ret, err);
     }
     struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
     struct kl_slice path;
-    const struct kl_storage *s = find_storage(cat, given, &path);
+    const struct kl_storage *s = find_storage(cat, input, &path);
     enum kl_rc rc;
     if (s != NULL) {
-        rc = place_in(e, s, path, rules, ret, err);
+        rc = location_in_storage(e, s, path, rules, ret, err);
     } else {
-        rc = kl_fail(err, KL_E_NOT_FOUND, "no storage is registered for \"%.*s\"", KL_FMT(given));
+        rc = kl_fail(err, KL_E_NOT_FOUND, "no storage is registered for \"%.*s\"", KL_FMT(input));
         kl_err_hint(err, "Register it with CREATE STORAGE, and then use TO STORAGE 'id' 'path'.");
     }
     kl_cat_release(cat);
@@ -132,7 +132,7 @@ struct remote {
     struct kl__open_storage *storage;
     struct kl_blob *blob;
     const char *path; /* the backup's path within the storage */
-    struct kl_until until;
+    struct kl_deadline until;
 };
 
 static enum kl_rc open_remote(
@@ -140,16 +140,16 @@ static enum kl_rc open_remote(
     KL_TRY(kl__backup_storage(e, location, &ret->storage, &ret->path, err));
     ret->engine = e;
     ret->blob = kl__archive_blob(ret->storage);
-    ret->until = (struct kl_until){.cancelled = stop};
+    ret->until = (struct kl_deadline){.cancelled = stop};
     return KL_OK;
 }
 
-static const char *object_of(const struct remote *r, const char *name, char room[OBJECT_BYTES]) {
-    snprintf(room, OBJECT_BYTES, "%s/%s", r->path, name);
-    return room;
+static const char *object_of(const struct remote *r, const char *name, char buf[OBJECT_BYTES]) {
+    snprintf(buf, OBJECT_BYTES, "%s/%s", r->path, name);
+    return buf;
 }
 
-static enum kl_rc is_there(struct remote *r, const char *name, bool *ret, struct kl_err *err) {
+static enum kl_rc object_exists(struct remote *r, const char *name, bool *ret, struct kl_err *err) {
     char object[OBJECT_BYTES];
     uint64_t bytes;
     enum kl_rc rc = kl_blob_size(r->blob, object_of(r, name, object), &bytes, &r->until, err);
@@ -157,7 +157,7 @@ static enum kl_rc is_there(struct remote *r, const char *name, bool *ret, struct
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
-static enum kl_rc see_one(void *ctx, const struct kl_blob_item *item, struct kl_err *err) {
+static enum kl_rc on_first_object(void *ctx, const struct kl_blob_item *item, struct kl_err *err) {
     (void)item;
     (void)err;
     *(bool *)ctx = true;
@@ -165,16 +165,16 @@ static enum kl_rc see_one(void *ctx, const struct kl_blob_item *item, struct kl_
 }
 
 /* Returns KL_OK if the location is empty or contains only an interrupted upload, and KL_E_EXISTS otherwise. */
-static enum kl_rc check_free(struct remote *r, const char *location, struct kl_err *err) {
+static enum kl_rc check_empty(struct remote *r, const char *location, struct kl_err *err) {
     char below[OBJECT_BYTES];
-    bool whole, partial, any = false;
-    const struct kl_blob_visitor visitor = {see_one, &any};
-    KL_TRY(is_there(r, LIST, &whole, err));
-    KL_TRY(is_there(r, PARTIAL, &partial, err));
-    if (!whole && !partial) {
+    bool complete, partial, any = false;
+    const struct kl_blob_visitor visitor = {on_first_object, &any};
+    KL_TRY(object_exists(r, MANIFEST, &complete, err));
+    KL_TRY(object_exists(r, PARTIAL, &partial, err));
+    if (!complete && !partial) {
         KL_TRY(kl_blob_list(r->blob, object_of(r, "", below), &visitor, &r->until, err));
     }
-    if (whole || any) {
+    if (complete || any) {
         kl_fail(err, KL_E_EXISTS, "%s is not empty", location);
         kl_err_hint(err, "Choose a separate path for each backup.");
         return KL_E_EXISTS;
@@ -182,10 +182,10 @@ static enum kl_rc check_free(struct remote *r, const char *location, struct kl_e
     return KL_OK;
 }
 
-enum kl_rc kl__backup_remote_free(struct kl_engine *e, const char *location, struct kl_err *err) {
+enum kl_rc kl__backup_remote_check_empty(struct kl_engine *e, const char *location, struct kl_err *err) {
     struct remote r;
     KL_TRY(open_remote(e, location, NULL, &r, err));
-    enum kl_rc rc = check_free(&r, location, err);
+    enum kl_rc rc = check_empty(&r, location, err);
     kl__archive_close(e, r.storage);
     return rc;
 }
@@ -206,7 +206,7 @@ static enum kl_rc upload_files(struct remote *r, struct kl__job *job, struct kl_
     KL_TRY(kl_blob_delete_prefix(r->blob, object_of(r, "", object), &deleted, &r->until, err));
     KL_TRY(kl_blob_put(r->blob, object_of(r, PARTIAL, object), KL_S("{}"), &r->until, err));
     for (uint32_t i = 1, n = kl_backup_n_files(b); i <= n; i++) {
-        kl__job_say(job, "Uploading file %u of %u", i, n);
+        kl__job_set_message(job, "Uploading file %u of %u", i, n);
         snprintf(name, sizeof(name), "data/%06u", i);
         kl_backup_file_path(b, i, file);
         KL_TRY(kl_blob_put_file(r->blob, object_of(r, name, object), file, &r->until, err));
@@ -214,24 +214,24 @@ static enum kl_rc upload_files(struct remote *r, struct kl__job *job, struct kl_
     return KL_OK;
 }
 
-static enum kl_rc upload_list(struct remote *r, struct kl__job *job, struct kl_err *err) {
-    char object[OBJECT_BYTES], stage[KL_BACKUP_PATH_MAX], list[OBJECT_BYTES];
+static enum kl_rc upload_manifest(struct remote *r, struct kl__job *job, struct kl_err *err) {
+    char object[OBJECT_BYTES], stage[KL_BACKUP_PATH_MAX], manifest[OBJECT_BYTES];
     if (!kl__job_last_step(job)) {
         return kl_fail(err, KL_E_CANCELLED, "the backup was stopped");
     }
     r->until.cancelled = NULL;
     kl__backup_stage(r->engine, kl__job_id(job), stage);
-    snprintf(list, sizeof(list), "%s/" LIST, stage);
-    return kl_blob_put_file(r->blob, object_of(r, LIST, object), list, &r->until, err);
+    snprintf(manifest, sizeof(manifest), "%s/" MANIFEST, stage);
+    return kl_blob_put_file(r->blob, object_of(r, MANIFEST, object), manifest, &r->until, err);
 }
 
 /* Removes a backup's objects. The partial marker is written first and deleted last, so that a failure leaves the same
  * state as an interrupted upload. */
-static enum kl_rc remove_objects(struct remote *r, const struct kl_until *until, struct kl_err *err) {
+static enum kl_rc remove_objects(struct remote *r, const struct kl_deadline *until, struct kl_err *err) {
     char object[OBJECT_BYTES];
     uint64_t deleted;
     KL_TRY(kl_blob_put(r->blob, object_of(r, PARTIAL, object), KL_S("{}"), until, err));
-    KL_TRY(kl_blob_delete(r->blob, object_of(r, LIST, object), until, err));
+    KL_TRY(kl_blob_delete(r->blob, object_of(r, MANIFEST, object), until, err));
     KL_TRY(kl_blob_delete_prefix(r->blob, object_of(r, "data/", object), &deleted, until, err));
     return kl_blob_delete(r->blob, object_of(r, PARTIAL, object), until, err);
 }
@@ -247,11 +247,11 @@ enum kl_rc kl__backup_remote_remove(
 
 /* Cleans up after an upload: deletes the partial marker if the backup is complete, or all objects if it is not. Errors
  * are ignored, because the next backup to this path removes an interrupted upload. */
-static void tidy_remote(struct remote *r, bool whole) {
+static void clean_up_upload(struct remote *r, bool complete) {
     char object[OBJECT_BYTES];
     struct kl_err ignored;
-    const struct kl_until soon = {.deadline_ns = kl_clock_mono_ns() + TIDY_NS};
-    if (whole) {
+    const struct kl_deadline soon = {.deadline_ns = kl_clock_mono_ns() + CLEANUP_TIMEOUT_NS};
+    if (complete) {
         kl_blob_delete(r->blob, object_of(r, PARTIAL, object), &soon, &ignored);
     } else {
         remove_objects(r, &soon, &ignored);
@@ -262,11 +262,11 @@ enum kl_rc kl__backup_upload(
     struct kl_engine *e, struct kl__job *job, struct kl_backup *b, const char *location, struct kl_err *err) {
     struct remote r;
     KL_TRY(open_remote(e, location, kl__job_stop(job), &r, err));
-    enum kl_rc rc = check_free(&r, location, err);
+    enum kl_rc rc = check_empty(&r, location, err);
     if (rc == KL_OK) {
         rc = upload_files(&r, job, b, err);
-        rc = rc == KL_OK ? upload_list(&r, job, err) : rc;
-        tidy_remote(&r, rc == KL_OK);
+        rc = rc == KL_OK ? upload_manifest(&r, job, err) : rc;
+        clean_up_upload(&r, rc == KL_OK);
     }
     kl__archive_close(e, r.storage);
     return rc;
@@ -293,37 +293,37 @@ enum kl_rc kl__backup_fetch(struct kl_engine *e, const char *location, const str
     return rc;
 }
 
-static const struct kl_backup_rules anywhere = {.base = "/"};
+static const struct kl_backup_rules unrestricted = {.base = "/"};
 
-static enum kl_rc make_stage(const char *stage, char ret_list[OBJECT_BYTES], struct kl_err *err) {
+static enum kl_rc create_stage(const char *stage, char ret_manifest[OBJECT_BYTES], struct kl_err *err) {
     kl_autofree char *data = kl_xprintf("%s/data", stage);
     kl_dir_remove(stage); /* remove leftovers of a run that a shutdown interrupted */
-    snprintf(ret_list, OBJECT_BYTES, "%s/" LIST, stage);
-    return kl_dir_make(data, 0700, err);
+    snprintf(ret_manifest, OBJECT_BYTES, "%s/" MANIFEST, stage);
+    return kl_dir_create(data, 0700, err);
 }
 
 /* Opens a backup in a directory on any node. If another node has it, its manifest is downloaded to `stage`. */
 static enum kl_rc open_in_cluster(struct kl_engine *e, const struct kl_backup_rules *rules, const char *location,
     const char *stage, struct kl_backup **ret, struct kl_err *err) {
-    struct kl__backup_listed list;
+    struct kl__backup_summary summary;
     char file[OBJECT_BYTES];
-    KL_TRY(kl__backup_read_list(e, rules, location, &list, err));
-    if (list.node == 0) {
+    KL_TRY(kl__backup_read_summary(e, rules, location, &summary, err));
+    if (summary.node == 0) {
         return kl_backup_open(rules, location, ret, err);
     }
-    const struct kl__peer_backup there = {e, list.node, location, {.cancelled = &e->stopping}};
-    KL_TRY(make_stage(stage, file, err));
-    KL_TRY(kl__peer_get_part(&there, "0", file, err));
-    KL_TRY(kl_backup_open(&anywhere, stage, ret, err));
-    (*ret)->node = list.node;
-    snprintf((*ret)->path, sizeof((*ret)->path), "%.1000s at node %u", location, list.node);
+    const struct kl__peer_backup peer = {e, summary.node, location, {.cancelled = &e->stopping}};
+    KL_TRY(create_stage(stage, file, err));
+    KL_TRY(kl__peer_get_part(&peer, "0", file, err));
+    KL_TRY(kl_backup_open(&unrestricted, stage, ret, err));
+    (*ret)->node = summary.node;
+    snprintf((*ret)->path, sizeof((*ret)->path), "%.1000s at node %u", location, summary.node);
     return KL_OK;
 }
 
-static enum kl_rc download_list(struct remote *r, const char *location, const char *stage, struct kl_err *err) {
+static enum kl_rc download_manifest(struct remote *r, const char *location, const char *stage, struct kl_err *err) {
     char object[OBJECT_BYTES], file[OBJECT_BYTES];
-    KL_TRY(make_stage(stage, file, err));
-    enum kl_rc rc = kl_blob_get_file(r->blob, object_of(r, LIST, object), NULL, file, &r->until, err);
+    KL_TRY(create_stage(stage, file, err));
+    enum kl_rc rc = kl_blob_get_file(r->blob, object_of(r, MANIFEST, object), NULL, file, &r->until, err);
     return rc == KL_E_NOT_FOUND ? kl_fail(err, rc, "there is no backup in %s", location) : rc;
 }
 
@@ -335,7 +335,7 @@ enum kl_rc kl__backup_open(struct kl_engine *e, const struct kl_backup_rules *ru
                                   : kl_backup_open(rules, location, ret, err);
     }
     KL_TRY(open_remote(e, location, NULL, &r, err));
-    enum kl_rc rc = download_list(&r, location, stage, err);
+    enum kl_rc rc = download_manifest(&r, location, stage, err);
     kl__archive_close(e, r.storage);
-    return rc == KL_OK ? kl_backup_open(&anywhere, stage, ret, err) : rc;
+    return rc == KL_OK ? kl_backup_open(&unrestricted, stage, ret, err) : rc;
 }

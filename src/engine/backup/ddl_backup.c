@@ -2,7 +2,7 @@
  * the work. */
 #include "base/format.h"
 #include "engine/backup/backup.h"
-#include "engine/backup/folder_internal.h"
+#include "engine/backup/directory_internal.h"
 #include "engine/backup/peer.h"
 #include "engine/ddl/ddl.h"
 
@@ -15,7 +15,7 @@
 #define POLL_NS 2000000
 
 enum kl_rc kl__backup_location(struct kl_engine *e, struct kl__backup_location *ret, struct kl_err *err) {
-    static const char *const closed[] = {"/etc", "/root", "/var/log"};
+    static const char *const forbidden[] = {"/etc", "/root", "/var/log"};
     _Static_assert(sizeof(ret->data) >= 4096, "realpath writes PATH_MAX bytes");
     if (e->o.data_dir == NULL || realpath(e->o.data_dir, ret->data) == NULL) {
         return kl_fail(err, KL_E_IO, "the data directory cannot be found: %s",
@@ -33,8 +33,8 @@ enum kl_rc kl__backup_location(struct kl_engine *e, struct kl__backup_location *
         }
     }
     snprintf(ret->base, sizeof(ret->base), "%.*s", KL_FMT(base));
-    ret->rules =
-        (struct kl_backup_rules){.base = ret->base, .closed = closed, .n_closed = KL_LEN(closed), .data = ret->data};
+    ret->rules = (struct kl_backup_rules){
+        .base = ret->base, .forbidden = forbidden, .n_forbidden = KL_LEN(forbidden), .data = ret->data};
     return KL_OK;
 }
 
@@ -46,7 +46,7 @@ struct kl__backup_subject kl__backup_subject(const struct kl__job *job) {
     }
     const char *at = memchr(text, '@', (size_t)(end - text));
     return (struct kl__backup_subject){.ns = kl_slice(text, (size_t)((at != NULL ? at : end) - text)),
-        .moment_us = at != NULL ? strtoll(at + 1, NULL, 10) : 0,
+        .restore_time_us = at != NULL ? strtoll(at + 1, NULL, 10) : 0,
         .path = end + 1};
 }
 
@@ -54,9 +54,9 @@ struct kl_slice kl__backup_key(const char *path, char ret[KL__BACKUP_KEY_BYTES])
     return kl_slice(ret, (size_t)snprintf(ret, KL__BACKUP_KEY_BYTES, "backup-%s", path));
 }
 
-bool kl__backup_under_way(struct kl_engine *e, const char *path) {
+bool kl__backup_in_progress(struct kl_engine *e, const char *path) {
     char key[KL__BACKUP_KEY_BYTES];
-    return kl__job_under_way(e, kl__backup_key(path, key));
+    return kl__job_is_active(e, kl__backup_key(path, key));
 }
 
 /* ---- checks ---- */
@@ -80,28 +80,29 @@ static void listing_end(struct listing *l) {
     kl_dir_remove(l->stage);
 }
 
-enum kl_rc kl__backup_read_list(struct kl_engine *e, const struct kl_backup_rules *rules, const char *path,
-    struct kl__backup_listed *ret, struct kl_err *err) {
+enum kl_rc kl__backup_read_summary(struct kl_engine *e, const struct kl_backup_rules *rules, const char *path,
+    struct kl__backup_summary *ret, struct kl_err *err) {
     struct listing l;
     bool remote = kl__backup_is_remote(path);
     listing_begin(e, &l);
-    *ret = (struct kl__backup_listed){0};
+    *ret = (struct kl__backup_summary){0};
     enum kl_rc rc =
         remote ? kl__backup_open(e, rules, path, l.stage, &l.backup, err) : kl_backup_open(rules, path, &l.backup, err);
     if (rc == KL_OK) {
-        const struct kl_backup_about *a = kl_backup_about(l.backup);
-        *ret = (struct kl__backup_listed){.position = a->position, .log_id = a->log_id, .taken_us = a->taken_us};
+        const struct kl_backup_info *a = kl_backup_info(l.backup);
+        *ret = (struct kl__backup_summary){.position = a->position, .log_id = a->log_id, .taken_us = a->taken_us};
         snprintf(ret->job, sizeof(ret->job), "%s", a->job != NULL ? a->job : "");
     }
     listing_end(&l);
     return remote || e->cluster == NULL ? rc : kl__peer_find_backup(e, path, rc, ret, err);
 }
 
-static enum kl_rc need_namespace(const struct kl_backup *b, const char *path, struct kl_slice ns, struct kl_err *err) {
-    const struct kl_backup_about *a = kl_backup_about(b);
+static enum kl_rc require_namespace(
+    const struct kl_backup *b, const char *path, struct kl_slice ns, struct kl_err *err) {
+    const struct kl_backup_info *a = kl_backup_info(b);
     bool found = ns.len == 0;
-    for (size_t i = 0; !found && i < a->n_holds; i++) {
-        found = kl_slice_ieq_str(ns, a->holds[i]);
+    for (size_t i = 0; !found && i < a->n_namespaces; i++) {
+        found = kl_slice_ieq_str(ns, a->namespaces[i]);
     }
     return found ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "the backup in %s has no namespace \"%.*s\"", path, KL_FMT(ns));
 }
@@ -111,12 +112,12 @@ static enum kl_rc need_namespace(const struct kl_backup *b, const char *path, st
 static enum kl_rc check_source(struct kl_engine *e, const struct kl_backup_rules *rules, const char *path,
     struct kl_slice ns, struct kl_err *err) {
     struct listing l;
-    if (kl__backup_under_way(e, path)) {
+    if (kl__backup_in_progress(e, path)) {
         return KL_OK;
     }
     listing_begin(e, &l);
     enum kl_rc rc = kl__backup_open(e, rules, path, l.stage, &l.backup, err);
-    rc = rc == KL_OK ? need_namespace(l.backup, path, ns, err) : rc;
+    rc = rc == KL_OK ? require_namespace(l.backup, path, ns, err) : rc;
     listing_end(&l);
     return rc == KL_E_CORRUPT ? (err->rc = KL_E_EXEC) : rc; /* KL_E_CORRUPT is reserved for the server's own data */
 }
@@ -125,16 +126,16 @@ static enum kl_rc check_source(struct kl_engine *e, const struct kl_backup_rules
  * identify a single backup. */
 static enum kl_rc check_target(
     struct kl_engine *e, const struct kl_backup_rules *rules, const char *path, struct kl_err *err) {
-    struct kl__backup_listed list;
+    struct kl__backup_summary summary;
     struct kl_err ignored = {0};
     if (kl__backup_is_remote(path)) {
-        return kl__backup_remote_free(e, path, err);
+        return kl__backup_remote_check_empty(e, path, err);
     }
-    KL_TRY(kl_backup_may_create(rules, path, err));
-    if (e->cluster == NULL || kl__backup_read_list(e, rules, path, &list, &ignored) != KL_OK) {
+    KL_TRY(kl_backup_check_create(rules, path, err));
+    if (e->cluster == NULL || kl__backup_read_summary(e, rules, path, &summary, &ignored) != KL_OK) {
         return KL_OK;
     }
-    kl_fail(err, KL_E_EXISTS, "%s is not empty: node %u has a backup there", path, list.node);
+    kl_fail(err, KL_E_EXISTS, "%s is not empty: node %u has a backup there", path, summary.node);
     kl_err_hint(err, "Choose an empty or new directory for each backup.");
     return KL_E_EXISTS;
 }
@@ -148,30 +149,30 @@ static void put_member(struct kl_buf *out, const char *name, struct kl_slice val
     }
 }
 
-static void put_moment(struct kl_buf *out, int64_t us) {
-    struct kl_buf moment = {0};
+static void put_restore_time(struct kl_buf *out, int64_t us) {
+    struct kl_buf timestamp = {0};
     if (us != 0) {
-        kl_rfc3339(&moment, us);
-        put_member(out, "to", kl_buf_view(&moment));
+        kl_rfc3339(&timestamp, us);
+        put_member(out, "to", kl_buf_view(&timestamp));
     }
-    kl_buf_deinit(&moment);
+    kl_buf_deinit(&timestamp);
 }
 
 enum kl_rc kl__backup_submit(
-    struct kl_engine *e, const struct kl__backup_order *o, char ret_id[KL__JOB_ID_BYTES], struct kl_err *err) {
+    struct kl_engine *e, const struct kl__backup_request *o, char ret_id[KL__JOB_ID_BYTES], struct kl_err *err) {
     struct kl_buf parameters = {0};
-    char key[KL__BACKUP_KEY_BYTES], moment[24] = "";
-    if (o->moment_us != 0) {
-        snprintf(moment, sizeof(moment), "@%lld", (long long)o->moment_us);
+    char key[KL__BACKUP_KEY_BYTES], timestamp[24] = "";
+    if (o->restore_time_us != 0) {
+        snprintf(timestamp, sizeof(timestamp), "@%lld", (long long)o->restore_time_us);
     }
     char *subject = o->users.len > 0 ? kl_xprintf("=%.*s\n%s", KL_FMT(o->users), o->path)
-                                     : kl_xprintf("%.*s%s\n%s", KL_FMT(o->ns), moment, o->path);
+                                     : kl_xprintf("%.*s%s\n%s", KL_FMT(o->ns), timestamp, o->path);
     kl_buf_putc(&parameters, '{');
     put_member(&parameters, "path", kl_slice_str(o->path));
     kl_buf_puts(&parameters, o->ns.len == 0 ? ",\"namespace\":null" : "");
     put_member(&parameters, "namespace", o->ns);
     put_member(&parameters, "users", o->users);
-    put_moment(&parameters, o->moment_us);
+    put_restore_time(&parameters, o->restore_time_us);
     put_member(&parameters, "schedule", o->schedule);
     kl_buf_putc(&parameters, '}');
     const struct kl__job_request r = {.kind = o->restore ? "restore" : "backup",
@@ -186,30 +187,30 @@ enum kl_rc kl__backup_submit(
 
 /* ---- waiting for the backup's snapshot ---- */
 
-struct begun {
+struct start_check {
     const char *id;
-    bool yes;
+    bool started;
 };
 
-static enum kl_rc look_at_job(void *ctx, const struct kl__job_view *job) {
-    struct begun *b = ctx;
+static enum kl_rc check_job_started(void *ctx, const struct kl__job_view *job) {
+    struct start_check *b = ctx;
     if (strcmp(job->id, b->id) != 0) {
         return KL_OK;
     }
     /* the job sets its first message after taking the snapshot */
-    b->yes = job->finished_us != 0 || job->message[0] != '\0';
+    b->started = job->finished_us != 0 || job->message[0] != '\0';
     return KL_E_END;
 }
 
 /* Waits until the backup job has taken its snapshot, so that writes after the statement are not in the backup. Cancels
  * the job if it does not start within BEGIN_NS. */
-static enum kl_rc await_moment(struct kl__ddl *d, const char *id, struct kl_err *err) {
-    struct begun b = {.id = id};
+static enum kl_rc await_snapshot(struct kl__ddl *d, const char *id, struct kl_err *err) {
+    struct start_check b = {.id = id};
     struct kl_err ignored;
     int64_t until = kl_clock_mono_ns() + BEGIN_NS;
     while (!d->run->x->cancelled && !d->run->e->stopping && kl_clock_mono_ns() < until) {
-        kl__jobs_each(d->run->e->jobs, look_at_job, &b);
-        if (b.yes) {
+        kl__jobs_each(d->run->e->jobs, check_job_started, &b);
+        if (b.started) {
             return KL_OK;
         }
         if (d->run->e->follows) {
@@ -229,7 +230,7 @@ static enum kl_rc start_job(struct kl__ddl *d, const struct kl__backup_location 
     struct kl_slice users = backup && p->user != NULL ? p->user->id : KL_SLICE_NONE;
     char path[KL_BACKUP_PATH_MAX], id[KL__JOB_ID_BYTES];
     if (users.len > 0) {
-        KL_TRY(kl_format_need(KL_FORMAT_LIMITS, "BACKUP USER", err));
+        KL_TRY(kl_format_require(KL_FORMAT_LIMITS, "BACKUP USER", err));
     }
     KL_TRY(kl__backup_find_location(d->run->e, &location->rules, p->text, path, err));
     if (backup) {
@@ -237,11 +238,11 @@ static enum kl_rc start_job(struct kl__ddl *d, const struct kl__backup_location 
     } else {
         KL_TRY(check_source(d->run->e, &location->rules, path, p->name, err));
     }
-    const struct kl__backup_order order = {
-        .restore = !backup, .moment_us = p->moment_us, .ns = p->name, .users = users, .path = path};
-    KL_TRY(kl__backup_submit(d->run->e, &order, id, err));
+    const struct kl__backup_request request = {
+        .restore = !backup, .restore_time_us = p->restore_time_us, .ns = p->name, .users = users, .path = path};
+    KL_TRY(kl__backup_submit(d->run->e, &request, id, err));
     if (backup) {
-        KL_TRY(await_moment(d, id, err));
+        KL_TRY(await_snapshot(d, id, err));
     }
     const char *text =
         kl_arena_printf(d->run->x->arena, "%s %s '%.*s'. Job ID: %s", users.len > 0 ? "User" : "Database",
@@ -257,14 +258,14 @@ static enum kl_rc submit_table_job(
     char *table = t->name.len > 0 ? kl_xprintf("%.*s.%.*s", KL_FMT(t->ns), KL_FMT(t->name)) : kl_xstrdup("");
     char *into = t->into_name.len > 0 ? kl_xprintf("%.*s.%.*s", KL_FMT(t->into_ns), KL_FMT(t->into_name)) : NULL;
     char *subject = kl_xprintf(
-        "%s@%lld\n%s\n%.*s\n%s", table, (long long)p->moment_us, into != NULL ? into : "", KL_FMT(t->user), path);
+        "%s@%lld\n%s\n%.*s\n%s", table, (long long)p->restore_time_us, into != NULL ? into : "", KL_FMT(t->user), path);
     struct kl_buf parameters = {0};
     kl_buf_putc(&parameters, '{');
     put_member(&parameters, "path", kl_slice_str(path));
     put_member(&parameters, "table_id", kl_slice_str(table));
     put_member(&parameters, "user_id", t->user);
     put_member(&parameters, "into", kl_slice_str(into != NULL ? into : ""));
-    put_moment(&parameters, p->moment_us);
+    put_restore_time(&parameters, p->restore_time_us);
     kl_buf_putc(&parameters, '}');
     const struct kl__job_request r = {.kind = "restore_table",
         .subject = kl_slice_str(subject),
@@ -284,7 +285,8 @@ static enum kl_rc start_table_job(struct kl__ddl *d, const struct kl__backup_loc
     KL_TRY(kl__backup_find_location(d->run->e, &location->rules, d->stmt->bound.plan->text, path, err));
     KL_TRY(check_source(d->run->e, &location->rules, path, t->ns, err));
     KL_TRY(submit_table_job(d->run->e, d->stmt->bound.plan, path, id, err));
-    kl__ddl_say(d, "%s restore started from '%.400s'. Job ID: %s", t->name.len > 0 ? "Table" : "User", path, id);
+    kl__ddl_set_message(
+        d, "%s restore started from '%.400s'. Job ID: %s", t->name.len > 0 ? "Table" : "User", path, id);
     return KL_OK;
 }
 
@@ -298,7 +300,7 @@ static void start_in_pool(struct kl__ddl *d) {
         rc = table ? start_table_job(d, location, err) : start_job(d, location, err);
     }
     free(location);
-    kl__ddl_answer(d, rc);
+    kl__ddl_finish(d, rc);
 }
 
 void kl__backup_start(struct kl__run *r, struct kl__stmt *s) {

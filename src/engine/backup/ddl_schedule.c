@@ -24,7 +24,7 @@ static enum kl_rc create_schedule(struct kl__ddl *d, struct kl_err *err) {
     size_t n = 0;
     enum kl_rc rc = kl_backup_schedule_get(d->change.batch, s.name, arena, &old, err);
     if (rc == KL_OK && plan->if_not_exists) {
-        kl__ddl_say(d, "Backup schedule '%.*s' already exists (skipped)", KL_FMT(s.name));
+        kl__ddl_set_message(d, "Backup schedule '%.*s' already exists (skipped)", KL_FMT(s.name));
         return KL_E_UNCHANGED;
     }
     if (rc != KL_E_NOT_FOUND) {
@@ -39,7 +39,7 @@ static enum kl_rc create_schedule(struct kl__ddl *d, struct kl_err *err) {
     }
     s.next_us = s.with_log ? now_us : s.first_us; /* a log must start from a backup, so the first one runs now */
     kl_backup_schedule_put(d->change.batch, &s);
-    kl__ddl_say(d, "Backup schedule '%.*s' created", KL_FMT(s.name));
+    kl__ddl_set_message(d, "Backup schedule '%.*s' created", KL_FMT(s.name));
     return kl__ddl_audit(d, "");
 }
 
@@ -56,12 +56,12 @@ static void create_in_pool(struct kl__ddl *d) {
         rc = kl__schedule_path(e, &location->rules, d->stmt->bound.plan->schedule, kl_clock_wall_us(), path, err);
     }
     if (rc == KL_OK) {
-        rc = kl__backup_is_remote(path) ? kl__backup_remote_free(e, path, err)
-                                        : kl_backup_may_create(&location->rules, path, err);
+        rc = kl__backup_is_remote(path) ? kl__backup_remote_check_empty(e, path, err)
+                                        : kl_backup_check_create(&location->rules, path, err);
     }
     free(location);
     if (rc != KL_OK) {
-        kl__ddl_answer(d, rc);
+        kl__ddl_finish(d, rc);
         return;
     }
     kl__ddl_to_writer(d, create_schedule);
@@ -78,12 +78,12 @@ static enum kl_rc alter_schedule(struct kl__ddl *d, struct kl_err *err) {
     switch (plan->schedule_change) {
     case KL_SCHEDULE_PAUSE:
         s.paused = true;
-        kl__ddl_say(d, "Backup schedule '%.*s' paused", KL_FMT(s.name));
+        kl__ddl_set_message(d, "Backup schedule '%.*s' paused", KL_FMT(s.name));
         break;
     case KL_SCHEDULE_RESUME:
         s.next_us = s.paused ? kl__schedule_after(&s, now_us) : s.next_us;
         s.paused = false;
-        kl__ddl_say(d, "Backup schedule '%.*s' resumed", KL_FMT(s.name));
+        kl__ddl_set_message(d, "Backup schedule '%.*s' resumed", KL_FMT(s.name));
         break;
     case KL_SCHEDULE_RUN:
         if (s.paused) {
@@ -92,7 +92,7 @@ static enum kl_rc alter_schedule(struct kl__ddl *d, struct kl_err *err) {
             return KL_E_EXEC;
         }
         s.next_us = now_us;
-        kl__ddl_say(d, "Backup schedule '%.*s' runs now", KL_FMT(s.name));
+        kl__ddl_set_message(d, "Backup schedule '%.*s' runs now", KL_FMT(s.name));
     }
     kl_backup_schedule_put(d->change.batch, &s);
     return kl__ddl_audit(d, "");
@@ -104,14 +104,14 @@ static enum kl_rc drop_schedule(struct kl__ddl *d, struct kl_err *err) {
     struct kl_backup_schedule s;
     enum kl_rc rc = kl_backup_schedule_get(d->change.batch, plan->name, &kl__writer_current()->scratch, &s, err);
     if (rc == KL_E_NOT_FOUND && plan->if_exists) {
-        kl__ddl_say(d, "Backup schedule '%.*s' does not exist (skipped)", KL_FMT(plan->name));
+        kl__ddl_set_message(d, "Backup schedule '%.*s' does not exist (skipped)", KL_FMT(plan->name));
         return KL_E_UNCHANGED;
     }
     if (rc != KL_OK && rc != KL_E_CORRUPT) {
         return rc;
     }
     kl_backup_schedule_drop(d->change.batch, plan->name);
-    kl__ddl_say(d, "Backup schedule '%.*s' dropped; its backups are kept", KL_FMT(plan->name));
+    kl__ddl_set_message(d, "Backup schedule '%.*s' dropped; its backups are kept", KL_FMT(plan->name));
     return kl__ddl_audit(d, "");
 }
 

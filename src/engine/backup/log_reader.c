@@ -12,7 +12,7 @@
  * In a cluster, the leader reads the cluster's log, which all nodes retain. A new leader resumes like a server after a
  * restart, even if the backup is on another node (peer.h). If that node stays unreachable, a new backup is started. */
 #include "cluster/history.h"
-#include "engine/backup/log_folder.h"
+#include "engine/backup/log_dir.h"
 #include "engine/backup/restore.h"
 #include "engine/backup/schedule.h"
 #include "log/log.h"
@@ -25,8 +25,8 @@
 #define FILE_BYTES ((size_t)16 << 20)
 #define FILE_NS (60 * INT64_C(1000000000))
 /* how long a cluster waits for an unreachable log location before it starts a new backup */
-#define AWAY_NS (60 * INT64_C(1000000000))
-#define END_NS (5 * INT64_C(1000000000)) /* time limit for flushing all logs at shutdown */
+#define UNREACHABLE_NS (60 * INT64_C(1000000000))
+#define SHUTDOWN_NS (5 * INT64_C(1000000000)) /* time limit for flushing all logs at shutdown */
 
 struct reader {
     struct reader *next;
@@ -41,8 +41,8 @@ struct reader {
     uint64_t first;        /* log position at which the next file starts */
     int64_t since_ns;
     int64_t failing_ns; /* monotonic time at which the current series of failures began; 0 if the last pass succeeded */
-    int64_t given_up_us; /* start time of the last backup whose log was abandoned in favor of a new backup */
-    bool is_due;         /* write the next file without waiting for FILE_NS to pass */
+    int64_t abandoned_us; /* start time of the last backup whose log was abandoned in favor of a new backup */
+    bool is_due;          /* write the next file without waiting for FILE_NS to pass */
     bool seen;
 };
 struct kl__log_readers {
@@ -50,18 +50,18 @@ struct kl__log_readers {
     /* the engine's first_id at the last pass; it changes with each leadership term, and then other leaders may have
      * extended the logs */
     int64_t first_id;
-    _Atomic bool looking;
+    _Atomic bool pass_pending;
     struct kl_task task;
     struct kl_engine *engine;
 };
-struct look {
+struct pass {
     struct kl_engine *engine;
     struct kl__backup_location *location;
     const struct kl_backup_rules *rules; /* rules for backup paths; NULL until a schedule needs them */
-    bool closes;                         /* write the pending file of every reader in this pass */
-    struct kl_until until;
-    struct kl__log_folder *folder; /* log directory of the current reader; NULL until it is needed */
-    uint64_t kept; /* position from which the log must be retained; UINT64_MAX if none of it is needed */
+    bool flush;                          /* write the pending file of every reader in this pass */
+    struct kl_deadline until;
+    struct kl__log_dir *dir; /* log directory of the current reader; NULL until it is needed */
+    uint64_t retain_from;    /* position from which the log must be retained; UINT64_MAX if none of it is needed */
 };
 
 /* ---- one reader ---- */
@@ -85,7 +85,7 @@ static void reader_free(struct reader *r) {
 }
 
 /* Records that the schedule's log is complete up to the time `us`. */
-static void note_until(struct kl_engine *e, const struct reader *r, int64_t us) {
+static void set_logged_until(struct kl_engine *e, const struct reader *r, int64_t us) {
     pthread_mutex_lock(&e->logged_lock);
     kl_map_put(&e->logged, kl_slice_str(r->schedule), (void *)(intptr_t)us);
     pthread_mutex_unlock(&e->logged_lock);
@@ -93,32 +93,32 @@ static void note_until(struct kl_engine *e, const struct reader *r, int64_t us) 
 
 /* Positions the reader after the last log file of the backup at `location`. Returns KL_E_END if the backup's positions
  * refer to a different log. */
-static enum kl_rc reader_start(struct look *l, struct reader *r, const char *location, struct kl_err *err) {
-    struct kl__log_folder *folder;
+static enum kl_rc reader_start(struct pass *p, struct reader *r, const char *location, struct kl_err *err) {
+    struct kl__log_dir *dir;
     struct kl__log_file *files;
-    struct kl__backup_listed list;
-    struct kl_cluster *cluster = l->engine->cluster;
+    struct kl__backup_summary summary;
+    struct kl_cluster *cluster = p->engine->cluster;
     size_t n;
     reader_stop(r);
-    KL_TRY(kl__backup_read_list(l->engine, l->rules, location, &list, err));
-    if (list.log_id != (cluster != NULL ? kl_cluster_log_id(cluster) : 0)) {
+    KL_TRY(kl__backup_read_summary(p->engine, p->rules, location, &summary, err));
+    if (summary.log_id != (cluster != NULL ? kl_cluster_log_id(cluster) : 0)) {
         return kl_fail(err, KL_E_END, "the cluster was created or recovered since the last backup");
     }
-    r->first = list.position;
-    r->node = list.node;
-    r->read_us = list.taken_us;
-    const struct kl__log_place place = {l->rules, location, r->node};
-    KL_TRY(kl__log_folder_open(l->engine, &place, l->until, &folder, err));
-    enum kl_rc rc = kl__log_files(folder, r->first, &files, &n, err);
-    kl__log_folder_close(folder);
+    r->first = summary.position;
+    r->node = summary.node;
+    r->read_us = summary.taken_us;
+    const struct kl__log_location source = {p->rules, location, r->node};
+    KL_TRY(kl__log_dir_open(p->engine, &source, p->until, &dir, err));
+    enum kl_rc rc = kl__log_files(dir, r->first, &files, &n, err);
+    kl__log_dir_close(dir);
     KL_TRY(rc);
     if (n > 0) {
         r->first = files[n - 1].next;
         r->read_us = files[n - 1].until_us;
-        note_until(l->engine, r, r->read_us);
+        set_logged_until(p->engine, r, r->read_us);
     }
     free(files);
-    r->tail = cluster == NULL && r->first > 0 ? kl_tail_new(l->engine->o.store, r->first) : NULL;
+    r->tail = cluster == NULL && r->first > 0 ? kl_tail_new(p->engine->o.store, r->first) : NULL;
     r->index = cluster != NULL ? r->first : 0;
     r->since_ns = kl_clock_mono_ns();
     snprintf(r->location, sizeof(r->location), "%s", location);
@@ -138,27 +138,27 @@ static bool is_erasure(const struct kl_op *op) {
     return op->cf == KL_CF_META && op->key.len > 0 && op->key.ptr[0] == KL_META_ERASURE;
 }
 
-static enum kl_rc open_folder(struct look *l, const struct reader *r, struct kl_err *err) {
-    const struct kl__log_place place = {l->rules, r->location, r->node};
-    return l->folder != NULL ? KL_OK : kl__log_folder_open(l->engine, &place, l->until, &l->folder, err);
+static enum kl_rc open_log_dir(struct pass *p, const struct reader *r, struct kl_err *err) {
+    const struct kl__log_location source = {p->rules, r->location, r->node};
+    return p->dir != NULL ? KL_OK : kl__log_dir_open(p->engine, &source, p->until, &p->dir, err);
 }
 
 /* If the operation stores the record of a file that a row references, copies that file's content into the log. */
-static enum kl_rc keep_file(struct look *l, const struct reader *r, const struct kl_op *op, struct kl_err *err) {
+static enum kl_rc save_file(struct pass *p, const struct reader *r, const struct kl_op *op, struct kl_err *err) {
     struct kl_file file;
     if (op->cf != KL_CF_IDX || op->kind != KL_OP_PUT || !kl_file_is_record(op->key) ||
         kl_file_decode(op->value, kl_file_key_last(op->key), &file, NULL) != KL_OK || file.is_new) {
         return KL_OK;
     }
-    KL_TRY(open_folder(l, r, err));
-    enum kl_rc rc = kl__log_keep_file(l->folder, &file, err);
+    KL_TRY(open_log_dir(p, r, err));
+    enum kl_rc rc = kl__log_save_file(p->dir, &file, err);
     return rc == KL_E_NOT_FOUND ? KL_E_IO : rc;
 }
 
 /* Appends a log entry to the reader's pending file, and saves the file contents that it references. `next` is the
  * position after the entry. Returns KL_E_NOT_FOUND if the entry is a restore that ends the log. */
-static enum kl_rc keep_entry(
-    struct look *l, struct reader *r, struct kl_slice bytes, uint64_t next, struct kl_err *err) {
+static enum kl_rc append_entry(
+    struct pass *p, struct reader *r, struct kl_slice bytes, uint64_t next, struct kl_err *err) {
     struct kl_entry e;
     struct kl_op op;
     enum kl_rc rc;
@@ -166,11 +166,11 @@ static enum kl_rc keep_entry(
     while ((rc = kl_entry_section(&e, err)) == KL_OK) {
         r->read_us = KL_MAX(r->read_us, e.time_us);
         while ((rc = kl_entry_op(&e, &op, err)) == KL_OK) {
-            r->is_due |= l->engine->cluster != NULL && is_erasure(&op);
+            r->is_due |= p->engine->cluster != NULL && is_erasure(&op);
             if (ends_log(&op)) {
                 return kl_fail(err, KL_E_NOT_FOUND, "a backup was restored");
             }
-            KL_TRY(keep_file(l, r, &op, err));
+            KL_TRY(save_file(p, r, &op, err));
         }
         if (rc != KL_E_END) {
             return rc;
@@ -179,25 +179,25 @@ static enum kl_rc keep_entry(
     if (rc != KL_E_END) {
         return rc;
     }
-    kl__log_record(&r->records, next, bytes);
+    kl__log_encode_record(&r->records, next, bytes);
     return r->records.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
 }
 
 /* Reads the next batch of entries from the cluster's log. Skips empty entries, which are internal to the cluster. */
-static enum kl_rc read_entries(struct look *l, struct reader *r, struct kl_err *err) {
+static enum kl_rc read_entries(struct pass *p, struct reader *r, struct kl_err *err) {
     struct kl_log_entry *entries[KL_CLUSTER_READ_MAX];
     size_t n = 0;
-    enum kl_rc rc = kl_cluster_read(l->engine->cluster, r->index, entries, &n, err);
+    enum kl_rc rc = kl_cluster_read(p->engine->cluster, r->index, entries, &n, err);
     for (size_t i = 0; i < n; i++) {
         r->index++;
-        rc = rc == KL_OK && entries[i]->bytes.len > 0 ? keep_entry(l, r, entries[i]->bytes, r->index, err) : rc;
+        rc = rc == KL_OK && entries[i]->bytes.len > 0 ? append_entry(p, r, entries[i]->bytes, r->index, err) : rc;
         kl_log_entry_unref(entries[i]);
     }
     return rc;
 }
 
 /* Reads the next commit from the store's log on a single server, using `entry` as a scratch buffer. */
-static enum kl_rc read_commit(struct look *l, struct reader *r, struct kl_buf *entry, struct kl_err *err) {
+static enum kl_rc read_commit(struct pass *p, struct reader *r, struct kl_buf *entry, struct kl_err *err) {
     struct kl_entry_writer w;
     struct kl_op op;
     struct kl_commit_at at;
@@ -212,25 +212,25 @@ static enum kl_rc read_commit(struct look *l, struct reader *r, struct kl_buf *e
         return rc;
     }
     KL_TRY(kl_entry_end(&w, err));
-    bool is_stores_own = entry->len <= 1;
-    return is_stores_own ? KL_OK : keep_entry(l, r, kl_buf_view(entry), kl_tail_position(r->tail), err);
+    bool is_internal = entry->len <= 1;
+    return is_internal ? KL_OK : append_entry(p, r, kl_buf_view(entry), kl_tail_position(r->tail), err);
 }
 
-static enum kl_rc read_file(struct look *l, struct reader *r, struct kl_err *err) {
+static enum kl_rc read_file(struct pass *p, struct reader *r, struct kl_err *err) {
     struct kl_buf entry;
     enum kl_rc rc = KL_OK;
     kl_buf_init(&entry, UINT32_MAX);
     while (rc == KL_OK && r->records.len < FILE_BYTES) {
-        rc = r->tail != NULL ? read_commit(l, r, &entry, err) : read_entries(l, r, err);
+        rc = r->tail != NULL ? read_commit(p, r, &entry, err) : read_entries(p, r, err);
     }
     kl_buf_deinit(&entry);
     return rc;
 }
 
-static enum kl_rc put_file(struct look *l, struct reader *r, int64_t until_us, struct kl_err *err) {
+static enum kl_rc put_file(struct pass *p, struct reader *r, int64_t until_us, struct kl_err *err) {
     const struct kl__log_file file = {.first = r->first, .next = position_of(r), .until_us = until_us};
-    KL_TRY(open_folder(l, r, err));
-    KL_TRY(kl__log_put(l->folder, &file, kl_buf_view(&r->records), err));
+    KL_TRY(open_log_dir(p, r, err));
+    KL_TRY(kl__log_put(p->dir, &file, kl_buf_view(&r->records), err));
     kl_buf_clear(&r->records);
     r->first = file.next;
     r->is_due = false;
@@ -240,13 +240,13 @@ static enum kl_rc put_file(struct look *l, struct reader *r, int64_t until_us, s
 
 /* Reads all available commits, and writes each log file that is full or due. Returns KL_E_NOT_FOUND if the log has a
  * gap. */
-static enum kl_rc read_on(struct look *l, struct reader *r, struct kl_err *err) {
+static enum kl_rc catch_up(struct pass *p, struct reader *r, struct kl_err *err) {
     for (;;) {
         int64_t now_us = kl_clock_wall_us(); /* taken before reading, so that the file contains all older commits */
         /* with a lease, no other node can be the leader */
-        bool has_all = l->engine->cluster == NULL || kl_cluster_may_read(l->engine->cluster);
-        enum kl_rc rc = read_file(l, r, err);
-        if (l->engine->cluster != NULL) {
+        bool has_all = p->engine->cluster == NULL || kl_cluster_has_lease(p->engine->cluster);
+        enum kl_rc rc = read_file(p, r, err);
+        if (p->engine->cluster != NULL) {
             now_us = r->read_us = has_all && rc == KL_E_END ? KL_MAX(r->read_us, now_us) : r->read_us;
         }
         bool full = rc == KL_OK, old = r->is_due || kl_clock_mono_ns() - r->since_ns >= FILE_NS;
@@ -256,15 +256,15 @@ static enum kl_rc read_on(struct look *l, struct reader *r, struct kl_err *err) 
             reader_stop(r);
             return rc;
         }
-        if (full || l->closes || (old && r->records.len > 0)) {
-            rc = put_file(l, r, now_us, err);
+        if (full || p->flush || (old && r->records.len > 0)) {
+            rc = put_file(p, r, now_us, err);
             if (rc != KL_OK) {
                 /* the backup's directory is missing, which is not a gap in the log */
                 return rc == KL_E_NOT_FOUND ? KL_E_IO : rc;
             }
         }
         if (r->records.len == 0) {
-            note_until(l->engine, r, now_us);
+            set_logged_until(p->engine, r, now_us);
         }
         if (!full) {
             return KL_OK;
@@ -287,39 +287,41 @@ static struct reader *find_reader(struct kl__log_readers *all, const struct kl_b
     return all->all = r;
 }
 
-static enum kl_rc begin_anew(struct look *l, struct reader *r, const struct kl_backup_schedule *s, struct kl_err *err) {
-    if (r->given_up_us == s->success_us) {
+static enum kl_rc request_new_backup(
+    struct pass *p, struct reader *r, const struct kl_backup_schedule *s, struct kl_err *err) {
+    if (r->abandoned_us == s->success_us) {
         return KL_OK;
     }
     kl_log_warn(
         TARGET, "backup schedule %s: starting a new backup because the log cannot continue: %s", r->schedule, err->msg);
-    KL_TRY(kl__schedule_hurry(l->engine, s, err));
-    r->given_up_us = s->success_us;
+    KL_TRY(kl__schedule_run_now(p->engine, s, err));
+    r->abandoned_us = s->success_us;
     return KL_OK;
 }
 
 /* Copies new commits to the log of the schedule's newest backup. Requests a new backup if that log cannot continue. */
-static enum kl_rc follow(struct look *l, struct reader *r, const struct kl_backup_schedule *s, struct kl_err *err) {
+static enum kl_rc advance_log(
+    struct pass *p, struct reader *r, const struct kl_backup_schedule *s, struct kl_err *err) {
     char location[KL_BACKUP_PATH_MAX];
-    if (l->rules == NULL) {
-        KL_TRY(kl__backup_location(l->engine, l->location, err));
-        l->rules = &l->location->rules;
+    if (p->rules == NULL) {
+        KL_TRY(kl__backup_location(p->engine, p->location, err));
+        p->rules = &p->location->rules;
     }
-    KL_TRY(kl__schedule_path(l->engine, l->rules, s, s->success_us, location, err));
-    enum kl_rc rc = strcmp(location, r->location) != 0 ? reader_start(l, r, location, err) : KL_OK;
+    KL_TRY(kl__schedule_path(p->engine, p->rules, s, s->success_us, location, err));
+    enum kl_rc rc = strcmp(location, r->location) != 0 ? reader_start(p, r, location, err) : KL_OK;
     if (rc == KL_E_END) {
         rc = KL_E_NOT_FOUND;
     } else if (rc != KL_OK) {
         return rc;
     } else if (has_log(r)) {
-        rc = read_on(l, r, err);
+        rc = catch_up(p, r, err);
     }
-    kl__log_folder_close(l->folder);
-    l->folder = NULL;
+    kl__log_dir_close(p->dir);
+    p->dir = NULL;
     if (rc != KL_E_NOT_FOUND) {
         return rc;
     }
-    KL_TRY(begin_anew(l, r, s, err));
+    KL_TRY(request_new_backup(p, r, s, err));
     /* prevents the reader from starting on this backup again */
     snprintf(r->location, sizeof(r->location), "%s", location);
     return KL_OK;
@@ -327,13 +329,13 @@ static enum kl_rc follow(struct look *l, struct reader *r, const struct kl_backu
 
 /* Returns the first log position that the reader still needs, or UINT64_MAX if it needs none. A cluster does not retain
  * its log for backups that keep failing, because erasures wait for that log to be compacted. */
-static uint64_t first_needed(const struct look *l, const struct reader *r, const struct kl_backup_schedule *s) {
-    bool in_vain = l->engine->cluster != NULL && s->failures > 0 && r->given_up_us == s->success_us;
-    if (s->run_us == 0 && in_vain) {
+static uint64_t first_needed(const struct pass *p, const struct reader *r, const struct kl_backup_schedule *s) {
+    bool keeps_failing = p->engine->cluster != NULL && s->failures > 0 && r->abandoned_us == s->success_us;
+    if (s->run_us == 0 && keeps_failing) {
         return UINT64_MAX;
     }
-    bool waits = s->run_us != 0 || s->success_us == 0 || (r->failing_ns != 0 && !has_log(r));
-    if (waits) {
+    bool needs_all = s->run_us != 0 || s->success_us == 0 || (r->failing_ns != 0 && !has_log(r));
+    if (needs_all) {
         return 0;
     }
     return has_log(r) ? r->first : UINT64_MAX;
@@ -341,32 +343,32 @@ static uint64_t first_needed(const struct look *l, const struct reader *r, const
 
 /* Advances the log of one active schedule WITH LOG, and lowers p->retain_from to the position that it needs. Errors are
  * logged and retried in the next pass. */
-static enum kl_rc look_at_schedule(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
-    struct look *l = ctx;
-    struct kl_err why;
-    if (!s->with_log || s->paused || kl_until_over(&l->until) != KL_OK) {
+static enum kl_rc poll_schedule(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
+    struct pass *p = ctx;
+    struct kl_err cause;
+    if (!s->with_log || s->paused || kl_deadline_status(&p->until) != KL_OK) {
         return KL_OK;
     }
-    struct reader *r = find_reader(l->engine->log_readers, s);
+    struct reader *r = find_reader(p->engine->log_readers, s);
     r->seen = true;
-    kl_err_clear(&why);
+    kl_err_clear(&cause);
     (void)err;
-    enum kl_rc rc = s->success_us != 0 ? follow(l, r, s, &why) : KL_OK;
-    if (rc != KL_OK && r->failing_ns == 0 && kl_until_over(&l->until) == KL_OK) {
+    enum kl_rc rc = s->success_us != 0 ? advance_log(p, r, s, &cause) : KL_OK;
+    if (rc != KL_OK && r->failing_ns == 0 && kl_deadline_status(&p->until) == KL_OK) {
         /* log only the first failure, because the pass is repeated every second */
-        kl_log_warn(TARGET, "backup schedule %s: cannot write the log, and will retry: %s", r->schedule, why.msg);
+        kl_log_warn(TARGET, "backup schedule %s: cannot write the log, and will retry: %s", r->schedule, cause.msg);
     }
     /* a running backup restarts the timer, so that its log gets the full UNREACHABLE_NS too */
-    bool goes_on = r->failing_ns != 0 && s->run_us == 0;
+    bool still_failing = r->failing_ns != 0 && s->run_us == 0;
     if (rc == KL_OK) {
         r->failing_ns = 0;
-    } else if (!goes_on) {
+    } else if (!still_failing) {
         r->failing_ns = kl_clock_mono_ns();
     }
-    if (rc != KL_OK && l->engine->cluster != NULL && kl_clock_mono_ns() - r->failing_ns > AWAY_NS) {
-        (void)begin_anew(l, r, s, &why); /* if this fails, the next pass retries */
+    if (rc != KL_OK && p->engine->cluster != NULL && kl_clock_mono_ns() - r->failing_ns > UNREACHABLE_NS) {
+        (void)request_new_backup(p, r, s, &cause); /* if this fails, the next pass retries */
     }
-    l->kept = KL_MIN(l->kept, first_needed(l, r, s));
+    p->retain_from = KL_MIN(p->retain_from, first_needed(p, r, s));
     return KL_OK;
 }
 
@@ -385,12 +387,12 @@ static void drop_unseen(struct kl__log_readers *all) {
 
 /* Makes one pass over all schedules, and then updates how much of the store's or the cluster's log is retained. If
  * `flush` is set, all pending log files are written. */
-static void look_at_all(struct kl_engine *e, bool closes, struct kl_until until) {
-    struct look l = {.engine = e,
-        .location = kl_xcalloc(1, sizeof(*l.location)),
-        .closes = closes,
+static void poll_all(struct kl_engine *e, bool flush, struct kl_deadline until) {
+    struct pass p = {.engine = e,
+        .location = kl_xcalloc(1, sizeof(*p.location)),
+        .flush = flush,
         .until = until,
-        .kept = UINT64_MAX};
+        .retain_from = UINT64_MAX};
     struct kl_arena arena;
     struct kl_err err;
     if (e->log_readers->first_id != e->first_id) {
@@ -399,55 +401,55 @@ static void look_at_all(struct kl_engine *e, bool closes, struct kl_until until)
     }
     kl_err_clear(&err);
     kl_arena_init(&arena, RECORDS_BYTES);
-    enum kl_rc rc = kl_backup_schedules_each(e->o.store, NULL, &arena, look_at_schedule, &l, &err);
-    if (kl_until_over(&until) == KL_OK) {
+    enum kl_rc rc = kl_backup_schedules_each(e->o.store, NULL, &arena, poll_schedule, &p, &err);
+    if (kl_deadline_status(&until) == KL_OK) {
         if (rc == KL_OK) {
             drop_unseen(e->log_readers);
         }
         if (e->cluster == NULL) { /* call this even after an error, or the store's log would fill the disk */
-            kl_store_forget_log(e->o.store, rc == KL_OK ? l.kept : 0);
+            kl_store_trim_log(e->o.store, rc == KL_OK ? p.retain_from : 0);
         } else {
-            kl_cluster_keep(e->cluster, rc == KL_OK && !e->follows ? l.kept : 0);
+            kl_cluster_retain_log(e->cluster, rc == KL_OK && !e->follows ? p.retain_from : 0);
         }
     }
     kl_arena_deinit(&arena);
-    free(l.location);
+    free(p.location);
 }
 
-static void run_look(struct kl_task *t) {
+static void run_pass(struct kl_task *t) {
     struct kl__log_readers *all = KL_CONTAINER_OF(t, struct kl__log_readers, task);
-    look_at_all(all->engine, false, (struct kl_until){.cancelled = &all->engine->stopping});
-    all->looking = false;
+    poll_all(all->engine, false, (struct kl_deadline){.cancelled = &all->engine->stopping});
+    all->pass_pending = false;
 }
 
 struct kl__log_readers *kl__log_readers_new(struct kl_engine *e) {
     struct kl__log_readers *all = kl_xcalloc(1, sizeof(*all));
     all->engine = e;
-    all->task.run = run_look;
+    all->task.run = run_pass;
     return all;
 }
 
-void kl__log_readers_look(struct kl_engine *e) {
-    if (!atomic_exchange(&e->log_readers->looking, true) &&
+void kl__log_readers_poll(struct kl_engine *e) {
+    if (!atomic_exchange(&e->log_readers->pass_pending, true) &&
         kl_pool_post(e->log_reader, &e->log_readers->task) != KL_OK) {
-        e->log_readers->looking = false;
+        e->log_readers->pass_pending = false;
     }
 }
 
-struct closing {
+struct flush_task {
     struct kl_task task;
     struct kl_engine *engine;
     struct kl__wait wait;
 };
 
-static void run_close(struct kl_task *t) {
-    struct closing *c = KL_CONTAINER_OF(t, struct closing, task);
-    look_at_all(c->engine, true, (struct kl_until){.cancelled = &c->engine->stopping});
+static void run_flush(struct kl_task *t) {
+    struct flush_task *c = KL_CONTAINER_OF(t, struct flush_task, task);
+    poll_all(c->engine, true, (struct kl_deadline){.cancelled = &c->engine->stopping});
     kl__wait_done(&c->wait);
 }
 
-void kl__log_readers_close(struct kl_engine *e) {
-    struct closing c = {.task.run = run_close, .engine = e};
+void kl__log_readers_flush(struct kl_engine *e) {
+    struct flush_task c = {.task.run = run_flush, .engine = e};
     kl__wait_init(&c.wait);
     if (kl_pool_post(e->log_reader, &c.task) == KL_OK) {
         kl__wait_for(&c.wait);
@@ -455,9 +457,9 @@ void kl__log_readers_close(struct kl_engine *e) {
     kl__wait_deinit(&c.wait);
 }
 
-void kl__log_readers_end(struct kl_engine *e) {
+void kl__log_readers_final_flush(struct kl_engine *e) {
     if (e->log_readers->all != NULL && !e->follows) {
-        look_at_all(e, true, (struct kl_until){.deadline_ns = kl_clock_mono_ns() + END_NS});
+        poll_all(e, true, (struct kl_deadline){.deadline_ns = kl_clock_mono_ns() + SHUTDOWN_NS});
     }
 }
 

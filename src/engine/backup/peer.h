@@ -29,7 +29,7 @@ void kl__backup_serve(struct kl_engine *e, struct kl_cluster *c);
 /* Queries all other nodes for a backup at `location`, and leaves the newest one in *ret. On entry, `local_rc`, *ret and
  * *err hold the result of the lookup on this node. Returns KL_E_NOT_FOUND if no reachable node has the backup. */
 enum kl_rc kl__peer_find_backup(
-    struct kl_engine *e, const char *location, enum kl_rc here, struct kl__backup_listed *ret, struct kl_err *err);
+    struct kl_engine *e, const char *location, enum kl_rc local_rc, struct kl__backup_summary *ret, struct kl_err *err);
 /* Removes from `location` the backup that `job` created, or the leftovers of an interrupted one, on all other nodes
  * that are online. Stops at the first error. */
 enum kl_rc kl__peer_remove_backup(struct kl_engine *e, const char *location, const char *job, struct kl_err *err);
@@ -38,7 +38,7 @@ struct kl__peer_backup {
     struct kl_engine *engine;
     uint16_t node;
     const char *location;
-    struct kl_until until;
+    struct kl_deadline until;
 };
 /* Downloads one file of the backup to the local path `file`. `name` is a file number, or "log/" followed by a name. */
 enum kl_rc kl__peer_get_part(const struct kl__peer_backup *p, const char *name, const char *file, struct kl_err *err);

@@ -1,8 +1,8 @@
 /* Serves this node's backups to the leader, through the calls that peer.h lists. Locations are subject to the same
  * rules as those in a statement. Runs on the threads of cluster/bulk.h. */
 #include "cluster/bulk.h"
-#include "engine/backup/folder_internal.h"
-#include "engine/backup/log_folder.h"
+#include "engine/backup/directory_internal.h"
+#include "engine/backup/log_dir.h"
 #include "engine/backup/peer.h"
 
 #include <errno.h>
@@ -17,10 +17,10 @@ struct call {
     struct kl_engine *engine;
     struct kl__backup_location location;
     char path[KL_BACKUP_PATH_MAX];
-    struct kl_until until;
-    struct kl_backup *backup;   /* the opened backup, or NULL */
-    struct kl__log_folder *log; /* the opened log directory, or NULL */
-    struct kl_reader question;  /* reader over the request, positioned after the location */
+    struct kl_deadline until;
+    struct kl_backup *backup; /* the opened backup, or NULL */
+    struct kl__log_dir *log;  /* the opened log directory, or NULL */
+    struct kl_reader request; /* reader over the request, positioned after the location */
 };
 
 static enum kl_rc call_begin(struct call *x, struct kl_engine *e, struct kl_slice location, struct kl_err *err) {
@@ -31,7 +31,7 @@ static enum kl_rc call_begin(struct call *x, struct kl_engine *e, struct kl_slic
 }
 
 static void call_free(struct call *x) {
-    kl__log_folder_close(x->log);
+    kl__log_dir_close(x->log);
     kl_backup_close(x->backup);
     free(x);
 }
@@ -41,8 +41,8 @@ static enum kl_rc open_backup(struct call *x, struct kl_err *err) {
 }
 
 static enum kl_rc open_log(struct call *x, struct kl_err *err) {
-    const struct kl__log_place place = {.rules = &x->location.rules, .location = x->path};
-    return kl__log_folder_open(x->engine, &place, x->until, &x->log, err);
+    const struct kl__log_location source = {.rules = &x->location.rules, .location = x->path};
+    return kl__log_dir_open(x->engine, &source, x->until, &x->log, err);
 }
 
 /* ---- files ---- */
@@ -51,7 +51,7 @@ static enum kl_rc open_part(struct call *x, const char *name, int *ret_fd, struc
     uint64_t number;
     if (kl_slice_starts_with(kl_slice_str(name), KL_S(LOG_PART))) {
         KL_TRY(open_log(x, err));
-        return kl_blob_open_file(kl__log_folder_blob(x->log), name + strlen(LOG_PART), ret_fd, err);
+        return kl_blob_open_file(kl__log_dir_blob(x->log), name + strlen(LOG_PART), ret_fd, err);
     }
     if (kl_parse_u64(kl_slice_str(name), &number) && number <= KL_BACKUP_FILES_MAX) {
         return kl_backup_open_part(&x->location.rules, x->path, (uint32_t)number, ret_fd, err);
@@ -86,13 +86,13 @@ static enum kl_rc serve_file(void *ctx, const char *rest, int *ret_fd, struct kl
 
 /* ---- requests ---- */
 
-static enum kl_rc tell_list(struct call *x, struct kl_buf *answer, struct kl_err *err) {
+static enum kl_rc handle_list(struct call *x, struct kl_buf *response, struct kl_err *err) {
     KL_TRY(open_backup(x, err));
-    const struct kl_backup_about *a = kl_backup_about(x->backup);
-    kl_buf_le64(answer, (uint64_t)a->taken_us);
-    kl_buf_le64(answer, a->position);
-    kl_buf_le64(answer, (uint64_t)a->log_id);
-    kl_buf_lstr(answer, kl_slice_str(a->job != NULL ? a->job : ""));
+    const struct kl_backup_info *a = kl_backup_info(x->backup);
+    kl_buf_le64(response, (uint64_t)a->taken_us);
+    kl_buf_le64(response, a->position);
+    kl_buf_le64(response, (uint64_t)a->log_id);
+    kl_buf_lstr(response, kl_slice_str(a->job != NULL ? a->job : ""));
     return KL_OK;
 }
 
@@ -104,55 +104,55 @@ static enum kl_rc add_name(void *ctx, const struct kl_blob_item *item, struct kl
     return KL_OK;
 }
 
-static enum kl_rc tell_log(struct call *x, struct kl_buf *answer, struct kl_err *err) {
+static enum kl_rc handle_log(struct call *x, struct kl_buf *response, struct kl_err *err) {
     KL_TRY(open_log(x, err));
-    return kl_blob_list(kl__log_folder_blob(x->log), "", &(struct kl_blob_visitor){add_name, answer}, &x->until, err);
+    return kl_blob_list(kl__log_dir_blob(x->log), "", &(struct kl_blob_visitor){add_name, response}, &x->until, err);
 }
 
-static enum kl_rc take_log_file(struct call *x, uint16_t from, struct kl_err *err) {
-    struct kl_slice given = kl_read_lstr(&x->question), out = kl_read_lstr(&x->question);
-    if (x->question.failed || out.len > KL_PEER_NAME_MAX / 2) {
+static enum kl_rc handle_put(struct call *x, uint16_t from, struct kl_err *err) {
+    struct kl_slice log_name = kl_read_lstr(&x->request), out = kl_read_lstr(&x->request);
+    if (x->request.failed || out.len > KL_PEER_NAME_MAX / 2) {
         return kl_fail(err, KL_E_INVALID_INPUT, "the backup request is malformed");
     }
-    kl_autofree char *name = kl_xprintf("%.*s", KL_FMT(given)), *there = kl_xprintf("backup/out/%.*s", KL_FMT(out));
+    kl_autofree char *name = kl_xprintf("%.*s", KL_FMT(log_name)),
+                     *remote_name = kl_xprintf("backup/out/%.*s", KL_FMT(out));
     kl_autofree char *file = kl__log_temp_path(x->engine);
-    const struct kl_peer_fetch f = {.node = from, .name = there, .path = file, .until = &x->until};
+    const struct kl_peer_fetch f = {.node = from, .name = remote_name, .path = file, .until = &x->until};
     KL_TRY(open_log(x, err));
     KL_TRY(kl_peer_fetch(x->engine->cluster, &f, err));
-    enum kl_rc rc = kl_blob_move_file(kl__log_folder_blob(x->log), name, file, &x->until, err);
+    enum kl_rc rc = kl_blob_move_file(kl__log_dir_blob(x->log), name, file, &x->until, err);
     unlink(file);
     return rc;
 }
 
 /* Runs the handler for the request `name` from the node `from`. Returns KL_E_UNSUPPORTED for an unknown name. */
-static enum kl_rc answer_call(
-    struct call *x, uint16_t from, const char *name, struct kl_buf *answer, struct kl_err *err) {
+static enum kl_rc dispatch_request(
+    struct call *x, uint16_t from, const char *name, struct kl_buf *response, struct kl_err *err) {
     if (strcmp(name, "list") == 0) {
-        return tell_list(x, answer, err);
+        return handle_list(x, response, err);
     }
     if (strcmp(name, "log") == 0) {
-        return tell_log(x, answer, err);
+        return handle_log(x, response, err);
     }
     if (strcmp(name, "put") == 0) {
-        return take_log_file(x, from, err);
+        return handle_put(x, from, err);
     }
     if (strcmp(name, "remove") == 0) {
-        return kl_backup_remove_made(&x->location.rules, x->path, kl_read_lstr(&x->question), err);
+        return kl_backup_remove_if_created_by(&x->location.rules, x->path, kl_read_lstr(&x->request), err);
     }
     return kl_fail(err, KL_E_UNSUPPORTED, "unknown backup request, which requires a newer version of KalamDB");
 }
 
-static enum kl_rc serve_question(
-    void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
+static enum kl_rc serve_request(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
     struct call *x = kl_xcalloc(1, sizeof(*x));
-    kl_reader_init(&x->question, question);
-    enum kl_rc rc = call_begin(x, ctx, kl_read_lstr(&x->question), err);
-    rc = rc == KL_OK ? answer_call(x, from, rest, answer, err) : rc;
+    kl_reader_init(&x->request, request);
+    enum kl_rc rc = call_begin(x, ctx, kl_read_lstr(&x->request), err);
+    rc = rc == KL_OK ? dispatch_request(x, from, rest, response, err) : rc;
     call_free(x);
     return rc;
 }
 
 void kl__backup_serve(struct kl_engine *e, struct kl_cluster *c) {
-    kl_peer_serve(
-        c, &(struct kl_peer_source){.kind = "backup", .open = serve_file, .answer = serve_question, .ctx = e});
+    kl_peer_serve(c, &(struct kl_peer_source){.kind = "backup", .open = serve_file, .handle = serve_request, .ctx = e});
 }

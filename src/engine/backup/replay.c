@@ -1,6 +1,6 @@
 /* Replays a backup's log over the data that was loaded from the backup. See replay.h. */
 #include "engine/backup/replay.h"
-#include "engine/backup/folder_internal.h"
+#include "engine/backup/directory_internal.h"
 #include "log/log.h"
 
 #include <stdlib.h>
@@ -27,7 +27,7 @@ struct target {
 };
 struct kl__replay {
     struct kl__restore_run *run;
-    struct kl__log_folder *folder;
+    struct kl__log_dir *log_dir;
     struct kl__log_file *files;
     size_t n_files;
     struct kl_map names;      /* old table id (u32) -> the table's qualified name at the target time */
@@ -71,7 +71,7 @@ static struct kl_slice change_key(
 
 /* Stores a logged table definition in `c`. Encoding it again omits indexes that were not fully built, as a backup
  * does. */
-static enum kl_rc keep_table(struct kl__replay *r, struct change *c, struct kl_slice record, struct kl_err *err) {
+static enum kl_rc store_table(struct kl__replay *r, struct change *c, struct kl_slice record, struct kl_err *err) {
     struct kl_table *t;
     struct kl_buf out = {0};
     KL_TRY(kl_table_decode(c->d.id, record, &t, err));
@@ -83,9 +83,9 @@ static enum kl_rc keep_table(struct kl__replay *r, struct change *c, struct kl_s
 }
 
 /* Updates r->changes if the operation on KL_CF_META writes or deletes a definition. */
-static enum kl_rc note_definition(struct kl__replay *r, const struct kl_op *op, struct kl_err *err) {
+static enum kl_rc record_definition(struct kl__replay *r, const struct kl_op *op, struct kl_err *err) {
     struct kl__backup_definition d = {0};
-    struct kl_buf room = {0};
+    struct kl_buf key_buf = {0};
     char id[sizeof(uint32_t)];
     uint8_t kind = op->key.len > 1 ? (uint8_t)op->key.ptr[0] : 0;
     if (op->kind == KL_OP_RANGE || kind >= KL_LEN(definitions) || definitions[kind] == 0) {
@@ -99,25 +99,25 @@ static enum kl_rc note_definition(struct kl__replay *r, const struct kl_op *op, 
         d.id = kl_read_be32(&at);
         d.name = KL_SLICE_NONE;
     }
-    struct kl_slice key = change_key(&d, id, &room);
+    struct kl_slice key = change_key(&d, id, &key_buf);
     struct change *c = kl_map_get(&r->changes, key);
     if (c == NULL) {
         c = KL_ARENA_NEW(&r->arena, struct change);
         d.name = kl_arena_dup(&r->arena, d.name);
         if (c == NULL) {
-            kl_buf_deinit(&room);
+            kl_buf_deinit(&key_buf);
             return no_memory(err);
         }
         *c = (struct change){.d = d};
         kl_map_put(&r->changes, key, c);
     }
-    kl_buf_deinit(&room);
+    kl_buf_deinit(&key_buf);
     c->removed = op->kind == KL_OP_DELETE;
     if (c->removed) {
         return KL_OK;
     }
     if (d.kind == KL__BACKUP_TABLE) {
-        return keep_table(r, c, op->value, err);
+        return store_table(r, c, op->value, err);
     }
     c->d.record = kl_arena_dup(&r->arena, op->value);
     return c->d.record.ptr != NULL || op->value.len == 0 ? KL_OK : no_memory(err);
@@ -125,18 +125,18 @@ static enum kl_rc note_definition(struct kl__replay *r, const struct kl_op *op, 
 
 /* Collects changed definitions and erasures in the first pass over the log. A range deletion of all of a user's rows
  * identifies an erasure, because nothing else does that. */
-static enum kl_rc note_op(struct kl__replay *r, const struct kl_entry *e, const struct kl_op *op, struct kl_err *err) {
+static enum kl_rc scan_op(struct kl__replay *r, const struct kl_entry *e, const struct kl_op *op, struct kl_err *err) {
     if (op->cf == KL_CF_META) {
-        return note_definition(r, op, err);
+        return record_definition(r, op, err);
     }
     if (op->cf == KL_CF_ROW && op->kind == KL_OP_RANGE && e->id == 0 && e->scope.kind == KL_SCOPE_USER) {
-        kl__restore_erase(r->run, e->scope.user, e->time_us);
+        kl__restore_record_erasure(r->run, e->scope.user, e->time_us);
     }
     return KL_OK;
 }
 
 /* Records a table's name at the target time, because a backup identifies the sources of a topic by name. */
-static enum kl_rc note_name(struct kl__replay *r, const struct kl__backup_definition *d, struct kl_err *err) {
+static enum kl_rc record_table_name(struct kl__replay *r, const struct kl__backup_definition *d, struct kl_err *err) {
     struct kl_table *t;
     if (d->kind != KL__BACKUP_TABLE) {
         return KL_OK;
@@ -167,16 +167,16 @@ struct merge {
 
 /* Passes a definition from the backup to the visitor with the log's change applied, or skips it if the log removed
  * it. */
-static enum kl_rc merge_definition(void *ctx, const struct kl__backup_definition *given, struct kl_err *err) {
+static enum kl_rc merge_definition(void *ctx, const struct kl__backup_definition *original, struct kl_err *err) {
     struct merge *m = ctx;
-    struct kl__backup_definition d = *given;
-    struct kl_buf room = {0};
+    struct kl__backup_definition d = *original;
+    struct kl_buf key_buf = {0};
     char id[sizeof(uint32_t)];
     if (has_id(d.kind) && d.id == 0) {
         return kl_fail(err, KL_E_CORRUPT, "the backup is corrupt: the ids of tables or topics are missing");
     }
-    struct change *c = kl_map_get(&m->replay->changes, change_key(&d, id, &room));
-    kl_buf_deinit(&room);
+    struct change *c = kl_map_get(&m->replay->changes, change_key(&d, id, &key_buf));
+    kl_buf_deinit(&key_buf);
     if (c != NULL) {
         c->done = true;
         d.base = d.record;
@@ -188,7 +188,7 @@ static enum kl_rc merge_definition(void *ctx, const struct kl__backup_definition
             KL_TRY(export_topic(m->replay, &d, err));
         }
     }
-    KL_TRY(note_name(m->replay, &d, err));
+    KL_TRY(record_table_name(m->replay, &d, err));
     return m->visit(m->ctx, &d, err);
 }
 
@@ -208,7 +208,7 @@ enum kl_rc kl__replay_definitions(
                 if (topics) {
                     KL_TRY(export_topic(r, &c->d, err));
                 } else {
-                    KL_TRY(note_name(r, &c->d, err));
+                    KL_TRY(record_table_name(r, &c->d, err));
                 }
                 KL_TRY(visit(ctx, &c->d, err));
             }
@@ -237,7 +237,7 @@ static enum kl_rc walk_entry(void *ctx, struct kl_slice bytes, struct kl_err *er
     KL_TRY(kl_entry_open(bytes, &e, err));
     enum kl_rc rc;
     while ((rc = kl_entry_section(&e, err)) == KL_OK) {
-        if (e.time_us > w->replay->run->moment_us) {
+        if (e.time_us > w->replay->run->restore_time_us) {
             return KL_E_END;
         }
         uint64_t last = w->replay->numbers[e.shard];
@@ -260,7 +260,7 @@ static enum kl_rc walk_log(struct kl__replay *r, visit_op *visit, struct kl_err 
     enum kl_rc rc = KL_OK;
     memset(r->numbers, 0, sizeof(r->numbers));
     for (size_t i = 0; rc == KL_OK && i < r->n_files; i++) {
-        rc = kl__log_each(r->folder, &r->files[i], walk_entry, &w, err);
+        rc = kl__log_each(r->log_dir, &r->files[i], walk_entry, &w, err);
     }
     return rc == KL_E_END ? KL_OK : rc;
 }
@@ -309,7 +309,7 @@ static enum kl_rc find_partition(struct kl__replay *r, const struct target *x, c
 static enum kl_rc commit_all(struct kl__replay *r, struct kl_err *err) {
     KL_TRY(kl__restore_out_commit(r->out, err));
     for (size_t i = 0; i < r->n_due; i++) {
-        enum kl_rc rc = kl__log_bring_file(r->folder, &r->files_due[i], err);
+        enum kl_rc rc = kl__log_restore_file(r->log_dir, &r->files_due[i], err);
         r->lost += rc == KL_E_NOT_FOUND;
         if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
             return rc;
@@ -324,7 +324,7 @@ static int64_t seq_of(struct kl_slice rest) { return rest.len == SEQ_BYTES ? kl_
 
 /* Translates a logged operation for the restored table, in which rows that were archived after the backup stay hot (see
  * replay.h). Returns false if the operation must be skipped. */
-static bool turn(struct partition *p, const struct kl_op *op, struct kl_op *out) {
+static bool translate_op(struct partition *p, const struct kl_op *op, struct kl_op *out) {
     int64_t seq = seq_of(op->key);
     *out = *op;
     switch (op->cf) {
@@ -353,7 +353,7 @@ static bool turn(struct partition *p, const struct kl_op *op, struct kl_op *out)
 
 static enum kl_rc put_op(struct kl__replay *r, const struct target *x, const struct kl_scope *scope,
     const struct kl_op *op, struct kl_err *err) {
-    KL_TRY(kl__restore_out_below(r->out, scope, x->id, op, err));
+    KL_TRY(kl__restore_out_add_relative(r->out, scope, x->id, op, err));
     return kl__restore_out_is_full(r->out) ? commit_all(r, err) : KL_OK;
 }
 
@@ -364,7 +364,7 @@ static enum kl_rc put_file(struct kl__replay *r, const struct target *x, const s
     struct kl_file f;
     struct kl_key key;
     struct kl_pinned known;
-    const char *folder, *path;
+    const char *dir, *path;
     KL_TRY(kl_file_decode(op->value, kl_file_key_last(op->key), &f, err));
     kl_file_key(&key, scope, x->id, f.id);
     enum kl_rc rc = kl_store_get(r->run->engine->o.store, NULL, KL_CF_IDX, kl_key_view(&key), &known, err);
@@ -381,9 +381,9 @@ static enum kl_rc put_file(struct kl__replay *r, const struct target *x, const s
     if (f.storage_id.ptr == NULL) {
         return no_memory(err);
     }
-    KL_TRY(kl__restore_folder(r->run, x->table, scope, f.storage_id.ptr, &r->due, &folder, err));
+    KL_TRY(kl__restore_partition_dir(r->run, x->table, scope, f.storage_id.ptr, &r->due, &dir, err));
     path = kl_arena_printf(
-        &r->due, "%sfiles/%016llx-%016llx", folder, (unsigned long long)r->run->token, (unsigned long long)f.id);
+        &r->due, "%sfiles/%016llx-%016llx", dir, (unsigned long long)r->run->token, (unsigned long long)f.id);
     if (path == NULL) {
         return no_memory(err);
     }
@@ -433,7 +433,7 @@ static enum kl_rc replay_op(
         return kl_fail(err, KL_E_CORRUPT, "the backup's log is corrupt");
     }
     KL_TRY(find_partition(r, x, &scope, &p, err));
-    if (!turn(p, op, &out)) {
+    if (!translate_op(p, op, &out)) {
         return KL_OK;
     }
     if (out.cf == KL_CF_ROW && out.kind == KL_OP_PUT) {
@@ -466,18 +466,18 @@ enum kl_rc kl__replay_rows(struct kl__replay *r, struct kl_err *err) {
 
 /* ---- open ---- */
 
-static enum kl_rc fail_moment(const char *why, int64_t us, struct kl_err *err) {
+static enum kl_rc fail_with_time(const char *message, int64_t us, struct kl_err *err) {
     struct kl_buf at = {0};
     kl_rfc3339(&at, us);
-    kl_fail(err, KL_E_EXEC, "%s %.*s", why, KL_FMT(kl_buf_view(&at)));
+    kl_fail(err, KL_E_EXEC, "%s %.*s", message, KL_FMT(kl_buf_view(&at)));
     kl_buf_deinit(&at);
     return KL_E_EXEC;
 }
 
-static enum kl_rc check_moment(const struct kl__replay *r, struct kl_err *err) {
-    int64_t taken_us = kl_backup_about(r->run->backup)->taken_us;
-    if (r->run->moment_us < taken_us) {
-        fail_moment("TO TIMESTAMP is before the backup, which was taken at", taken_us, err);
+static enum kl_rc check_restore_time(const struct kl__replay *r, struct kl_err *err) {
+    int64_t taken_us = kl_backup_info(r->run->backup)->taken_us;
+    if (r->run->restore_time_us < taken_us) {
+        fail_with_time("TO TIMESTAMP is before the backup, which was taken at", taken_us, err);
         kl_err_hint(err, "Restore to that time or a later one, or use an earlier backup.");
         return KL_E_EXEC;
     }
@@ -487,22 +487,22 @@ static enum kl_rc check_moment(const struct kl__replay *r, struct kl_err *err) {
         return KL_E_EXEC;
     }
     int64_t until_us = r->files[r->n_files - 1].until_us;
-    return r->run->moment_us <= until_us ? KL_OK : fail_moment("the backup's log ends at", until_us, err);
+    return r->run->restore_time_us <= until_us ? KL_OK : fail_with_time("the backup's log ends at", until_us, err);
 }
 
 enum kl_rc kl__replay_open(
     struct kl__restore_run *run, const struct kl_backup_rules *rules, struct kl__replay **ret, struct kl_err *err) {
     struct kl__replay *r = kl_xcalloc(1, sizeof(*r));
-    const struct kl_until until = {.cancelled = run->stop};
-    uint64_t position = kl_backup_about(run->backup)->position;
+    const struct kl_deadline until = {.cancelled = run->stop};
+    uint64_t position = kl_backup_info(run->backup)->position;
     r->run = run;
     kl_arena_init(&r->arena, TEXT_BYTES);
     kl_arena_init(&r->due, FILES_BYTES);
-    const struct kl__log_place place = {rules, run->location, run->backup->node};
-    enum kl_rc rc = kl__log_folder_open(run->engine, &place, until, &r->folder, err);
-    rc = rc == KL_OK ? kl__log_files(r->folder, position, &r->files, &r->n_files, err) : rc;
-    rc = rc == KL_OK ? check_moment(r, err) : rc;
-    rc = rc == KL_OK ? walk_log(r, note_op, err) : rc;
+    const struct kl__log_location source = {rules, run->location, run->backup->node};
+    enum kl_rc rc = kl__log_dir_open(run->engine, &source, until, &r->log_dir, err);
+    rc = rc == KL_OK ? kl__log_files(r->log_dir, position, &r->files, &r->n_files, err) : rc;
+    rc = rc == KL_OK ? check_restore_time(r, err) : rc;
+    rc = rc == KL_OK ? walk_log(r, scan_op, err) : rc;
     if (rc != KL_OK) {
         kl__replay_free(r);
         return rc;
@@ -516,7 +516,7 @@ void kl__replay_free(struct kl__replay *r) {
         return;
     }
     kl__restore_out_free(r->out);
-    kl__log_folder_close(r->folder);
+    kl__log_dir_close(r->log_dir);
     kl_map_deinit(&r->names);
     kl_map_deinit(&r->changes);
     kl_map_deinit(&r->targets);

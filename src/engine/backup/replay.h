@@ -12,7 +12,7 @@
 #ifndef KL_ENGINE_BACKUP_REPLAY_H
 #define KL_ENGINE_BACKUP_REPLAY_H
 
-#include "engine/backup/log_folder.h"
+#include "engine/backup/log_dir.h"
 #include "engine/backup/restore.h"
 
 /* Opens the backup's log and scans it up to run->restore_time_us. Returns KL_E_EXEC if the log does not cover that

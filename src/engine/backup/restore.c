@@ -21,7 +21,7 @@ struct job {
 /* ---- definitions ---- */
 
 static bool is_in_namespace(const struct kl__restore_run *run, const struct kl_table *t) {
-    return kl__backup_wants(KL_CONTAINER_OF(run, const struct job, run)->ns, t->ns);
+    return kl__backup_has_namespace(KL_CONTAINER_OF(run, const struct job, run)->ns, t->ns);
 }
 
 static bool is_wanted(const struct kl__restore_run *run, const struct kl_table *t) {
@@ -58,7 +58,7 @@ static enum kl_rc add_definition(void *ctx, const struct kl__backup_definition *
     default:
         return kl_fail(err, KL_E_CORRUPT, "the backup is corrupt: it has a definition of an unknown kind");
     }
-    return wanted ? kl__restore_keep(&j->run, list, d->name, d->record, err) : KL_OK;
+    return wanted ? kl__restore_list_add(&j->run, list, d->name, d->record, err) : KL_OK;
 }
 
 /* ---- the last step ---- */
@@ -68,7 +68,7 @@ static enum kl_rc add_definition(void *ctx, const struct kl__backup_definition *
 static enum kl_rc check_unreferenced(
     const struct job *j, const struct kl_cat *cat, const struct kl_table *t, struct kl_err *err) {
     for (struct kl_referencing r = {0}; kl_cat_next_referencing(cat, t, &r);) {
-        if (!kl__backup_wants(j->ns, r.child->ns)) {
+        if (!kl__backup_has_namespace(j->ns, r.child->ns)) {
             return kl_fail(err, KL_E_EXEC,
                 "foreign key \"%s\" of table %s references %s: drop it, restore the namespace, and add it again",
                 r.key->name, r.child->qualified.ptr, t->qualified.ptr);
@@ -82,7 +82,7 @@ static enum kl_rc drop_tables(struct job *j, struct kl_catalog *catalog, struct 
     const struct kl_cat *cat = kl__writer_current()->cat;
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
-        if (t->type != KL_TABLE_SYSTEM && kl__backup_wants(j->ns, t->ns)) {
+        if (t->type != KL_TABLE_SYSTEM && kl__backup_has_namespace(j->ns, t->ns)) {
             KL_TRY(check_unreferenced(j, cat, t, err));
             KL_TRY(kl_cat_drop_table(catalog, kl_slice_str(t->ns), kl_slice_str(t->name), err));
         }
@@ -121,7 +121,7 @@ static enum kl_rc put_tables(struct job *j, struct kl__ddl_change *c, struct kl_
     for (size_t i = 0; i < j->run.n_tables; i++) {
         const struct kl_table *t = j->run.tables[i].table;
         const struct kl_table *old = kl_cat_table(before, kl_slice_str(t->ns), kl_slice_str(t->name));
-        KL_TRY(kl__restore_put(c, &j->run.tables[i], NULL, err));
+        KL_TRY(kl__restore_add_table(c, &j->run.tables[i], NULL, err));
         if (old != NULL) {
             KL_TRY(kl_cat_move_sources(c->engine->o.catalog, old->id, t->id, kl_clock_wall_us(), err));
         }
@@ -158,12 +158,12 @@ static enum kl_rc put_user(
         bool same = same_rights(&u, &old);
         u.token_epoch = same ? old.token_epoch : KL_MAX(u.token_epoch, old.token_epoch) + 1;
         if (!same) {
-            KL_TRY(kl__restore_keep(&j->run, &j->changed, x->name, KL_S(""), err));
+            KL_TRY(kl__restore_list_add(&j->run, &j->changed, x->name, KL_S(""), err));
         }
     }
     struct kl_arena scratch;
     kl_arena_init(&scratch, 0);
-    rc = kl_user_change(batch, &u, KL_EMAIL_TAKE_OVER, &scratch, err);
+    rc = kl_user_change(batch, &u, KL_EMAIL_REASSIGN, &scratch, err);
     kl_arena_deinit(&scratch);
     return rc;
 }
@@ -177,7 +177,7 @@ static enum kl_rc put_schedules(struct job *j, struct kl_batch *batch, struct kl
         KL_TRY(kl_backup_schedule_decode(x->name, x->record, &j->run.arena, &s, err));
         enum kl_rc rc = kl_backup_schedule_get(batch, x->name, &j->run.arena, &old, err);
         if (rc == KL_E_NOT_FOUND) {
-            s = kl__schedule_plain(&s);
+            s = kl__schedule_without_state(&s);
             s.paused = true;
             kl_backup_schedule_put(batch, &s);
             rc = KL_OK;
@@ -227,7 +227,7 @@ static enum kl_rc op_switch(struct kl__ddl_change *c, struct kl_err *err) {
 /* Runs the last step, and then updates the in-memory state of standing queries, tokens and users. */
 static enum kl_rc switch_tables(struct job *j, struct kl_err *err) {
     struct kl__restore_run *run = &j->run;
-    KL_TRY(kl__restore_show(run, op_switch, true, err));
+    KL_TRY(kl__restore_publish(run, op_switch, true, err));
     const struct kl_engine_listener *l = &run->engine->o.listener;
     kl__restored_queries(run->engine, &j->query_keys);
     kl_tokens_touch(run->engine->o.tokens);
@@ -255,7 +255,7 @@ static enum kl_rc restore_tenant(struct job *j, const char *users, struct kl_err
  * that. */
 static enum kl_rc restore_database(struct kl__restore_run *run, struct kl_err *err) {
     struct job *j = KL_CONTAINER_OF(run, struct job, run);
-    const char *only = kl_backup_about(run->backup)->only, *users = kl_backup_about(run->backup)->users;
+    const char *only = kl_backup_info(run->backup)->only_namespace, *users = kl_backup_info(run->backup)->users;
     if (users != NULL) {
         return restore_tenant(j, users, err);
     }
@@ -280,9 +280,9 @@ static enum kl_rc restore_database(struct kl__restore_run *run, struct kl_err *e
         KL_TRY(kl__restore_activity(run, run->users.items[i].name, i, err));
     }
     if (run->was_done) {
-        kl__job_say(run->job, "Restored before the server stopped");
+        kl__job_set_message(run->job, "Restored before the server stopped");
     } else {
-        kl__job_say(
+        kl__job_set_message(
             run->job, "Restored %zu table(s) and view(s) in %zu namespace(s)", run->n_tables, run->namespaces.n);
     }
     return KL_OK;
@@ -290,8 +290,8 @@ static enum kl_rc restore_database(struct kl__restore_run *run, struct kl_err *e
 
 static enum kl_rc run_restore(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
     const struct kl__backup_subject subject = kl__backup_subject(job);
-    struct job j = {
-        .run = {.location = subject.path, .moment_us = subject.moment_us, .continues = true}, .ns = subject.ns};
+    struct job j = {.run = {.location = subject.path, .restore_time_us = subject.restore_time_us, .continues = true},
+        .ns = subject.ns};
     enum kl_rc rc = kl__restore_job(e, job, &j.run, restore_database, err);
     free(j.topics.items);
     free(j.queries.items);

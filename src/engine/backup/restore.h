@@ -43,12 +43,12 @@ struct kl__restore_list {
 };
 struct kl__replay;
 struct kl__restore_run {
-    const char *location; /* path or URL of the backup */
-    int64_t moment_us;    /* target time of a point-in-time restore; 0 restores the state in the backup */
-    struct kl_slice user; /* restore only this user's rows; if ptr is NULL, restore those of all users */
-    bool is_pattern;      /* `user` is a pattern in which % matches any text */
-    bool all_storages;    /* restore all storages, not only those that the restored tables need */
-    bool with_activity;   /* also restore agent calls and durable streams, if the backup has them */
+    const char *location;    /* path or URL of the backup */
+    int64_t restore_time_us; /* target time of a point-in-time restore; 0 restores the state in the backup */
+    struct kl_slice user;    /* restore only this user's rows; if ptr is NULL, restore those of all users */
+    bool is_pattern;         /* `user` is a pattern in which % matches any text */
+    bool all_storages;       /* restore all storages, not only those that the restored tables need */
+    bool with_activity;      /* also restore agent calls and durable streams, if the backup has them */
     /* the job has steps after the commit of its completion marker, so it runs even if that marker exists */
     bool continues;
     /* The remaining fields are set while kl__restore_job runs. */
@@ -70,7 +70,7 @@ struct kl__restore_run {
     uint64_t token;             /* random number that makes the names of restored files unique */
     uint64_t files;             /* number of segment files restored so far */
     uint64_t partitions;        /* number of partitions loaded so far */
-    bool begun, shown;
+    bool begun, published;
     bool was_done; /* an earlier run of the job has committed the completion marker */
     /* earlier runs have restored the streams and calls of the users before this position in the backup */
     size_t activity_done;
@@ -96,18 +96,18 @@ enum kl_rc kl__restore_find(struct kl__restore_run *run,
     bool (*wants)(const struct kl__restore_run *run, const struct kl_table *t), kl__visit_definition *visit,
     struct kl_err *err);
 /* Appends a copy of a name and a record to the list. Returns KL_E_TOO_LARGE if run->arena is full. */
-enum kl_rc kl__restore_keep(struct kl__restore_run *run, struct kl__restore_list *l, struct kl_slice name,
+enum kl_rc kl__restore_list_add(struct kl__restore_run *run, struct kl__restore_list *l, struct kl_slice name,
     struct kl_slice record, struct kl_err *err);
 /* Runs the begin and load steps for run->tables. Waits for the writer threads. */
 enum kl_rc kl__restore_load(struct kl__restore_run *run, struct kl_err *err);
 struct kl__ddl_change;
 /* Runs `op` as the catalog change of the publish step, with `run` as its context, and waits for the commit. If `pause`
  * is set, the other writer threads are paused (see ddl.h). Returns KL_E_CANCELLED if the job was stopped first. */
-enum kl_rc kl__restore_show(struct kl__restore_run *run, enum kl_rc (*op)(struct kl__ddl_change *c, struct kl_err *err),
-    bool pause, struct kl_err *err);
+enum kl_rc kl__restore_publish(struct kl__restore_run *run,
+    enum kl_rc (*op)(struct kl__ddl_change *c, struct kl_err *err), bool pause, struct kl_err *err);
 /* Adds a loaded table to the catalog, under the name in `as`, or under its own name if `as` is NULL. Call from the `op`
  * of kl__restore_publish. */
-enum kl_rc kl__restore_put(
+enum kl_rc kl__restore_add_table(
     struct kl__ddl_change *c, const struct kl__restore_table *t, const struct kl_table_as *as, struct kl_err *err);
 /* Returns the time up to which the user's rows must not be restored because of an erasure, or 0 if the user was not
  * erased. */
@@ -115,7 +115,7 @@ int64_t kl__restore_erased_us(const struct kl__restore_run *run, struct kl_slice
 /* Returns true if the account that had this name at the restored time has been erased since. */
 bool kl__restore_skips_account(const struct kl__restore_run *run, struct kl_slice user);
 /* Records that the user's rows up to `until_us` must not be restored. If called repeatedly, the latest time applies. */
-void kl__restore_erase(struct kl__restore_run *run, struct kl_slice user, int64_t until_us);
+void kl__restore_record_erasure(struct kl__restore_run *run, struct kl_slice user, int64_t until_us);
 /* Adds the users who were erased since the backup, or are being erased, to run->erased. */
 enum kl_rc kl__restore_find_erased(struct kl__restore_run *run, struct kl_err *err);
 /* Returns KL_E_EXEC if another user has been erased since kl__restore_find_erased. Call in the last step, while no
@@ -149,7 +149,7 @@ enum kl_rc kl__restore_was_done(
  * have been restored. */
 void kl__restore_mark_activity(const struct kl__restore_run *run, struct kl_batch *batch, size_t position);
 /* Downloads a file of the backup if necessary, and verifies its checksum. Returns KL_E_CORRUPT if it does not match. */
-enum kl_rc kl__restore_need_file(const struct kl__restore_run *run, uint32_t number, struct kl_err *err);
+enum kl_rc kl__restore_prepare_file(const struct kl__restore_run *run, uint32_t number, struct kl_err *err);
 
 /* ---- rows (restore_rows.c) ---- */
 /* Loads a table's rows, keys, index entries and segments under its new ids, which are not visible yet. Waits for the
@@ -157,8 +157,8 @@ enum kl_rc kl__restore_need_file(const struct kl__restore_run *run, uint32_t num
 enum kl_rc kl__restore_rows(struct kl__restore_run *run, const struct kl__restore_table *t, struct kl_err *err);
 /* Sets *ret to the directory of a partition in a storage, with a trailing slash, allocated in the arena. Returns
  * KL_E_NOT_FOUND if the storage does not exist. */
-enum kl_rc kl__restore_folder(const struct kl__restore_run *run, const struct kl_table *t, const struct kl_scope *scope,
-    const char *storage_id, struct kl_arena *arena, const char **ret, struct kl_err *err);
+enum kl_rc kl__restore_partition_dir(const struct kl__restore_run *run, const struct kl_table *t,
+    const struct kl_scope *scope, const char *storage_id, struct kl_arena *arena, const char **ret, struct kl_err *err);
 
 /* ---- buffering operations for the writer threads (restore_out.c) ---- */
 struct kl__restore_out;
@@ -170,7 +170,7 @@ void kl__restore_out_free(struct kl__restore_out *o);
 enum kl_rc kl__restore_out_add(struct kl__restore_out *o, uint16_t shard, const struct kl_op *op, struct kl_err *err);
 /* Buffers an operation whose keys are relative to the scope's partition of the table or index `id`. Returns
  * KL_E_CORRUPT if a key is too long or a range is reversed. */
-enum kl_rc kl__restore_out_below(
+enum kl_rc kl__restore_out_add_relative(
     struct kl__restore_out *o, const struct kl_scope *scope, uint32_t id, const struct kl_op *op, struct kl_err *err);
 /* Records the _seq of a restored row, so that later sequence numbers are higher. */
 void kl__restore_out_seq(struct kl__restore_out *o, uint16_t shard, int64_t seq);
@@ -214,7 +214,7 @@ struct kl__in_place {
  * Sets *ret_rows to the number of inserted rows. Retries on conflicts, and returns KL_E_CONFLICT or KL_E_STALE_PLAN if
  * they persist. */
 enum kl_rc kl__restore_in_place(
-    struct kl__restore_run *run, const struct kl__in_place *what, uint64_t *ret_rows, struct kl_err *err);
+    struct kl__restore_run *run, const struct kl__in_place *request, uint64_t *ret_rows, struct kl_err *err);
 
 /* ---- one tenant (restore_users.c) ---- */
 /* Runs the steps of a job that restores the users who match run->user, without changing any other user. */

@@ -20,7 +20,7 @@
 
 struct replace {
     struct kl__restore_run *run;
-    const struct kl__in_place *what;
+    const struct kl__in_place *request;
     struct kl_table *loaded; /* the loaded table whose rows are being copied */
     uint64_t rows;           /* number of rows inserted */
     struct kl__write write;
@@ -46,7 +46,7 @@ struct replace {
 
 /* ---- the plans ---- */
 
-static bool is_grown_from(const struct kl_table *now, const struct kl_table *before) {
+static bool has_evolved_from(const struct kl_table *now, const struct kl_table *before) {
     bool same = now->n_versions >= before->n_versions;
     for (size_t i = 0; same && i < before->n_versions; i++) {
         same = now->versions[i].version == before->versions[i].version &&
@@ -113,8 +113,8 @@ static enum kl_rc bind_plans(struct replace *r, struct kl_cat *cat, struct kl_er
         return kl_fail(err, KL_E_EXEC, "%s is a %s table now, and was a %s table in the backup", t->qualified.ptr,
             kl_table_type_name(t->type), kl_table_type_name(r->loaded->type));
     }
-    r->table = is_grown_from(t, r->loaded) ? t : r->loaded;
-    if (r->table != t && kl_backup_about(r->run->backup)->users != NULL) {
+    r->table = has_evolved_from(t, r->loaded) ? t : r->loaded;
+    if (r->table != t && kl_backup_info(r->run->backup)->users != NULL) {
         KL_TRY(check_has_columns(t, r->loaded, err));
     }
     KL_TRY(insert_text(r, t, &insert, err));
@@ -131,17 +131,17 @@ static enum kl_rc bind_plans(struct replace *r, struct kl_cat *cat, struct kl_er
 /* ---- files ---- */
 
 /* Adds a key of the file metadata to the read set, because a concurrent upload may change it before the commit. */
-static enum kl_rc note_key(struct replace *r, const struct kl_key *k, struct kl_err *err) {
+static enum kl_rc track_key(struct replace *r, const struct kl_key *k, struct kl_err *err) {
     struct kl_slice key = kl_key_view(k);
     enum kl_rc rc = kl_batch_get(r->shard->batch, KL_CF_IDX, key, &r->w->idx, err);
     struct kl_slice value = rc == KL_OK ? kl_buf_view(&r->w->idx) : KL_SLICE_NONE;
-    return rc == KL_OK || rc == KL_E_NOT_FOUND ? kl__writer_read(r->w, r->shard, KL_CF_IDX, key, value, err) : rc;
+    return rc == KL_OK || rc == KL_E_NOT_FOUND ? kl__writer_track_read(r->w, r->shard, KL_CF_IDX, key, value, err) : rc;
 }
 
 /* Transfers a loaded file to the existing table if the table no longer has it. The file is recorded like a new
  * upload. */
 static enum kl_rc move_file(struct replace *r, struct kl_slice key, struct kl_slice record, struct kl_err *err) {
-    const struct kl_scope scope = kl_table_scope(r->insert.plan->table, r->what->user, r->run->engine->user_shards);
+    const struct kl_scope scope = kl_table_scope(r->insert.plan->table, r->request->user, r->run->engine->user_shards);
     uint32_t id = r->insert.plan->table->id;
     int64_t file = kl_file_key_last(key);
     struct kl_batch *batch = r->shard->batch;
@@ -149,9 +149,9 @@ static enum kl_rc move_file(struct replace *r, struct kl_slice key, struct kl_sl
     struct kl_key k;
     struct kl_file f;
     kl_file_key_bytes(&k, &scope, id);
-    KL_TRY(note_key(r, &k, err));
+    KL_TRY(track_key(r, &k, err));
     kl_file_key(&k, &scope, id, file);
-    KL_TRY(note_key(r, &k, err));
+    KL_TRY(track_key(r, &k, err));
     enum kl_rc rc = kl_batch_get(batch, KL_CF_IDX, kl_key_view(&k), &r->w->idx, err);
     if (rc != KL_E_NOT_FOUND) {
         return rc;
@@ -169,7 +169,7 @@ static enum kl_rc move_file(struct replace *r, struct kl_slice key, struct kl_sl
 
 /* Deletes the loaded table's record of a transferred file, so that the cleanup of the loaded table does not delete the
  * content. */
-static enum kl_rc let_go(struct replace *r, struct kl_slice key, struct kl_slice record, struct kl_err *err) {
+static enum kl_rc disown_file(struct replace *r, struct kl_slice key, struct kl_slice record, struct kl_err *err) {
     struct kl_file f;
     KL_TRY(kl_file_decode(record, kl_file_key_last(key), &f, err));
     if (kl_map_get(&r->moved, f.path) != NULL) {
@@ -182,7 +182,7 @@ static enum kl_rc each_loaded_file(struct replace *r,
     enum kl_rc (*visit)(struct replace *r, struct kl_slice key, struct kl_slice record, struct kl_err *err),
     struct kl_err *err) {
     const struct kl_table *t = r->loaded;
-    const struct kl_scope scope = kl_table_scope(t, r->what->user, r->run->engine->user_shards);
+    const struct kl_scope scope = kl_table_scope(t, r->request->user, r->run->engine->user_shards);
     struct kl_key prefix;
     kl_file_key(&prefix, &scope, t->id, -1);
     const struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&prefix)};
@@ -204,15 +204,15 @@ static enum kl_rc run_write(struct replace *r, const struct kl_bound *b, struct 
 }
 
 static enum kl_rc insert_rows(struct replace *r, struct kl_err *err) {
-    if (r->write.given->n > 0) {
+    if (r->write.input_rows->n > 0) {
         KL_TRY(run_write(r, &r->insert, err));
     }
-    r->rows += r->write.given->n;
-    kl__rows_clear(r->write.given);
-    return r->write.given->sink.begin(&r->write.given->sink, r->cols, r->n_cols, err);
+    r->rows += r->write.input_rows->n;
+    kl__rows_clear(r->write.input_rows);
+    return r->write.input_rows->sink.begin(&r->write.input_rows->sink, r->cols, r->n_cols, err);
 }
 
-static enum kl_rc take_row(void *ctx, struct kl_slice bytes, int64_t seq, struct kl_err *err) {
+static enum kl_rc copy_row(void *ctx, struct kl_slice bytes, int64_t seq, struct kl_err *err) {
     struct replace *r = ctx;
     struct kl_row_view view;
     kl_arena_reset(&r->row);
@@ -223,27 +223,27 @@ static enum kl_rc take_row(void *ctx, struct kl_slice bytes, int64_t seq, struct
     if (rc != KL_OK) {
         return kl_fail(err, KL_E_CORRUPT, "row %lld of the backup cannot be read", (long long)seq);
     }
-    KL_TRY(r->write.given->sink.row(&r->write.given->sink, r->vals, err));
-    return r->write.given->n < ROWS_AT_ONCE ? KL_OK : insert_rows(r, err);
+    KL_TRY(r->write.input_rows->sink.row(&r->write.input_rows->sink, r->vals, err));
+    return r->write.input_rows->n < ROWS_AT_ONCE ? KL_OK : insert_rows(r, err);
 }
 
 /* Deletes the partition's rows, transfers the loaded files, inserts the loaded rows, and adds the completion marker. */
 static enum kl_rc replace_rows(struct replace *r, struct kl_err *err) {
     const struct kl_table *t = r->loaded;
-    const struct kl_scope scope = kl_table_scope(t, r->what->user, r->run->engine->user_shards);
+    const struct kl_scope scope = kl_table_scope(t, r->request->user, r->run->engine->user_shards);
     const struct kl__partition_at loaded = {.table = r->loaded, .scope = &scope};
     KL_TRY(run_write(r, &r->remove, err));
     if (t->has_files) {
         KL_TRY(each_loaded_file(r, move_file, err));
-        KL_TRY(each_loaded_file(r, let_go, err));
+        KL_TRY(each_loaded_file(r, disown_file, err));
     }
-    r->write.given = kl__rows_new(NULL);
+    r->write.input_rows = kl__rows_new(NULL);
     KL_TRY(insert_rows(r, err));
-    KL_TRY(kl__each_row(r->run->engine, &loaded, take_row, r, err));
+    KL_TRY(kl__each_row(r->run->engine, &loaded, copy_row, r, err));
     KL_TRY(insert_rows(r, err));
     const struct kl_slice parts[] = {
-        [KL__MARK_JOB] = KL_SLICE_NONE, [KL__MARK_TABLES] = t->qualified, [KL__MARK_USER] = r->what->user};
-    kl__restore_mark(r->run, r->shard->batch, parts[r->what->mark], false);
+        [KL__MARK_JOB] = KL_SLICE_NONE, [KL__MARK_TABLES] = t->qualified, [KL__MARK_USER] = r->request->user};
+    kl__restore_mark(r->run, r->shard->batch, parts[r->request->mark], false);
     return KL_OK;
 }
 
@@ -258,11 +258,11 @@ static bool is_closed(const struct kl__txn_command *c, uint16_t *ret_shard) {
     return r->hold == NULL && kl__workspace_is_closed(r->ws, ret_shard);
 }
 
-static void go_on(void *wait) { kl__wait_done(wait); }
+static void wake_job(void *wait) { kl__wait_done(wait); }
 
 static void commit_done(struct kl_task *t) {
     struct kl__cmd *c = KL_CONTAINER_OF(t, struct kl__cmd, task);
-    go_on(&KL_CONTAINER_OF(c, struct replace, command.cmd)->wait);
+    wake_job(&KL_CONTAINER_OF(c, struct replace, command.cmd)->wait);
 }
 
 static enum kl_rc commit(struct replace *r, struct kl_err *err) {
@@ -302,8 +302,8 @@ static enum kl_rc run_in_workspace(struct replace *r, struct kl_err *err) {
     KL_TRY(kl__workspace_begin(r->ws, err));
     r->w = kl__workspace_enter(r->ws);
     r->rows = 0;
-    for (size_t i = 0; rc == KL_OK && i < r->what->n; i++) {
-        r->loaded = r->what->loaded[i];
+    for (size_t i = 0; rc == KL_OK && i < r->request->n; i++) {
+        r->loaded = r->request->loaded[i];
         rc = replace_table(r, err);
     }
     rc = rc == KL_OK ? kl__keys_check_deferred(r->w, &r->ctx, true, err) : rc;
@@ -318,10 +318,10 @@ static enum kl_rc run_in_workspace(struct replace *r, struct kl_err *err) {
 }
 
 /* Blocks other writes to the partition. From then on, the restore is subject to the transaction timeout. */
-static void close_partition(struct replace *r) {
+static void block_writes(struct replace *r) {
     int64_t limit_ms = r->run->engine->o.transaction_timeout_ms;
     r->hold = kl__workspace_hold(r->ws, r->session.actor_role);
-    kl__txn_hold_begin(r->hold, go_on, &r->wait);
+    kl__txn_hold_begin(r->hold, wake_job, &r->wait);
     kl__wait_for(&r->wait);
     r->ctx.until.deadline_ns = limit_ms > 0 ? kl_clock_mono_ns() + limit_ms * 1000000 : 0;
 }
@@ -338,7 +338,7 @@ static enum kl_rc replace_all(struct replace *r, struct kl_err *err) {
         r->ws = kl__workspace_new(r->run->engine, &r->charge);
         rc = kl__workspace_error(r->ws, run_in_workspace(r, err), err);
         if (rc == KL_E_CONFLICT && i == HOLD_AFTER) {
-            close_partition(r);
+            block_writes(r);
         }
     }
     kl__txn_hold_end(r->hold);
@@ -357,7 +357,7 @@ static enum kl_rc replace_all(struct replace *r, struct kl_err *err) {
 /* Makes one attempt at the replacement, in a session with the system role. Returns KL_E_STALE_PLAN if a table's
  * definition changed in the meantime. */
 static enum kl_rc try_once(struct replace *r, struct kl_err *err) {
-    struct kl_slice user = r->what->user.len > 0 ? r->what->user : KL_S("root");
+    struct kl_slice user = r->request->user.len > 0 ? r->request->user : KL_S("root");
     r->session = (struct kl_session){.user = user,
         .role = KL_ROLE_SYSTEM,
         .actor = user,
@@ -380,17 +380,17 @@ static enum kl_rc try_once(struct replace *r, struct kl_err *err) {
 }
 
 enum kl_rc kl__restore_in_place(
-    struct kl__restore_run *run, const struct kl__in_place *what, uint64_t *ret_rows, struct kl_err *err) {
+    struct kl__restore_run *run, const struct kl__in_place *request, uint64_t *ret_rows, struct kl_err *err) {
     enum kl_rc rc = KL_E_STALE_PLAN;
-    if (what->user.len > 0 && kl__is_dropped(run->engine, what->user)) {
+    if (request->user.len > 0 && kl__is_dropped(run->engine, request->user)) {
         return kl_fail(err, KL_E_NOT_FOUND,
-            "user \"%.*s\" not found; to recover a dropped user, run RESTORE USER without FROM", KL_FMT(what->user));
+            "user \"%.*s\" not found; to recover a dropped user, run RESTORE USER without FROM", KL_FMT(request->user));
     }
     for (int i = 0; rc == KL_E_STALE_PLAN && i < TRIES; i++) {
         struct replace *r = kl_xcalloc(1, sizeof(*r));
         r->run = run;
-        r->what = what;
-        r->loaded = what->loaded[0];
+        r->request = request;
+        r->loaded = request->loaded[0];
         rc = try_once(r, err);
         *ret_rows = r->rows;
         free(r);

@@ -74,7 +74,7 @@ static bool append_key(struct kl_key *k, struct kl_slice rest) {
     return fits;
 }
 
-enum kl_rc kl__restore_out_below(
+enum kl_rc kl__restore_out_add_relative(
     struct kl__restore_out *o, const struct kl_scope *scope, uint32_t id, const struct kl_op *op, struct kl_err *err) {
     struct kl_key from, to;
     struct kl_op out = *op;

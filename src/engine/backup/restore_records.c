@@ -1,4 +1,4 @@
-/* Restores history, agent calls and durable streams (docs/adr/081). Runs on the job's thread.
+/* Restores history, agent calls and durable streams (ADR 081). Runs on the job's thread.
  *
  * History entries are keyed by table, so they are loaded under the table's new id and become visible with the table.
  * The keys of the other records are in use, so those records are first loaded from the backup and its log into a
@@ -33,8 +33,8 @@ static struct kl__restore_table *table_of(const struct kl__restore_run *run, uin
 }
 
 static bool has_activity(const struct kl__restore_run *run) {
-    const struct kl_backup_about *about = kl_backup_about(run->backup);
-    return run->with_activity && about->has_user_records && about->only == NULL;
+    const struct kl_backup_info *info = kl_backup_info(run->backup);
+    return run->with_activity && info->has_user_records && info->only_namespace == NULL;
 }
 
 static void staged_key(struct kl_key *k, const struct kl__restore_run *run, const struct kl_scope *scope, uint32_t id) {
@@ -53,15 +53,15 @@ bool kl__restore_needs_records(const struct kl__restore_run *run) {
     for (size_t i = 0; i < run->n_tables; i++) {
         wanted |= run->tables[i].with_history;
     }
-    return wanted && kl_backup_about(run->backup)->has_user_records && (run->records_file != 0 || run->replay != NULL);
+    return wanted && kl_backup_info(run->backup)->has_user_records && (run->records_file != 0 || run->replay != NULL);
 }
 
 /* Buffers an operation after replacing the first `skip` bytes of its keys with `prefix`. */
 static enum kl_rc load_under(struct kl__restore_out *out, uint16_t shard, const struct kl_key *prefix, size_t skip,
     struct kl_op op, struct kl_err *err) {
     struct kl_key from = *prefix, to = *prefix;
-    size_t room = sizeof(from.data) - prefix->len;
-    if (op.key.len > room || (op.kind == KL_OP_RANGE && (op.value.len > room || op.value.len <= skip))) {
+    size_t available = sizeof(from.data) - prefix->len;
+    if (op.key.len > available || (op.kind == KL_OP_RANGE && (op.value.len > available || op.value.len <= skip))) {
         return kl__backup_fail_records(err);
     }
     kl_key_append(&from, kl_slice_from(op.key, skip));
@@ -77,7 +77,7 @@ static enum kl_rc load_under(struct kl__restore_out *out, uint16_t shard, const 
 }
 
 /* Records the start of a table's history or the time of its last rewrite, depending on the operation's key. */
-static enum kl_rc note_time(struct kl__restore_table *t, const struct kl_op *op, struct kl_err *err) {
+static enum kl_rc record_time(struct kl__restore_table *t, const struct kl_op *op, struct kl_err *err) {
     int64_t *time_us = op->key.len == sizeof(int64_t) ? &t->history_start_us : &t->rewritten_us;
     *time_us = 0;
     return op->kind == KL_OP_PUT ? kl__history_start_decode(op->value, time_us, err) : KL_OK;
@@ -88,9 +88,10 @@ enum kl_rc kl__restore_record(
     const struct kl_scope scope = scope_of(run, x->user);
     struct kl_key prefix;
     bool is_time = false;
-    struct kl__restore_table *t = x->id == KL_PAST_ID ? table_of(run, kl__past_key_table(x->op.key, &is_time)) : NULL;
+    struct kl__restore_table *t =
+        x->id == KL_HISTORY_ID ? table_of(run, kl__past_key_table(x->op.key, &is_time)) : NULL;
     if (t != NULL && is_time) {
-        return note_time(t, &x->op, err);
+        return record_time(t, &x->op, err);
     }
     int64_t erased_us = kl__restore_erased_us(run, x->user);
     if (!kl__restore_has_user(run, x->user) || (erased_us > 0 && x->time_us <= erased_us)) {
@@ -132,8 +133,8 @@ enum kl_rc kl__restore_records(struct kl__restore_run *run, struct kl_err *err) 
     if (run->records_file == 0) {
         return KL_OK;
     }
-    kl__job_say(run->job, "Loading history, calls and streams");
-    KL_TRY(kl__restore_need_file(run, run->records_file, err));
+    kl__job_set_message(run->job, "Loading history, calls and streams");
+    KL_TRY(kl__restore_prepare_file(run, run->records_file, err));
     struct loading l = {run, kl__restore_out_new(run->engine)};
     enum kl_rc rc = kl__backup_each_user_record(run->backup, run->records_file, load_record, &l, err);
     rc = rc == KL_OK ? kl__restore_out_commit(l.out, err) : rc;
@@ -234,7 +235,7 @@ static enum kl_rc update_change(const struct merge *m, struct kl__writer *w, str
     if (differs) {
         kl__change_record_put(b, m->scope, &c, &w->value);
     }
-    return m->is_final && m->run->shown ? copy_mark(m, w, b, c.id, err) : KL_OK;
+    return m->is_final && m->run->published ? copy_mark(m, w, b, c.id, err) : KL_OK;
 }
 
 /* Merges one staged change, if it concerns a restored table. */
@@ -310,10 +311,10 @@ enum kl_rc kl__restore_changes(struct kl__restore_run *run, bool is_final, struc
     }
     struct kl_cat *cat = kl_catalog_acquire(run->engine->o.catalog);
     struct merge m = {.run = run, .cat = cat, .is_final = is_final};
-    enum kl_rc rc = kl__each_in(run->engine, KL_CF_DEAD, run->staging_id, merge_scope, &m, err);
+    enum kl_rc rc = kl__each_partition_in(run->engine, KL_CF_DEAD, run->staging_id, merge_scope, &m, err);
     kl_cat_release(cat);
     if (is_final) {
-        kl__timer_hurry(run->engine, kl__history_sweep);
+        kl__timer_run_now(run->engine, kl__history_sweep);
     }
     return rc;
 }

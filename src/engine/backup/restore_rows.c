@@ -21,7 +21,7 @@ struct load {
     const struct kl__restore_table *to;
     struct kl__restore_out *out;
     struct kl_scope scope; /* scope of the current partition */
-    bool inside;           /* a partition record has been read */
+    bool in_partition;     /* a partition record has been read */
     bool skipped;          /* the current partition is skipped, because its user was erased or is not being restored */
     char user[KL_USER_ID_MAX];
     struct file files[FILES_AT_ONCE]; /* files to copy to their storages once their records have been committed */
@@ -30,7 +30,7 @@ struct load {
     struct kl_arena arena; /* memory for the pending files and their records */
 };
 
-static enum kl_rc fail_damaged(const struct load *l, struct kl_err *err) {
+static enum kl_rc fail_corrupt(const struct load *l, struct kl_err *err) {
     return kl_fail(
         err, KL_E_CORRUPT, "the backup is corrupt: the rows of table %s cannot be read", l->to->table->qualified.ptr);
 }
@@ -39,11 +39,11 @@ static enum kl_rc fail_damaged(const struct load *l, struct kl_err *err) {
 
 /* Verifies a file of the backup, copies it to its storage, and replicates it. */
 static enum kl_rc put_file(struct load *l, const struct file *f, struct kl_err *err) {
-    const struct kl_until until = {.cancelled = l->run->stop};
+    const struct kl_deadline until = {.cancelled = l->run->stop};
     char path[KL_BACKUP_FILE_PATH_BYTES];
     struct kl__open_storage *o;
     int fd;
-    KL_TRY(kl__restore_need_file(l->run, f->number, err));
+    KL_TRY(kl__restore_prepare_file(l->run, f->number, err));
     KL_TRY(kl__archive_open(l->run->engine, f->storage_id, &o, err));
     enum kl_rc rc = kl_backup_open_file(l->run->backup, f->number, &fd, err);
     if (rc == KL_OK) {
@@ -51,7 +51,7 @@ static enum kl_rc put_file(struct load *l, const struct file *f, struct kl_err *
         rc = kl_blob_put_file(kl__archive_blob(o), f->path, path, &until, err);
         close(fd);
     }
-    rc = rc == KL_OK ? kl__replicas_make(l->run->engine, o, f->path, l->run->stop, err) : rc;
+    rc = rc == KL_OK ? kl__replicate_file(l->run->engine, o, f->path, l->run->stop, err) : rc;
     kl__archive_close(l->run->engine, o);
     return rc;
 }
@@ -80,17 +80,17 @@ static enum kl_rc add_entry(
 }
 
 /* Buffers an entry whose key is relative to the current partition of the table or index `id`. */
-static enum kl_rc add_below(
+static enum kl_rc add_relative(
     struct load *l, enum kl_cf cf, uint32_t id, const struct kl__backup_entry *x, struct kl_err *err) {
     const struct kl_op op = {.kind = KL_OP_PUT, .cf = cf, .key = x->key, .value = x->value};
-    KL_TRY(kl__restore_out_below(l->out, &l->scope, id, &op, err));
+    KL_TRY(kl__restore_out_add_relative(l->out, &l->scope, id, &op, err));
     return kl__restore_out_is_full(l->out) ? commit_all(l, err) : KL_OK;
 }
 
 static enum kl_rc add_at(struct load *l, enum kl_cf cf, int64_t seq, struct kl_slice value, struct kl_err *err) {
     struct kl_key key;
     if (seq <= 0 || seq > KL_SEQ_MAX) {
-        return fail_damaged(l, err);
+        return fail_corrupt(l, err);
     }
     kl__restore_out_seq(l->out, l->scope.shard, seq);
     kl_key_row(&key, &l->scope, l->to->table->id, seq);
@@ -101,13 +101,13 @@ static enum kl_rc enter_partition(struct load *l, struct kl_slice user, struct k
     const struct kl_table *t = l->to->table;
     bool fits = t->type == KL_TABLE_USER ? kl_user_id_check(user, NULL) == KL_OK : user.len == 0;
     if (!fits) {
-        return fail_damaged(l, err);
+        return fail_corrupt(l, err);
     }
     if (user.len > 0) {
         memcpy(l->user, user.ptr, user.len);
     }
     l->scope = kl_table_scope(t, kl_slice(l->user, user.len), l->run->engine->user_shards);
-    l->inside = true;
+    l->in_partition = true;
     l->skipped = !kl__restore_has_user(l->run, user) || kl__restore_erased_us(l->run, user) > 0;
     l->run->partitions += !l->skipped;
     return KL_OK;
@@ -115,19 +115,20 @@ static enum kl_rc enter_partition(struct load *l, struct kl_slice user, struct k
 
 /* ---- segments ---- */
 
-enum kl_rc kl__restore_folder(const struct kl__restore_run *run, const struct kl_table *t, const struct kl_scope *scope,
-    const char *storage_id, struct kl_arena *arena, const char **ret, struct kl_err *err) {
+enum kl_rc kl__restore_partition_dir(const struct kl__restore_run *run, const struct kl_table *t,
+    const struct kl_scope *scope, const char *storage_id, struct kl_arena *arena, const char **ret,
+    struct kl_err *err) {
     struct kl_cat *cat = kl_catalog_acquire(run->engine->o.catalog);
     const struct kl_storage *storage = kl_cat_storage(cat, kl_slice_str(storage_id));
-    struct kl_buf folder = {0};
-    enum kl_rc rc = storage != NULL ? kl__archive_folder(storage, t, scope, &folder, err)
+    struct kl_buf dir = {0};
+    enum kl_rc rc = storage != NULL ? kl__archive_partition_dir(storage, t, scope, &dir, err)
                                     : kl_fail(err, KL_E_NOT_FOUND, "Storage '%s' does not exist", storage_id);
     kl_cat_release(cat);
     if (rc == KL_OK) {
-        *ret = kl_arena_printf(arena, "%.*s", KL_FMT(kl_buf_view(&folder)));
+        *ret = kl_arena_printf(arena, "%.*s", KL_FMT(kl_buf_view(&dir)));
         rc = *ret != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
     }
-    kl_buf_deinit(&folder);
+    kl_buf_deinit(&dir);
     return rc;
 }
 
@@ -136,22 +137,22 @@ static enum kl_rc add_segment(struct load *l, int64_t last, uint32_t file, struc
     struct kl_segment s;
     struct kl_buf changed = {0};
     char key[KL__COLD_KEY_BYTES];
-    kl__cold_note(l->run->engine, l->to->table->id);
+    kl__cold_register_table(l->run->engine, l->to->table->id);
     KL_TRY(add_entry(l, KL_CF_META, kl__cold_table_key(l->to->table->id, l->scope.shard, key), KL_S("\x01"), err));
     if (file == 0) {
-        return kl_slice_eq(record, KL__NO_SEGMENT) ? add_at(l, KL_CF_SEG, last, record, err) : fail_damaged(l, err);
+        return kl_slice_eq(record, KL__NO_SEGMENT) ? add_at(l, KL_CF_SEG, last, record, err) : fail_corrupt(l, err);
     }
     if (l->n_files == FILES_AT_ONCE) {
         KL_TRY(commit_all(l, err));
     }
-    struct kl_slice kept = kl_arena_dup(&l->arena, record); /* the decoded segment's strings point into this copy */
-    if (file > kl_backup_n_files(l->run->backup) || kept.ptr == NULL ||
-        kl_segment_decode(kept, last, &l->arena, &s) != KL_OK) {
-        return fail_damaged(l, err);
+    struct kl_slice copy = kl_arena_dup(&l->arena, record); /* the decoded segment's strings point into this copy */
+    if (file > kl_backup_n_files(l->run->backup) || copy.ptr == NULL ||
+        kl_segment_decode(copy, last, &l->arena, &s) != KL_OK) {
+        return fail_corrupt(l, err);
     }
-    const char *folder;
-    KL_TRY(kl__restore_folder(l->run, l->to->table, &l->scope, s.storage_id, &l->arena, &folder, err));
-    s.path = kl_arena_printf(&l->arena, "%sbatch-%llu-%016llx-%llu.parquet", folder, (unsigned long long)s.number,
+    const char *dir;
+    KL_TRY(kl__restore_partition_dir(l->run, l->to->table, &l->scope, s.storage_id, &l->arena, &dir, err));
+    s.path = kl_arena_printf(&l->arena, "%sbatch-%llu-%016llx-%llu.parquet", dir, (unsigned long long)s.number,
         (unsigned long long)l->run->token, (unsigned long long)l->run->files++);
     if (s.path == NULL) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
@@ -172,19 +173,18 @@ static enum kl_rc add_file(struct load *l, int64_t id, uint32_t file, struct kl_
     struct kl_file f;
     struct kl_key key;
     struct kl_buf changed = {0};
-    const char *folder;
+    const char *dir;
     if (l->n_files == FILES_AT_ONCE) {
         KL_TRY(commit_all(l, err));
     }
-    struct kl_slice kept = kl_arena_dup(&l->arena, record);
-    if (file == 0 || file > kl_backup_n_files(l->run->backup) || kept.ptr == NULL ||
-        kl_file_decode(kept, id, &f, err) != KL_OK) {
-        return fail_damaged(l, err);
+    struct kl_slice copy = kl_arena_dup(&l->arena, record);
+    if (file == 0 || file > kl_backup_n_files(l->run->backup) || copy.ptr == NULL ||
+        kl_file_decode(copy, id, &f, err) != KL_OK) {
+        return fail_corrupt(l, err);
     }
     const char *storage_id = kl_arena_dup(&l->arena, f.storage_id).ptr;
-    KL_TRY(kl__restore_folder(l->run, l->to->table, &l->scope, storage_id, &l->arena, &folder, err));
-    const char *path =
-        kl_arena_printf(&l->arena, "%sfiles/%016llx-%u", folder, (unsigned long long)l->run->token, file);
+    KL_TRY(kl__restore_partition_dir(l->run, l->to->table, &l->scope, storage_id, &l->arena, &dir, err));
+    const char *path = kl_arena_printf(&l->arena, "%sfiles/%016llx-%u", dir, (unsigned long long)l->run->token, file);
     if (path == NULL) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
@@ -205,28 +205,28 @@ static enum kl_rc add_file(struct load *l, int64_t id, uint32_t file, struct kl_
 
 /* Buffers an index entry under the index's new id. The log may have changed the index's position in the table, or
  * dropped the index, in which case the entry is skipped. */
-static enum kl_rc take_index_entry(struct load *l, const struct kl__backup_entry *x, struct kl_err *err) {
-    const struct kl_table *was = l->to->base != NULL ? l->to->base : l->to->table, *is = l->to->table;
-    if (x->index >= was->n_indexes) {
-        return fail_damaged(l, err);
+static enum kl_rc load_index_entry(struct load *l, const struct kl__backup_entry *x, struct kl_err *err) {
+    const struct kl_table *original = l->to->base != NULL ? l->to->base : l->to->table, *current = l->to->table;
+    if (x->index >= original->n_indexes) {
+        return fail_corrupt(l, err);
     }
-    for (uint32_t i = 0; i < is->n_indexes; i++) {
-        if (is->indexes[i].id == was->indexes[x->index].id) {
-            return add_below(l, KL_CF_IDX, l->to->table->id + 1 + i, x, err);
+    for (uint32_t i = 0; i < current->n_indexes; i++) {
+        if (current->indexes[i].id == original->indexes[x->index].id) {
+            return add_relative(l, KL_CF_IDX, l->to->table->id + 1 + i, x, err);
         }
     }
     return KL_OK;
 }
 
 /* Loads one entry of the current partition according to its kind. */
-static enum kl_rc take_entry(struct load *l, const struct kl__backup_entry *x, struct kl_err *err) {
+static enum kl_rc load_entry(struct load *l, const struct kl__backup_entry *x, struct kl_err *err) {
     switch (x->kind) {
     case KL__BACKUP_INDEX:
-        return take_index_entry(l, x, err);
+        return load_index_entry(l, x, err);
     case KL__BACKUP_KEY:
-        return add_below(l, KL_CF_PK, l->to->table->id, x, err);
+        return add_relative(l, KL_CF_PK, l->to->table->id, x, err);
     case KL__BACKUP_FILE_ENTRY:
-        return add_below(l, KL_CF_IDX, l->to->table->id, x, err);
+        return add_relative(l, KL_CF_IDX, l->to->table->id, x, err);
     case KL__BACKUP_ROW:
         return add_at(l, KL_CF_ROW, x->seq, x->value, err);
     case KL__BACKUP_DEAD:
@@ -239,26 +239,26 @@ static enum kl_rc take_entry(struct load *l, const struct kl__backup_entry *x, s
     }
 }
 
-static enum kl_rc take_record(struct load *l, struct kl_slice record, struct kl_err *err) {
+static enum kl_rc load_record(struct load *l, struct kl_slice record, struct kl_err *err) {
     struct kl__backup_entry x;
     if (!kl__backup_entry_read(record, &x)) {
-        return fail_damaged(l, err);
+        return fail_corrupt(l, err);
     }
     if (x.kind == KL__BACKUP_PARTITION) {
         return enter_partition(l, x.value, err);
     }
-    if (!l->inside || x.kind == KL__BACKUP_USER_RECORD) {
-        return fail_damaged(l, err);
+    if (!l->in_partition || x.kind == KL__BACKUP_USER_RECORD) {
+        return fail_corrupt(l, err);
     }
-    return l->skipped ? KL_OK : take_entry(l, &x, err);
+    return l->skipped ? KL_OK : load_entry(l, &x, err);
 }
 
-static enum kl_rc take_all(struct load *l, struct kl_err *err) {
+static enum kl_rc load_all(struct load *l, struct kl_err *err) {
     struct kl_backup_in *in;
     struct kl_slice record;
     KL_TRY(kl_backup_in_new(l->run->backup, l->to->file, &in, err));
     enum kl_rc rc;
-    while ((rc = kl_backup_next(in, &record, err)) == KL_OK && (rc = take_record(l, record, err)) == KL_OK) {
+    while ((rc = kl_backup_next(in, &record, err)) == KL_OK && (rc = load_record(l, record, err)) == KL_OK) {
     }
     kl_backup_in_free(in);
     return rc == KL_E_END ? commit_all(l, err) : rc;
@@ -270,7 +270,7 @@ enum kl_rc kl__restore_rows(struct kl__restore_run *run, const struct kl__restor
     l->to = t;
     l->out = kl__restore_out_new(run->engine);
     kl_arena_init(&l->arena, ARENA_BYTES);
-    enum kl_rc rc = take_all(l, err);
+    enum kl_rc rc = load_all(l, err);
     kl__restore_out_free(l->out);
     kl_arena_deinit(&l->arena);
     free(l);

@@ -15,7 +15,7 @@
 
 #define TEXT_BYTES ((size_t)1 << 30)
 #define POLL_MS 20
-#define ASK_MS 500
+#define RETRY_MS 500
 #define HOLDER_NS (60 * INT64_C(1000000000))
 #define MARK_BYTES 256
 #define ACTIVITY_PART KL_S("/activity") /* marker suffix that cannot collide with a user or table name */
@@ -62,7 +62,7 @@ struct finding {
     kl__visit_definition *visit;
 };
 
-enum kl_rc kl__restore_keep(struct kl__restore_run *run, struct kl__restore_list *l, struct kl_slice name,
+enum kl_rc kl__restore_list_add(struct kl__restore_run *run, struct kl__restore_list *l, struct kl_slice name,
     struct kl_slice record, struct kl_err *err) {
     struct kl__restore_item x = {kl_arena_dup(&run->arena, name), kl_arena_dup(&run->arena, record), l->n};
     if (x.name.ptr == NULL || x.record.ptr == NULL) {
@@ -79,7 +79,7 @@ static enum kl_rc find_definition(void *ctx, const struct kl__backup_definition 
     struct kl__restore_run *run = f->run;
     struct kl_table *t, *base = NULL;
     if (d->kind == KL__BACKUP_STORAGE) {
-        return kl__restore_keep(run, &run->storages, d->name, d->record, err);
+        return kl__restore_list_add(run, &run->storages, d->name, d->record, err);
     }
     if (d->kind == KL__BACKUP_USER_RECORDS) {
         run->records_file = d->file;
@@ -108,7 +108,7 @@ enum kl_rc kl__restore_find(struct kl__restore_run *run,
     bool (*wants)(const struct kl__restore_run *run, const struct kl_table *t), kl__visit_definition *visit,
     struct kl_err *err) {
     struct finding f = {run, wants, visit};
-    KL_TRY(kl__restore_need_file(run, kl_backup_n_files(run->backup), err));
+    KL_TRY(kl__restore_prepare_file(run, kl_backup_n_files(run->backup), err));
     KL_TRY(kl__replay_definitions(run->replay, run->backup, find_definition, &f, err));
     return kl__restore_find_erased(run, err);
 }
@@ -117,8 +117,8 @@ enum kl_rc kl__restore_find(struct kl__restore_run *run,
 
 static enum kl_rc add_erased(void *ctx, const struct kl__erasure *x) {
     struct kl__restore_run *run = ctx;
-    if (x->done_us == 0 || x->done_us >= kl_backup_about(run->backup)->taken_us) {
-        kl__restore_erase(run, x->user, x->done_us == 0 ? INT64_MAX : x->done_us);
+    if (x->done_us == 0 || x->done_us >= kl_backup_info(run->backup)->taken_us) {
+        kl__restore_record_erasure(run, x->user, x->done_us == 0 ? INT64_MAX : x->done_us);
     }
     return KL_OK;
 }
@@ -153,7 +153,7 @@ static enum kl_rc restore_token(
     if (rc != KL_OK || (uintptr_t)kl_map_get(&run->new_accounts, t.user) != (uintptr_t)t.epoch + 1) {
         return rc == KL_E_UNCHANGED ? KL_OK : rc;
     }
-    KL_TRY(kl_format_need(KL_FORMAT_AGENTS, "A token", err));
+    KL_TRY(kl_format_require(KL_FORMAT_AGENTS, "A token", err));
     rc = kl_agent_token_get(NULL, batch, kl_slice_str(t.agent.id), &run->arena, &existing, err);
     if (rc != KL_E_NOT_FOUND) {
         return rc;
@@ -197,14 +197,14 @@ static enum kl_rc op_begin(struct kl__ddl_change *c, struct kl_err *err) {
     }
     for (size_t i = 0; i < run->n_tables; i++) {
         struct kl_table *t = run->tables[i].table;
-        KL_TRY(kl_cat_take_ids(catalog, 1 + (uint32_t)t->n_indexes, &t->id, err));
+        KL_TRY(kl_cat_allocate_ids(catalog, 1 + (uint32_t)t->n_indexes, &t->id, err));
         for (uint32_t k = 0; kl_table_is_stored(t) && k <= t->n_indexes; k++) {
             kl__cleanup_record(c->batch, t->id + k);
         }
     }
     if (kl__restore_needs_records(run)) {
-        KL_TRY(kl_format_need(KL_FORMAT_LIMITS, "A backup with history or durable streams", err));
-        KL_TRY(kl_cat_take_ids(catalog, 1, &run->staging_id, err));
+        KL_TRY(kl_format_require(KL_FORMAT_LIMITS, "A backup with history or durable streams", err));
+        KL_TRY(kl_cat_allocate_ids(catalog, 1, &run->staging_id, err));
         kl__cleanup_record(c->batch, run->staging_id);
     }
     return KL_OK;
@@ -217,8 +217,8 @@ enum kl_rc kl__restore_load(struct kl__restore_run *run, struct kl_err *err) {
     for (size_t i = 0; i < run->n_tables; i++) {
         const struct kl__restore_table *t = &run->tables[i];
         if (kl_table_is_stored(t->table) && t->file != 0) {
-            kl__job_say(run->job, "Loading %s", t->table->qualified.ptr);
-            KL_TRY(kl__restore_need_file(run, t->file, err));
+            kl__job_set_message(run->job, "Loading %s", t->table->qualified.ptr);
+            KL_TRY(kl__restore_prepare_file(run, t->file, err));
             KL_TRY(kl__restore_rows(run, t, err));
         }
         kl__job_progress(run->job, (double)(i + 1) / (double)(run->n_tables + 1));
@@ -227,7 +227,7 @@ enum kl_rc kl__restore_load(struct kl__restore_run *run, struct kl_err *err) {
         KL_TRY(kl__restore_records(run, err));
     }
     if (run->replay != NULL) {
-        kl__job_say(run->job, "Loading the log");
+        kl__job_set_message(run->job, "Loading the log");
         KL_TRY(kl__replay_rows(run->replay, err));
     }
     return kl__restore_changes(run, false, err);
@@ -257,14 +257,14 @@ static enum kl_rc delete_ledger(void *ctx, const struct kl_scope *scope, struct 
 static void reset_usage(const struct kl__restore_run *run) {
     struct usage_reset r = {run, kl__restore_out_new(run->engine)};
     struct kl_err err = {0};
-    if (kl__each_in(run->engine, KL_CF_DEAD, KL_USAGE_ID, delete_ledger, &r, &err) != KL_OK ||
+    if (kl__each_partition_in(run->engine, KL_CF_DEAD, KL_USAGE_ID, delete_ledger, &r, &err) != KL_OK ||
         kl__restore_out_commit(r.out, &err) != KL_OK) {
         kl_log_warn("backup", "storage quotas may not count the restored data: %s", err.msg);
     }
     kl__restore_out_free(r.out);
 }
 
-static bool shows_user_table(const struct kl__restore_run *run) {
+static bool publishes_user_table(const struct kl__restore_run *run) {
     for (size_t i = 0; i < run->n_tables; i++) {
         if (run->tables[i].table->type == KL_TABLE_USER && !run->tables[i].in_place) {
             return true;
@@ -273,20 +273,20 @@ static bool shows_user_table(const struct kl__restore_run *run) {
     return false;
 }
 
-enum kl_rc kl__restore_show(struct kl__restore_run *run, enum kl_rc (*op)(struct kl__ddl_change *c, struct kl_err *err),
-    bool pause, struct kl_err *err) {
+enum kl_rc kl__restore_publish(struct kl__restore_run *run,
+    enum kl_rc (*op)(struct kl__ddl_change *c, struct kl_err *err), bool pause, struct kl_err *err) {
     if (!kl__job_last_step(run->job)) {
         return kl_fail(err, KL_E_CANCELLED, "the restore was stopped");
     }
     KL_TRY(change_catalog(run, op, pause, err));
-    run->shown = true;
-    if (shows_user_table(run)) {
+    run->published = true;
+    if (publishes_user_table(run)) {
         reset_usage(run);
     }
     return KL_OK;
 }
 
-enum kl_rc kl__restore_put(
+enum kl_rc kl__restore_add_table(
     struct kl__ddl_change *c, const struct kl__restore_table *t, const struct kl_table_as *as, struct kl_err *err) {
     uint32_t id = t->table->id;
     KL_TRY(kl_cat_copy_table(c->engine->o.catalog, t->table, as, id, err));
@@ -321,7 +321,7 @@ enum kl_rc kl__restore_was_done(
     *ret = rc == KL_OK;
     if (rc == KL_OK) {
         kl_pinned_release(&found);
-        kl__job_say(run->job, "Restored before the server stopped");
+        kl__job_set_message(run->job, "Restored before the server stopped");
     }
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
@@ -353,14 +353,14 @@ static enum kl_rc read_activity_mark(struct kl__restore_run *run, struct kl_err 
 /* Waits up to HOLDER_NS while the backup is not found and a node is unreachable. The job may have moved to this node
  * because the node with the backup is restarting. */
 static void await_holder(const struct kl__restore_run *run, const struct kl_backup_rules *rules) {
-    struct kl__backup_listed list;
+    struct kl__backup_summary summary;
     struct kl_err ignored = {0};
     int64_t until_ns = kl_clock_mono_ns() + HOLDER_NS;
     while (!*run->stop && kl_clock_mono_ns() < until_ns &&
-           kl__backup_read_list(run->engine, rules, run->location, &list, &ignored) == KL_E_NOT_FOUND &&
-           list.away != 0) {
-        kl__job_say(run->job, "Waiting for node %u, which may have the backup", list.away);
-        nanosleep(&(struct timespec){.tv_nsec = ASK_MS * 1000000}, NULL);
+           kl__backup_read_summary(run->engine, rules, run->location, &summary, &ignored) == KL_E_NOT_FOUND &&
+           summary.unreachable_node != 0) {
+        kl__job_set_message(run->job, "Waiting for node %u, which may have the backup", summary.unreachable_node);
+        nanosleep(&(struct timespec){.tv_nsec = RETRY_MS * 1000000}, NULL);
     }
 }
 
@@ -369,7 +369,7 @@ static void await_holder(const struct kl__restore_run *run, const struct kl_back
  * thread. */
 static enum kl_rc open_backup(struct kl__restore_run *run, const char *stage, struct kl_err *err) {
     struct kl__backup_location *location = kl_xcalloc(1, sizeof(*location));
-    while (!*run->stop && kl__backup_under_way(run->engine, run->location)) {
+    while (!*run->stop && kl__backup_in_progress(run->engine, run->location)) {
         nanosleep(&(struct timespec){.tv_nsec = POLL_MS * 1000000}, NULL);
     }
     enum kl_rc rc = kl__backup_location(run->engine, location, err);
@@ -377,8 +377,8 @@ static enum kl_rc open_backup(struct kl__restore_run *run, const char *stage, st
         await_holder(run, &location->rules);
     }
     rc = rc == KL_OK ? kl__backup_open(run->engine, &location->rules, run->location, stage, &run->backup, err) : rc;
-    if (rc == KL_OK && run->moment_us != 0) {
-        kl__log_readers_close(run->engine); /* so that the log covers a very recent target time */
+    if (rc == KL_OK && run->restore_time_us != 0) {
+        kl__log_readers_flush(run->engine); /* so that the log covers a very recent target time */
         rc = kl__replay_open(run, &location->rules, &run->replay, err);
     }
     free(location);
@@ -397,7 +397,7 @@ static void run_deinit(struct kl__restore_run *run) {
     }
     for (size_t i = 0; i < run->n_tables; i++) {
         struct kl_table *t = run->tables[i].table;
-        bool left = cleans && (!run->shown || run->tables[i].in_place);
+        bool left = cleans && (!run->published || run->tables[i].in_place);
         for (uint32_t k = 0; left && kl_table_is_stored(t) && k <= t->n_indexes; k++) {
             kl__cleanup_start(run->engine, t->id + k, NULL);
         }

@@ -46,9 +46,9 @@ static void split_name(struct kl_slice name, struct kl_slice *ret_ns, struct kl_
 
 static void read_subject(struct job *j, const char *at) {
     struct kl_slice table = next_line(&at);
-    const char *moment = table.len > 0 ? memchr(table.ptr, '@', table.len) : NULL;
-    j->run.moment_us = moment != NULL ? strtoll(moment + 1, NULL, 10) : 0;
-    split_name(kl_slice(table.ptr, moment != NULL ? (size_t)(moment - table.ptr) : table.len), &j->ns, &j->name);
+    const char *at_sign = table.len > 0 ? memchr(table.ptr, '@', table.len) : NULL;
+    j->run.restore_time_us = at_sign != NULL ? strtoll(at_sign + 1, NULL, 10) : 0;
+    split_name(kl_slice(table.ptr, at_sign != NULL ? (size_t)(at_sign - table.ptr) : table.len), &j->ns, &j->name);
     split_name(next_line(&at), &j->into_ns, &j->into_name);
     struct kl_slice user = next_line(&at);
     j->run.user = user.len > 0 ? user : KL_SLICE_NONE;
@@ -110,13 +110,15 @@ static enum kl_rc check_loaded(const struct job *j, struct kl_err *err) {
 /* Returns true if the new table must be inaccessible to users: either it had row-level security in the backup, or it
  * was PUBLIC then and the current table has a row-level security setting. */
 static bool must_close(const struct job *j) {
-    const struct kl_table *was = j->run.tables[0].table, *now = kl_cat_table(kl__writer_current()->cat, j->ns, j->name);
-    return kl_table_has_row_security(was) || (was->type == KL_TABLE_SHARED && was->options.access == KL_ACCESS_PUBLIC &&
-                                                 now != NULL && now->options.row_security != KL_ROW_SECURITY_UNSAID);
+    const struct kl_table *original = j->run.tables[0].table,
+                          *now = kl_cat_table(kl__writer_current()->cat, j->ns, j->name);
+    return kl_table_has_row_security(original) ||
+           (original->type == KL_TABLE_SHARED && original->options.access == KL_ACCESS_PUBLIC && now != NULL &&
+               now->options.row_security != KL_ROW_SECURITY_UNSET);
 }
 
 /* Publishes the loaded table as a new table with the completion marker, and blocks access by users if necessary. */
-static enum kl_rc op_beside(struct kl__ddl_change *c, struct kl_err *err) {
+static enum kl_rc op_new_table(struct kl__ddl_change *c, struct kl_err *err) {
     struct job *j = KL_CONTAINER_OF((struct kl__restore_run *)c->ctx, struct job, run);
     const struct kl_table_as as = {kl_arena_printf(&j->run.arena, "%.*s", KL_FMT(j->into_ns)),
         kl_arena_printf(&j->run.arena, "%.*s", KL_FMT(j->into_name))};
@@ -125,7 +127,7 @@ static enum kl_rc op_beside(struct kl__ddl_change *c, struct kl_err *err) {
     }
     kl__restore_mark(&j->run, c->batch, KL_SLICE_NONE, j->run.files > 0);
     bool renamed = j->into_name.len > 0;
-    KL_TRY(kl__restore_put(c, &j->run.tables[0], renamed ? &as : NULL, err));
+    KL_TRY(kl__restore_add_table(c, &j->run.tables[0], renamed ? &as : NULL, err));
     const struct kl_alter disable = {.op = KL_ALTER_ROW_SECURITY, .row_security = KL_ROW_SECURITY_DISABLED};
     uint32_t version;
     j->is_closed = must_close(j);
@@ -136,15 +138,15 @@ static enum kl_rc op_beside(struct kl__ddl_change *c, struct kl_err *err) {
     return kl_cat_alter_table(c->engine->o.catalog, ns, name, &disable, kl_clock_wall_us(), &version, err);
 }
 
-static enum kl_rc put_beside(struct job *j, struct kl_err *err) {
+static enum kl_rc put_new_table(struct job *j, struct kl_err *err) {
     bool renamed = j->into_name.len > 0;
-    KL_TRY(kl__restore_show(&j->run, op_beside, false, err));
+    KL_TRY(kl__restore_publish(&j->run, op_new_table, false, err));
     const char *closed = j->is_closed ? ", closed to users until ALTER TABLE .. ENABLE ROW LEVEL SECURITY" : "";
     if (renamed) {
-        kl__job_say(j->run.job, "Restored %s as %.*s.%.*s%s", j->run.tables[0].table->qualified.ptr, KL_FMT(j->into_ns),
-            KL_FMT(j->into_name), closed);
+        kl__job_set_message(j->run.job, "Restored %s as %.*s.%.*s%s", j->run.tables[0].table->qualified.ptr,
+            KL_FMT(j->into_ns), KL_FMT(j->into_name), closed);
     } else {
-        kl__job_say(j->run.job, "Restored %.*s.%.*s%s", KL_FMT(j->ns), KL_FMT(j->name), closed);
+        kl__job_set_message(j->run.job, "Restored %.*s.%.*s%s", KL_FMT(j->ns), KL_FMT(j->name), closed);
     }
     return KL_OK;
 }
@@ -153,12 +155,12 @@ static enum kl_rc put_beside(struct job *j, struct kl_err *err) {
 
 static bool is_in_place(const struct job *j) {
     struct kl_cat *cat = kl_catalog_acquire(j->run.engine->o.catalog);
-    bool there = j->name.len == 0 || kl_cat_table(cat, j->ns, j->name) != NULL;
+    bool exists = j->name.len == 0 || kl_cat_table(cat, j->ns, j->name) != NULL;
     kl_cat_release(cat);
-    return j->into_name.len == 0 && there;
+    return j->into_name.len == 0 && exists;
 }
 
-static bool has_keys_now(const struct job *j, const struct kl_table *loaded) {
+static bool has_foreign_keys_now(const struct job *j, const struct kl_table *loaded) {
     struct kl_cat *cat = kl_catalog_acquire(j->run.engine->o.catalog);
     const struct kl_table *t = kl_cat_table(cat, kl_slice_str(loaded->ns), kl_slice_str(loaded->name));
     bool has = t != NULL && (t->n_foreign_keys > 0 || t->n_children > 0);
@@ -174,7 +176,7 @@ static enum kl_rc put_in_place(struct job *j, struct kl_err *err) {
     struct kl_table **related = KL_ARENA_ARRAY(&j->run.arena, struct kl_table *, j->run.n_tables);
     size_t n_related = 0;
     uint64_t n = 0;
-    struct kl__in_place what = {.user = j->run.user, .mark = j->name.len == 0 ? KL__MARK_TABLES : KL__MARK_JOB};
+    struct kl__in_place request = {.user = j->run.user, .mark = j->name.len == 0 ? KL__MARK_TABLES : KL__MARK_JOB};
     if (related == NULL) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
@@ -185,29 +187,29 @@ static enum kl_rc put_in_place(struct job *j, struct kl_err *err) {
         if (part.len > 0) {
             KL_TRY(kl__restore_was_done(&j->run, part, &done, err));
         }
-        if (!done && has_keys_now(j, t)) {
+        if (!done && has_foreign_keys_now(j, t)) {
             related[n_related++] = t;
         } else if (!done) {
-            kl__job_say(j->run.job, "Replacing the rows of %s", t->qualified.ptr);
-            what.loaded = &t;
-            what.n = 1;
-            KL_TRY(kl__restore_in_place(&j->run, &what, &n, err));
+            kl__job_set_message(j->run.job, "Replacing the rows of %s", t->qualified.ptr);
+            request.loaded = &t;
+            request.n = 1;
+            KL_TRY(kl__restore_in_place(&j->run, &request, &n, err));
             rows += n;
         }
     }
     if (n_related > 0) {
-        kl__job_say(j->run.job, "Replacing the rows of %zu table(s) with foreign keys", n_related);
-        what.loaded = related;
-        what.n = n_related;
-        KL_TRY(kl__restore_in_place(&j->run, &what, &n, err));
+        kl__job_set_message(j->run.job, "Replacing the rows of %zu table(s) with foreign keys", n_related);
+        request.loaded = related;
+        request.n = n_related;
+        KL_TRY(kl__restore_in_place(&j->run, &request, &n, err));
         rows += n;
     }
     KL_TRY(kl__restore_activity(&j->run, j->run.user, 0, err));
     if (j->name.len > 0) {
-        kl__job_say(j->run.job, "Restored %llu row(s) of %s", rows, j->run.tables[0].table->qualified.ptr);
+        kl__job_set_message(j->run.job, "Restored %llu row(s) of %s", rows, j->run.tables[0].table->qualified.ptr);
     } else {
-        kl__job_say(j->run.job, "Restored %llu row(s) of user '%.*s' in %zu table(s)", rows, KL_FMT(j->run.user),
-            j->run.n_tables);
+        kl__job_set_message(j->run.job, "Restored %llu row(s) of user '%.*s' in %zu table(s)", rows,
+            KL_FMT(j->run.user), j->run.n_tables);
     }
     return KL_OK;
 }
@@ -239,7 +241,7 @@ static enum kl_rc restore_table(struct kl__restore_run *run, struct kl_err *err)
     if (j->name.len == 0) {
         run->with_activity = true;
         run->is_pattern = names_pattern(run);
-        if (run->is_pattern || kl_backup_about(run->backup)->users != NULL) {
+        if (run->is_pattern || kl_backup_info(run->backup)->users != NULL) {
             return kl__restore_users(run, err);
         }
     }
@@ -251,7 +253,7 @@ static enum kl_rc restore_table(struct kl__restore_run *run, struct kl_err *err)
     if (is_in_place(j)) {
         KL_TRY(put_in_place(j, err));
     } else {
-        KL_TRY(put_beside(j, err));
+        KL_TRY(put_new_table(j, err));
     }
     return kl__restore_repeat_erasures(run, is_target, err);
 }

@@ -13,7 +13,7 @@
 
 #define PART_BYTES 200
 
-static bool creates_missing(const struct kl__restore_run *run) { return kl_backup_about(run->backup)->users != NULL; }
+static bool creates_missing(const struct kl__restore_run *run) { return kl_backup_info(run->backup)->users != NULL; }
 
 /* Returns true if a table with this name currently exists. Sets *ret_is_user to true if it is a USER table. */
 static bool exists_now(const struct kl__restore_run *run, const struct kl_table *t, bool *ret_is_user) {
@@ -32,12 +32,12 @@ static bool is_wanted(const struct kl__restore_run *run, const struct kl_table *
 static enum kl_rc add_definition(void *ctx, const struct kl__backup_definition *d, struct kl_err *err) {
     struct kl__restore_run *run = ctx;
     if (d->kind == KL__BACKUP_USER && kl__restore_has_user(run, d->name)) {
-        return kl__restore_keep(run, &run->users, d->name, d->record, err);
+        return kl__restore_list_add(run, &run->users, d->name, d->record, err);
     }
     if (d->kind == KL__BACKUP_NAMESPACE) {
-        return kl__restore_keep(run, &run->namespaces, d->name, d->record, err);
+        return kl__restore_list_add(run, &run->namespaces, d->name, d->record, err);
     }
-    return d->kind == KL__BACKUP_TOKEN ? kl__restore_keep(run, &run->tokens, d->name, d->record, err) : KL_OK;
+    return d->kind == KL__BACKUP_TOKEN ? kl__restore_list_add(run, &run->tokens, d->name, d->record, err) : KL_OK;
 }
 
 /* ---- creating missing tables and accounts ---- */
@@ -67,7 +67,7 @@ static enum kl_rc create_tables(struct kl__restore_run *run, struct kl__ddl_chan
     }
     for (t = run->tables; t < end; t++) {
         if (!t->in_place) {
-            KL_TRY(kl__restore_put(c, t, NULL, err));
+            KL_TRY(kl__restore_add_table(c, t, NULL, err));
             kl__restore_mark(run, c->batch, created_part(t->table, part), run->files > 0);
         }
     }
@@ -88,7 +88,7 @@ static enum kl_rc create_account(
         return rc;
     }
     KL_TRY(kl_user_decode(x->name, x->record, &u, err));
-    rc = kl_user_change(batch, &u, KL_EMAIL_REFUSE, &run->arena, err);
+    rc = kl_user_change(batch, &u, KL_EMAIL_REJECT, &run->arena, err);
     if (rc != KL_OK) {
         kl_err_prefix(err, "cannot create user \"%.*s\"", KL_FMT(x->name));
         return rc;
@@ -129,19 +129,19 @@ static enum kl_rc choose_users(struct kl__restore_run *run, struct kl_err *err) 
 
 /* Restores the rows of request->user in the existing tables, and then the user's streams and calls. */
 static enum kl_rc restore_user(
-    struct kl__restore_run *run, const struct kl__in_place *what, size_t position, struct kl_err *err) {
+    struct kl__restore_run *run, const struct kl__in_place *request, size_t position, struct kl_err *err) {
     uint64_t rows;
     bool done;
-    KL_TRY(kl__restore_was_done(run, what->user, &done, err));
-    kl__job_say(run->job, "Restoring user '%.*s'", KL_FMT(what->user));
-    if (!done && what->n > 0) {
-        KL_TRY(kl__restore_in_place(run, what, &rows, err));
+    KL_TRY(kl__restore_was_done(run, request->user, &done, err));
+    kl__job_set_message(run->job, "Restoring user '%.*s'", KL_FMT(request->user));
+    if (!done && request->n > 0) {
+        KL_TRY(kl__restore_in_place(run, request, &rows, err));
     }
-    return kl__restore_activity(run, what->user, position, err);
+    return kl__restore_activity(run, request->user, position, err);
 }
 
 enum kl_rc kl__restore_users(struct kl__restore_run *run, struct kl_err *err) {
-    struct kl__in_place what = {.mark = KL__MARK_USER};
+    struct kl__in_place request = {.mark = KL__MARK_USER};
     size_t n_dropped = 0;
     run->with_activity = true;
     KL_TRY(kl__restore_find(run, is_wanted, add_definition, err));
@@ -158,26 +158,26 @@ enum kl_rc kl__restore_users(struct kl__restore_run *run, struct kl_err *err) {
         t->in_place = !creates_missing(run) || exists_now(run, t->table, &is_user);
         t->with_history = !t->in_place;
         if (t->in_place && !was_created) {
-            existing[what.n++] = t->table;
+            existing[request.n++] = t->table;
         }
     }
-    what.loaded = existing;
+    request.loaded = existing;
     KL_TRY(kl__restore_load(run, err));
     if (creates_missing(run)) {
-        KL_TRY(kl__restore_show(run, op_create, true, err));
+        KL_TRY(kl__restore_publish(run, op_create, true, err));
         kl_tokens_touch(run->engine->o.tokens);
         kl__admins_changed(run->engine);
     }
     for (size_t i = 0; i < run->users.n; i++) {
-        what.user = run->users.items[i].name;
-        if (run->is_pattern && kl__is_dropped(run->engine, what.user)) {
+        request.user = run->users.items[i].name;
+        if (run->is_pattern && kl__is_dropped(run->engine, request.user)) {
             n_dropped++;
         } else {
-            KL_TRY(restore_user(run, &what, run->users.items[i].position, err));
+            KL_TRY(restore_user(run, &request, run->users.items[i].position, err));
         }
     }
     kl_autofree char *skipped = kl_xprintf(", and skipped %zu dropped or missing user(s)", n_dropped);
-    kl__job_say(run->job, "Restored %zu user(s) in %zu table(s)%s", run->users.n - n_dropped, run->n_tables,
+    kl__job_set_message(run->job, "Restored %zu user(s) in %zu table(s)%s", run->users.n - n_dropped, run->n_tables,
         n_dropped > 0 ? skipped : "");
     return KL_OK;
 }

@@ -20,14 +20,14 @@ int64_t kl__schedule_after(const struct kl_backup_schedule *s, int64_t us) {
 
 enum kl_rc kl__schedule_path(struct kl_engine *e, const struct kl_backup_rules *rules,
     const struct kl_backup_schedule *s, int64_t at_us, char ret[KL_BACKUP_PATH_MAX], struct kl_err *err) {
-    struct kl_buf given = {0};
-    kl_backup_schedule_folder(s, at_us, &given);
-    enum kl_rc rc = kl__backup_find_location(e, rules, kl_buf_view(&given), ret, err);
-    kl_buf_deinit(&given);
+    struct kl_buf dir_name = {0};
+    kl_backup_schedule_dir(s, at_us, &dir_name);
+    enum kl_rc rc = kl__backup_find_location(e, rules, kl_buf_view(&dir_name), ret, err);
+    kl_buf_deinit(&dir_name);
     return rc;
 }
 
-struct kl_backup_schedule kl__schedule_plain(const struct kl_backup_schedule *s) {
+struct kl_backup_schedule kl__schedule_without_state(const struct kl_backup_schedule *s) {
     return (struct kl_backup_schedule){.name = s->name,
         .ns = s->ns,
         .location = s->location,
@@ -83,18 +83,18 @@ static void set_now(struct kl_backup_schedule *s, const struct change *c) {
     s->next_us = KL_MIN(s->next_us, c->now_us);
 }
 
-enum kl_rc kl__schedule_hurry(struct kl_engine *e, const struct kl_backup_schedule *s, struct kl_err *err) {
+enum kl_rc kl__schedule_run_now(struct kl_engine *e, const struct kl_backup_schedule *s, struct kl_err *err) {
     struct change c = {.schedule = s, .set = set_now, .now_us = kl_clock_wall_us()};
     return change_schedule(e, &c, err);
 }
 
-static void end_well(struct kl_backup_schedule *s, const struct change *c) {
+static void record_success(struct kl_backup_schedule *s, const struct change *c) {
     if (s->keep > 0 || s->with_log) {
         /* the list is needed for cleanup, and its oldest backup determines the earliest restorable time */
-        size_t old = s->n_made < MADE_MAX ? 0 : 1;
-        memmove(s->made, s->made + old, (s->n_made - old) * sizeof(*s->made));
-        s->n_made -= old;
-        s->made[s->n_made++] = (struct kl_backup_made){.at_us = s->run_us, .job = kl_slice_str(c->job)};
+        size_t old = s->n_backups < MADE_MAX ? 0 : 1;
+        memmove(s->backups, s->backups + old, (s->n_backups - old) * sizeof(*s->backups));
+        s->n_backups -= old;
+        s->backups[s->n_backups++] = (struct kl_scheduled_backup){.at_us = s->run_us, .job = kl_slice_str(c->job)};
     }
     s->success_us = s->run_us;
     s->run_us = 0;
@@ -102,7 +102,7 @@ static void end_well(struct kl_backup_schedule *s, const struct change *c) {
     s->error = KL_SLICE_NONE;
 }
 
-static void end_badly(struct kl_backup_schedule *s, const struct change *c) {
+static void record_failure(struct kl_backup_schedule *s, const struct change *c) {
     s->run_us = 0;
     s->failures++;
     s->error = kl_slice_str(c->error);
@@ -114,12 +114,12 @@ static void end_badly(struct kl_backup_schedule *s, const struct change *c) {
 
 static void forget_backup(struct kl_backup_schedule *s, const struct change *c) {
     size_t n = 0;
-    for (size_t i = 0; i < s->n_made; i++) {
-        if (!kl_slice_eq_str(s->made[i].job, c->job)) {
-            s->made[n++] = s->made[i];
+    for (size_t i = 0; i < s->n_backups; i++) {
+        if (!kl_slice_eq_str(s->backups[i].job, c->job)) {
+            s->backups[n++] = s->backups[i];
         }
     }
-    s->n_made = n;
+    s->n_backups = n;
 }
 
 /* ---- runs ---- */
@@ -131,7 +131,7 @@ struct outcome {
     char job[KL__JOB_ID_BYTES], error[480];
 };
 
-static enum kl_rc look_at_job(void *ctx, const struct kl__job_view *job) {
+static enum kl_rc find_job_outcome(void *ctx, const struct kl__job_view *job) {
     struct outcome *o = ctx;
     if (strcmp(job->key, o->key) != 0) {
         return KL_OK;
@@ -144,7 +144,7 @@ static enum kl_rc look_at_job(void *ctx, const struct kl__job_view *job) {
     return KL_E_END; /* the first match is the newest job */
 }
 
-struct look {
+struct poll_state {
     struct kl_engine *engine;
     const struct kl_backup_rules *rules;
     int64_t now_us;
@@ -153,18 +153,18 @@ struct look {
 
 /* Logs and records a failed run. If `retry` is set, the next attempt follows after a delay that grows with each
  * failure. Otherwise, as for a cancelled run, the schedule waits for its next regular time. */
-static enum kl_rc note_failure(
-    struct look *l, const struct kl_backup_schedule *s, const char *why, bool again, struct kl_err *err) {
+static enum kl_rc handle_failure(
+    struct poll_state *p, const struct kl_backup_schedule *s, const char *message, bool retry, struct kl_err *err) {
     struct change c = {.schedule = s,
-        .set = end_badly,
-        .now_us = l->now_us,
-        .error = why,
-        .pause_us = again ? kl__job_pause_ms(l->engine, s->failures) * 1000 : 0};
-    kl_log_warn(TARGET, "backup schedule %.*s: %s", KL_FMT(s->name), why);
-    return change_schedule(l->engine, &c, err);
+        .set = record_failure,
+        .now_us = p->now_us,
+        .error = message,
+        .pause_us = retry ? kl__job_retry_delay_ms(p->engine, s->failures) * 1000 : 0};
+    kl_log_warn(TARGET, "backup schedule %.*s: %s", KL_FMT(s->name), message);
+    return change_schedule(p->engine, &c, err);
 }
 
-static enum kl_rc clean_up_after(struct kl_engine *e, const struct kl_backup_schedule *s, struct kl_err *err) {
+static enum kl_rc submit_cleanup(struct kl_engine *e, const struct kl_backup_schedule *s, struct kl_err *err) {
     struct kl_buf parameters = {0};
     char key[96], id[KL__JOB_ID_BYTES];
     snprintf(key, sizeof(key), "backup-cleanup-%.*s", KL_FMT(s->name));
@@ -178,87 +178,88 @@ static enum kl_rc clean_up_after(struct kl_engine *e, const struct kl_backup_sch
     return rc == KL_E_EXISTS ? KL_OK : rc;
 }
 
-static enum kl_rc submit_run(struct look *l, const struct kl_backup_schedule *s, const char *path, struct kl_err *err) {
+static enum kl_rc submit_run(
+    struct poll_state *p, const struct kl_backup_schedule *s, const char *path, struct kl_err *err) {
     char id[KL__JOB_ID_BYTES];
-    const struct kl__backup_order order = {.ns = s->ns, .path = path, .schedule = s->name};
-    enum kl_rc rc = kl__backup_submit(l->engine, &order, id, err);
+    const struct kl__backup_request request = {.ns = s->ns, .path = path, .schedule = s->name};
+    enum kl_rc rc = kl__backup_submit(p->engine, &request, id, err);
     return rc == KL_E_OVERLOADED ? KL_OK : rc; /* the next poll retries */
 }
 
 /* Checks the job of the schedule's current run. Submits the job if it is missing, and records the result if it has
  * finished. */
-static enum kl_rc follow_run(struct look *l, const struct kl_backup_schedule *s, struct kl_err *err) {
+static enum kl_rc check_run(struct poll_state *p, const struct kl_backup_schedule *s, struct kl_err *err) {
     char path[KL_BACKUP_PATH_MAX], key[KL__BACKUP_KEY_BYTES];
-    if (kl__schedule_path(l->engine, l->rules, s, s->run_us, path, err) != KL_OK) {
-        const struct kl_err why = *err;
-        return note_failure(l, s, why.msg, true, err);
+    if (kl__schedule_path(p->engine, p->rules, s, s->run_us, path, err) != KL_OK) {
+        const struct kl_err cause = *err;
+        return handle_failure(p, s, cause.msg, true, err);
     }
     struct outcome o = {.key = kl__backup_key(path, key).ptr};
-    kl__jobs_each(l->engine->jobs, look_at_job, &o);
+    kl__jobs_each(p->engine->jobs, find_job_outcome, &o);
     if (!o.found) { /* the server stopped before the job was submitted */
-        return submit_run(l, s, path, err);
+        return submit_run(p, s, path, err);
     }
     if (o.status == KL__JOB_COMPLETED) {
-        struct change c = {.schedule = s, .set = end_well, .job = o.job};
-        KL_TRY(change_schedule(l->engine, &c, err));
-        return s->keep > 0 && s->n_made >= s->keep ? clean_up_after(l->engine, s, err) : KL_OK;
+        struct change c = {.schedule = s, .set = record_success, .job = o.job};
+        KL_TRY(change_schedule(p->engine, &c, err));
+        return s->keep > 0 && s->n_backups >= s->keep ? submit_cleanup(p->engine, s, err) : KL_OK;
     }
     if (o.status == KL__JOB_FAILED || o.status == KL__JOB_CANCELLED) {
-        char whole[KL_BACKUP_PATH_MAX];
-        if (!kl__backup_is_remote(path) && kl_backup_path(l->rules, kl_slice_str(path), whole, err) == KL_OK) {
-            rmdir(whole); /* succeeds only if the directory is empty */
+        char full_path[KL_BACKUP_PATH_MAX];
+        if (!kl__backup_is_remote(path) && kl_backup_path(p->rules, kl_slice_str(path), full_path, err) == KL_OK) {
+            rmdir(full_path); /* succeeds only if the directory is empty */
         }
-        return note_failure(l, s, o.error, o.status == KL__JOB_FAILED, err);
+        return handle_failure(p, s, o.error, o.status == KL__JOB_FAILED, err);
     }
     return KL_OK;
 }
 
 /* Starts a run if the schedule is due. If the next run is more than one interval away, the clock was set back, and that
  * time is recomputed. */
-static enum kl_rc look_at_time(struct look *l, const struct kl_backup_schedule *s, struct kl_err *err) {
-    struct change c = {.schedule = s, .set = begin_run, .now_us = l->now_us};
+static enum kl_rc start_if_due(struct poll_state *p, const struct kl_backup_schedule *s, struct kl_err *err) {
+    struct change c = {.schedule = s, .set = begin_run, .now_us = p->now_us};
     char path[KL_BACKUP_PATH_MAX];
-    if (s->next_us - l->now_us > s->every_us) {
+    if (s->next_us - p->now_us > s->every_us) {
         c.set = set_next;
-        return change_schedule(l->engine, &c, err);
+        return change_schedule(p->engine, &c, err);
     }
-    bool same_name = l->now_us / KL_US_PER_SEC == s->success_us / KL_US_PER_SEC;
-    if (s->next_us > l->now_us || same_name) {
+    bool same_name = p->now_us / KL_US_PER_SEC == s->success_us / KL_US_PER_SEC;
+    if (s->next_us > p->now_us || same_name) {
         return KL_OK;
     }
-    KL_TRY(change_schedule(l->engine, &c, err));
+    KL_TRY(change_schedule(p->engine, &c, err));
     struct kl_backup_schedule begun = *s;
-    begun.run_us = l->now_us;
-    if (kl__schedule_path(l->engine, l->rules, &begun, l->now_us, path, err) != KL_OK) {
+    begun.run_us = p->now_us;
+    if (kl__schedule_path(p->engine, p->rules, &begun, p->now_us, path, err) != KL_OK) {
         return KL_OK; /* the next poll reports the error */
     }
-    return submit_run(l, &begun, path, err);
+    return submit_run(p, &begun, path, err);
 }
 
 /* Advances one schedule, logs unexpected errors, and counts the schedule if it is failing. */
-static enum kl_rc look_at_schedule(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
-    struct look *l = ctx;
+static enum kl_rc poll_schedule(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
+    struct poll_state *p = ctx;
     enum kl_rc rc = KL_OK;
     if (s->run_us != 0) {
-        rc = follow_run(l, s, err);
+        rc = check_run(p, s, err);
     } else if (!s->paused) {
-        rc = look_at_time(l, s, err);
+        rc = start_if_due(p, s, err);
     }
     /* housekeeping already reports a full disk */
-    bool said = rc == KL_OK || rc == KL_E_NOT_FOUND || rc == KL_E_DISK_FULL;
-    if (!said && !l->engine->stopping) {
+    bool is_expected = rc == KL_OK || rc == KL_E_NOT_FOUND || rc == KL_E_DISK_FULL;
+    if (!is_expected && !p->engine->stopping) {
         kl_log_error(TARGET, "backup schedule %.*s: %s", KL_FMT(s->name), err->msg);
     }
-    l->failing += s->failures > 0 && !s->paused;
+    p->failing += s->failures > 0 && !s->paused;
     return KL_OK;
 }
 
-void kl__schedules_look(struct kl_engine *e) {
+void kl__schedules_poll(struct kl_engine *e) {
     struct kl__backup_location *location = NULL;
-    struct look l = {.engine = e, .now_us = kl_clock_wall_us()};
+    struct poll_state p = {.engine = e, .now_us = kl_clock_wall_us()};
     struct kl_arena arena;
     struct kl_err err;
-    if (!kl__jobs_are_known(e->jobs) || e->o.data_dir == NULL || kl_store_failed(e->o.store)) {
+    if (!kl__jobs_are_loaded(e->jobs) || e->o.data_dir == NULL || kl_store_failed(e->o.store)) {
         /* no backup could start in these states */
         return;
     }
@@ -266,14 +267,14 @@ void kl__schedules_look(struct kl_engine *e) {
     kl_arena_init(&arena, RECORDS_BYTES);
     location = kl_xcalloc(1, sizeof(*location));
     enum kl_rc rc = kl__backup_location(e, location, &err);
-    l.rules = &location->rules;
+    p.rules = &location->rules;
     if (rc == KL_OK) {
-        rc = kl_backup_schedules_each(e->o.store, NULL, &arena, look_at_schedule, &l, &err);
+        rc = kl_backup_schedules_each(e->o.store, NULL, &arena, poll_schedule, &p, &err);
     }
     if (rc != KL_OK) {
         kl_log_error(TARGET, "backup schedules: %s", err.msg);
     }
-    e->failing_schedules = l.failing;
+    e->failing_schedules = p.failing;
     free(location);
     kl_arena_deinit(&arena);
 }
@@ -288,7 +289,7 @@ struct cleanup {
     bool found;
     unsigned removed;
     /* number of oldest backups skipped because an unreachable node may have them; a later cleanup removes them */
-    size_t passed;
+    size_t skipped;
 };
 
 static enum kl_rc find_schedule(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
@@ -303,70 +304,70 @@ static enum kl_rc find_schedule(void *ctx, const struct kl_backup_schedule *s, s
 
 /* Removes a backup's directory on all nodes, because each node that was the leader while the job ran may have a part of
  * it. */
-static enum kl_rc remove_folder(struct cleanup *c, const char *path, struct kl_slice job, struct kl_err *err) {
+static enum kl_rc remove_directory(struct cleanup *c, const char *path, struct kl_slice job, struct kl_err *err) {
     kl_autofree char *id = kl_xprintf("%.*s", KL_FMT(job));
-    KL_TRY(kl_backup_remove_made(c->rules, path, job, err));
+    KL_TRY(kl_backup_remove_if_created_by(c->rules, path, job, err));
     return c->engine->cluster != NULL ? kl__peer_remove_backup(c->engine, path, id, err) : KL_OK;
 }
 
 /* Removes a recorded backup, unless the backup at its path is corrupt or was created by another job. Returns KL_E_AGAIN
  * if an unreachable node may have it. */
-static enum kl_rc remove_backup(struct cleanup *c, const struct kl_backup_made *m, struct kl_err *err) {
+static enum kl_rc remove_backup(struct cleanup *c, const struct kl_scheduled_backup *m, struct kl_err *err) {
     char path[KL_BACKUP_PATH_MAX];
-    struct kl__backup_listed list;
+    struct kl__backup_summary summary;
     KL_TRY(kl__schedule_path(c->engine, c->rules, &c->schedule, m->at_us, path, err));
-    enum kl_rc rc = kl__backup_read_list(c->engine, c->rules, path, &list, err);
-    if (rc == KL_E_NOT_FOUND && list.away != 0) {
+    enum kl_rc rc = kl__backup_read_summary(c->engine, c->rules, path, &summary, err);
+    if (rc == KL_E_NOT_FOUND && summary.unreachable_node != 0) {
         return KL_E_AGAIN;
     }
     if (rc != KL_OK && rc != KL_E_NOT_FOUND && rc != KL_E_CORRUPT) {
         return rc;
     }
-    if (rc == KL_E_CORRUPT || (rc == KL_OK && !kl_slice_eq_str(m->job, list.job))) {
+    if (rc == KL_E_CORRUPT || (rc == KL_OK && !kl_slice_eq_str(m->job, summary.job))) {
         kl_log_warn(TARGET, "not removing the backup in %s, because it is not the one that schedule %.*s created", path,
             KL_FMT(c->schedule.name));
         return KL_OK;
     }
-    kl__job_say(c->job, "Removing %s", path);
+    kl__job_set_message(c->job, "Removing %s", path);
     c->removed += rc == KL_OK;
     return kl__backup_is_remote(path) ? kl__backup_remote_remove(c->engine, path, kl__job_stop(c->job), err)
-                                      : remove_folder(c, path, m->job, err);
+                                      : remove_directory(c, path, m->job, err);
 }
 
 /* Removes the oldest backup beyond the number that the schedule keeps. Returns KL_E_END if there is no such backup, or
  * if none can be removed now. */
 static enum kl_rc remove_oldest(struct cleanup *c, struct kl_arena *arena, struct kl_err *err) {
     char path[KL_BACKUP_PATH_MAX];
-    struct kl__backup_listed list;
+    struct kl__backup_summary summary;
     const struct kl_backup_schedule *s = &c->schedule;
     c->found = false;
     kl_arena_reset(arena);
     KL_TRY(kl_backup_schedules_each(c->engine->o.store, NULL, arena, find_schedule, c, err));
-    if (!c->found || s->keep == 0 || s->n_made <= s->keep + c->passed) {
+    if (!c->found || s->keep == 0 || s->n_backups <= s->keep + c->skipped) {
         return KL_E_END;
     }
-    if (kl__job_under_way(c->engine, KL__RESTORE_KEY)) {
+    if (kl__job_is_active(c->engine, KL__RESTORE_KEY)) {
         /* the restore may be reading the oldest backup, so leave it to the next cleanup */
         return KL_E_END;
     }
-    const struct kl_backup_made *newest = &s->made[s->n_made - 1], *goes = &s->made[c->passed];
+    const struct kl_scheduled_backup *newest = &s->backups[s->n_backups - 1], *victim = &s->backups[c->skipped];
     KL_TRY(kl__schedule_path(c->engine, c->rules, s, newest->at_us, path, err));
-    enum kl_rc rc = kl__backup_read_list(c->engine, c->rules, path, &list, err);
-    if (rc == KL_E_NOT_FOUND && list.away != 0) {
+    enum kl_rc rc = kl__backup_read_summary(c->engine, c->rules, path, &summary, err);
+    if (rc == KL_E_NOT_FOUND && summary.unreachable_node != 0) {
         /* the newest backup cannot be confirmed, so an older one may be the only one left */
         return KL_E_END;
     }
     if (rc == KL_E_NOT_FOUND) {
         /* the newest backup was deleted externally, so forget it instead of removing an older one */
-        goes = newest;
-    } else if (rc != KL_OK || (rc = remove_backup(c, goes, err)) != KL_OK) {
-        c->passed += rc == KL_E_AGAIN;
+        victim = newest;
+    } else if (rc != KL_OK || (rc = remove_backup(c, victim, err)) != KL_OK) {
+        c->skipped += rc == KL_E_AGAIN;
         return rc == KL_E_AGAIN ? KL_OK : rc;
     }
-    char *gone = kl_xprintf("%.*s", KL_FMT(goes->job));
-    struct change x = {.schedule = s, .set = forget_backup, .job = gone};
+    char *job_id = kl_xprintf("%.*s", KL_FMT(victim->job));
+    struct change x = {.schedule = s, .set = forget_backup, .job = job_id};
     rc = change_schedule(c->engine, &x, err);
-    free(gone);
+    free(job_id);
     return rc == KL_E_NOT_FOUND ? KL_E_END : rc;
 }
 
@@ -383,7 +384,7 @@ static enum kl_rc run_cleanup(struct kl_engine *e, struct kl__job *job, struct k
                                 : remove_oldest(&c, &arena, err);
     }
     if (rc == KL_E_END) {
-        kl__job_say(job, "Removed %u old backup(s) of schedule %s", c.removed, kl__job_subject(job));
+        kl__job_set_message(job, "Removed %u old backup(s) of schedule %s", c.removed, kl__job_subject(job));
         rc = c.removed > 0 ? KL_OK : KL_E_UNCHANGED;
     }
     kl_arena_deinit(&arena);

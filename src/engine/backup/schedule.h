@@ -18,7 +18,7 @@
 
 /* Starts the runs that are due, and records the results of finished ones. Called once a second on the background
  * thread. */
-void kl__schedules_look(struct kl_engine *e);
+void kl__schedules_poll(struct kl_engine *e);
 extern const struct kl__job_kind kl__backup_cleanup_kind;
 /* Returns the schedule's first regular run time after `us`. */
 int64_t kl__schedule_after(const struct kl_backup_schedule *s, int64_t us);
@@ -29,10 +29,10 @@ enum kl_rc kl__schedule_path(struct kl_engine *e, const struct kl_backup_rules *
 
 /* Returns a shallow copy of the schedule without its run state, because its backups belong to the server that created
  * them. */
-struct kl_backup_schedule kl__schedule_plain(const struct kl_backup_schedule *s);
+struct kl_backup_schedule kl__schedule_without_state(const struct kl_backup_schedule *s);
 /* Makes the schedule due now, so that its next run starts immediately unless it is paused. Waits for the metadata
  * writer thread. Returns KL_E_NOT_FOUND if the schedule was dropped. */
-enum kl_rc kl__schedule_hurry(struct kl_engine *e, const struct kl_backup_schedule *s, struct kl_err *err);
+enum kl_rc kl__schedule_run_now(struct kl_engine *e, const struct kl_backup_schedule *s, struct kl_err *err);
 
 /* ---- schedules WITH LOG (log_reader.c) ---- */
 /* Creates an empty set of log readers. The caller frees it with kl__log_readers_free. */
@@ -40,12 +40,12 @@ struct kl__log_readers *kl__log_readers_new(struct kl_engine *e);
 void kl__log_readers_free(struct kl__log_readers *all); /* Frees all log readers. Call before the store is closed. */
 /* Schedules a pass of the log reader thread, which copies new commits to the backups, unless a pass is already pending.
  * Called once a second on the background thread. */
-void kl__log_readers_look(struct kl_engine *e);
+void kl__log_readers_poll(struct kl_engine *e);
 /* Writes all commits so far to the logs of the backups, and waits for that pass. Errors are only logged. Call on a job
  * thread. */
-void kl__log_readers_close(struct kl_engine *e);
+void kl__log_readers_flush(struct kl_engine *e);
 /* Writes the remaining commits to the logs of the backups at shutdown, within a time limit. Call after the log reader
  * thread has stopped, and on a single server also after the writer threads. */
-void kl__log_readers_end(struct kl_engine *e);
+void kl__log_readers_final_flush(struct kl_engine *e);
 
 #endif

@@ -3,8 +3,8 @@
 #include "engine/agents/call_log.h"
 #include "engine/backup/backup.h"
 #include "engine/backup/backup_queries.h"
-#include "engine/backup/folder_internal.h"
-#include "engine/backup/log_folder.h"
+#include "engine/backup/directory_internal.h"
+#include "engine/backup/log_dir.h"
 #include "engine/backup/verify.h"
 #include "engine/durable/internal.h"
 #include "engine/history/format.h"
@@ -24,7 +24,7 @@ struct verify {
     struct kl_arena arena;
     struct kl_table *table; /* the table whose rows are being read */
     struct kl_map users;    /* set of the users that have rows in that table */
-    bool inside;            /* a partition record has been read for that table */
+    bool in_partition;      /* a partition record has been read for that table */
     uint64_t rows, archived, dead;
     uint64_t commits;                                         /* number of commits in the backup's log */
     uint64_t namespaces, tables, accounts, topics, schedules; /* totals of the definitions in the backup */
@@ -39,15 +39,15 @@ static void drop_controls(char *text) {
     }
 }
 
-static void say(const struct verify *v, const char *fmt, ...) KL_PRINTF(2, 3);
-static void say(const struct verify *v, const char *fmt, ...) {
+static void report(const struct verify *v, const char *fmt, ...) KL_PRINTF(2, 3);
+static void report(const struct verify *v, const char *fmt, ...) {
     char text[700];
     va_list ap;
     va_start(ap, fmt);
     vsnprintf(text, sizeof(text), fmt, ap);
     va_end(ap);
     drop_controls(text);
-    v->to->say(v->to->ctx, text);
+    v->to->print_line(v->to->ctx, text);
 }
 
 /* ---- checksums ---- */
@@ -67,9 +67,9 @@ static enum kl_rc verify_files(const struct verify *v, struct kl_err *err) {
 
 /* ---- rows ---- */
 
-static enum kl_rc fail_rows(const struct verify *v, const char *what, int64_t seq, struct kl_err *err) {
-    return kl_fail(err, KL_E_CORRUPT, "the backup is corrupt: %s %lld of table %s cannot be read", what, (long long)seq,
-        v->table->qualified.ptr);
+static enum kl_rc fail_rows(const struct verify *v, const char *object, int64_t seq, struct kl_err *err) {
+    return kl_fail(err, KL_E_CORRUPT, "the backup is corrupt: %s %lld of table %s cannot be read", object,
+        (long long)seq, v->table->qualified.ptr);
 }
 
 static enum kl_rc verify_row(struct verify *v, const struct kl__backup_entry *x, struct kl_err *err) {
@@ -114,7 +114,7 @@ static enum kl_rc enter_partition(struct verify *v, struct kl_slice user, struct
         return kl_fail(
             err, KL_E_CORRUPT, "the backup is corrupt: table %s has rows of an invalid user", v->table->qualified.ptr);
     }
-    v->inside = true;
+    v->in_partition = true;
     kl_map_put(&v->users, user, v);
     return KL_OK;
 }
@@ -153,7 +153,7 @@ static enum kl_rc verify_rows(struct verify *v, uint32_t file, struct kl_err *er
     enum kl_rc rc;
     while ((rc = kl_backup_next(in, &bytes, err)) == KL_OK) {
         struct kl__backup_entry x;
-        bool good = kl__backup_entry_read(bytes, &x) && (v->inside || x.kind == KL__BACKUP_PARTITION);
+        bool good = kl__backup_entry_read(bytes, &x) && (v->in_partition || x.kind == KL__BACKUP_PARTITION);
         rc = good ? verify_entry(v, &x, err) : fail_rows(v, "a record after row", (int64_t)v->rows, err);
         kl_arena_reset(&v->arena);
         if (rc != KL_OK) {
@@ -180,7 +180,7 @@ static enum kl_rc verify_user_record(
     if (x->id == KL_CHANGES_ID && x->key.len == seq_bytes) {
         v->changes++;
         good = kl__record_decode(x->value, kl_key_row_seq(x->key), &v->arena, &change, err) == KL_OK;
-    } else if (x->id == KL_PAST_ID && x->key.len == sizeof(uint32_t) + seq_bytes) {
+    } else if (x->id == KL_HISTORY_ID && x->key.len == sizeof(uint32_t) + seq_bytes) {
         good = kl__entry_decode(x->value, kl_key_row_seq(x->key), &entry, err) == KL_OK;
     } else if (x->id == KL_CALLS_ID && kl__is_call_key(x->key)) {
         v->calls++;
@@ -199,11 +199,11 @@ static void describe_table(const struct verify *v) {
     const struct kl_table *t = v->table;
     long long rows = (long long)(v->rows + v->archived - v->dead);
     if (t->type == KL_TABLE_USER) {
-        say(v, "  %s: %lld row(s) of %zu user(s)", t->qualified.ptr, rows, v->users.count);
+        report(v, "  %s: %lld row(s) of %zu user(s)", t->qualified.ptr, rows, v->users.count);
     } else if (t->type == KL_TABLE_SHARED) {
-        say(v, "  %s: %lld row(s)", t->qualified.ptr, rows);
+        report(v, "  %s: %lld row(s)", t->qualified.ptr, rows);
     } else {
-        say(v, "  %s: %s", t->qualified.ptr, t->type == KL_TABLE_VIEW ? "a view" : "a STREAM table, empty");
+        report(v, "  %s: %s", t->qualified.ptr, t->type == KL_TABLE_VIEW ? "a view" : "a STREAM table, empty");
     }
 }
 
@@ -211,7 +211,7 @@ static enum kl_rc verify_table(struct verify *v, const struct kl__backup_definit
     KL_TRY(kl_table_decode(1, d->record, &v->table, err));
     kl_map_init(&v->users);
     v->rows = v->archived = v->dead = 0;
-    v->inside = false;
+    v->in_partition = false;
     v->tables++;
     enum kl_rc rc = d->file != 0 ? verify_rows(v, d->file, err) : KL_OK;
     if (rc == KL_OK) {
@@ -261,6 +261,7 @@ static enum kl_rc verify_definition(void *ctx, const struct kl__backup_definitio
 
 /* ---- the backup's log ---- */
 
+/* Decodes every operation of one logged commit, and counts the commit. */
 static enum kl_rc verify_commit(void *ctx, struct kl_slice entry, struct kl_err *err) {
     struct verify *v = ctx;
     struct kl_entry e;
@@ -279,54 +280,54 @@ static enum kl_rc verify_commit(void *ctx, struct kl_slice entry, struct kl_err 
 }
 
 /* Decodes every commit in the backup's log, and reports their number and the time at which the log ends. */
-static enum kl_rc verify_log_files(struct verify *v, struct kl__log_folder *folder, struct kl_err *err) {
+static enum kl_rc verify_log_files(struct verify *v, struct kl__log_dir *dir, struct kl_err *err) {
     struct kl__log_file *files;
-    struct kl_buf moment = {0};
+    struct kl_buf timestamp = {0};
     size_t n;
-    KL_TRY(kl__log_files(folder, kl_backup_about(v->backup)->position, &files, &n, err));
+    KL_TRY(kl__log_files(dir, kl_backup_info(v->backup)->position, &files, &n, err));
     enum kl_rc rc = KL_OK;
     for (size_t i = 0; rc == KL_OK && i < n; i++) {
-        rc = kl__log_each(folder, &files[i], verify_commit, v, err);
+        rc = kl__log_each(dir, &files[i], verify_commit, v, err);
     }
     if (rc == KL_OK && n > 0) {
-        kl_rfc3339(&moment, files[n - 1].until_us);
-        say(v, "The log has %llu commit(s) and ends at %.*s", (unsigned long long)v->commits,
-            KL_FMT(kl_buf_view(&moment)));
+        kl_rfc3339(&timestamp, files[n - 1].until_us);
+        report(v, "The log has %llu commit(s) and ends at %.*s", (unsigned long long)v->commits,
+            KL_FMT(kl_buf_view(&timestamp)));
     }
-    kl_buf_deinit(&moment);
+    kl_buf_deinit(&timestamp);
     free(files);
     return rc;
 }
 
 static enum kl_rc verify_log(struct verify *v, struct kl_err *err) {
-    static const struct kl_backup_rules anywhere = {.base = "/"};
-    struct kl__log_folder *folder;
-    if (faccessat(v->backup->data, KL_BACKUP__LOG, F_OK, AT_SYMLINK_NOFOLLOW) != 0) {
+    static const struct kl_backup_rules unrestricted = {.base = "/"};
+    struct kl__log_dir *dir;
+    if (faccessat(v->backup->data_fd, KL_BACKUP__LOG, F_OK, AT_SYMLINK_NOFOLLOW) != 0) {
         return KL_OK;
     }
-    const struct kl__log_place place = {.rules = &anywhere, .location = v->backup->path};
-    KL_TRY(kl__log_folder_open(NULL, &place, (struct kl_until){0}, &folder, err));
-    enum kl_rc rc = verify_log_files(v, folder, err);
-    kl__log_folder_close(folder);
+    const struct kl__log_location source = {.rules = &unrestricted, .location = v->backup->path};
+    KL_TRY(kl__log_dir_open(NULL, &source, (struct kl_deadline){0}, &dir, err));
+    enum kl_rc rc = verify_log_files(v, dir, err);
+    kl__log_dir_close(dir);
     return rc;
 }
 
 /* Reports what the backup covers, when it was taken, and which server version created it. */
 static void describe_backup(const struct verify *v) {
-    const struct kl_backup_about *a = kl_backup_about(v->backup);
-    struct kl_buf moment = {0};
-    kl_rfc3339(&moment, a->taken_us);
+    const struct kl_backup_info *a = kl_backup_info(v->backup);
+    struct kl_buf timestamp = {0};
+    kl_rfc3339(&timestamp, a->taken_us);
     const char *kind = "the whole database", *name = "";
-    if (a->only != NULL) {
+    if (a->only_namespace != NULL) {
         kind = "namespace ";
-        name = a->only;
+        name = a->only_namespace;
     } else if (a->users != NULL) {
         kind = "the users ";
         name = a->users;
     }
-    say(v, "Backup of %s%s as of %.*s, made by KalamDB %s", kind, name, KL_FMT(kl_buf_view(&moment)),
+    report(v, "Backup of %s%s as of %.*s, made by KalamDB %s", kind, name, KL_FMT(kl_buf_view(&timestamp)),
         a->server_version);
-    kl_buf_deinit(&moment);
+    kl_buf_deinit(&timestamp);
 }
 
 /* Verifies the checksums, records and log of the backup, and reports the totals. */
@@ -337,26 +338,26 @@ static enum kl_rc verify_all(struct verify *v, struct kl_err *err) {
     KL_TRY(verify_log(v, err));
     v->to->progress(v->to->ctx, 1);
     if (v->changes + v->calls + v->streams + v->tokens > 0) {
-        say(v, "%llu change(s) in history, %llu durable stream(s), %llu agent token(s), %llu call(s)",
+        report(v, "%llu change(s) in history, %llu durable stream(s), %llu agent token(s), %llu call(s)",
             (unsigned long long)v->changes, (unsigned long long)v->streams, (unsigned long long)v->tokens,
             (unsigned long long)v->calls);
     }
-    say(v, "%llu namespace(s), %llu table(s) and view(s), %llu topic(s), %llu user(s), %llu backup schedule(s)",
+    report(v, "%llu namespace(s), %llu table(s) and view(s), %llu topic(s), %llu user(s), %llu backup schedule(s)",
         (unsigned long long)v->namespaces, (unsigned long long)v->tables, (unsigned long long)v->topics,
         (unsigned long long)v->accounts, (unsigned long long)v->schedules);
-    say(v, "%u file(s), %llu bytes: the backup is complete and can be restored", kl_backup_n_files(v->backup),
+    report(v, "%u file(s), %llu bytes: the backup is complete and can be restored", kl_backup_n_files(v->backup),
         (unsigned long long)kl_backup_bytes(v->backup));
     return KL_OK;
 }
 
 enum kl_rc kl_engine_verify_backup(const char *path, const struct kl_backup_report *to, struct kl_err *err) {
-    static const struct kl_backup_rules anywhere = {.base = "/"};
+    static const struct kl_backup_rules unrestricted = {.base = "/"};
     struct verify v = {.to = to};
     char *real = realpath(path, NULL); /* a user with shell access may use symbolic links */
     if (real == NULL) {
         return kl_fail(err, KL_E_NOT_FOUND, "there is no readable backup in %s: %s", path, strerror(errno));
     }
-    enum kl_rc rc = kl_backup_open(&anywhere, real, &v.backup, err);
+    enum kl_rc rc = kl_backup_open(&unrestricted, real, &v.backup, err);
     free(real);
     KL_TRY(rc);
     kl_arena_init(&v.arena, VALUES_BYTES);

@@ -6,7 +6,7 @@
 
 /* Callbacks that receive the lines of the verification report and the progress. */
 struct kl_backup_report {
-    void (*say)(void *ctx, const char *line);
+    void (*print_line)(void *ctx, const char *line);
     void (*progress)(void *ctx, double done); /* receives the fraction that is done, from 0 to 1 */
     void *ctx;
 };

@@ -12,7 +12,7 @@
  * zero. */
 #define KL__KEY_STAMPS (1u << 16)
 struct kl__key_stamps {
-    _Atomic uint64_t of[KL__KEY_STAMPS]; /* stamps indexed by key hash; accessible from any thread */
+    _Atomic uint64_t stamps[KL__KEY_STAMPS]; /* stamps indexed by key hash; accessible from any thread */
 };
 /* Marks the start of a commit that changes the row of a key. `hash` is the key's kl_slice_hash. Call it before the
  * commit can become visible. */
@@ -20,7 +20,7 @@ void kl__key_change_begin(struct kl__key_stamps *s, uint64_t hash);
 /* Marks the end of a commit that kl__key_change_begin announced, which invalidates the cached rows for that key. */
 void kl__key_change_end(struct kl__key_stamps *s, uint64_t hash);
 /* Invalidates all rows in all row caches. Call it after rows were removed without going through the writer threads. */
-void kl__keys_forget(struct kl__key_stamps *s);
+void kl__keys_invalidate_all(struct kl__key_stamps *s);
 
 struct kl__row_cache;
 /* Creates a row cache that holds up to max_bytes of keys and rows. Only one thread may use it. */
@@ -80,7 +80,7 @@ int64_t kl__cached_partition_stamp(const struct kl__cached_partition *p, int64_t
  * loading, and otherwise returns 0. */
 uint64_t kl__partition_cache_missed(struct kl__partition_cache *r, uint32_t id, struct kl_slice user, uint64_t cost);
 /* Resets the cost that kl__partition_cache_missed has accumulated for this id and user. */
-void kl__partition_cache_forget_misses(struct kl__partition_cache *r, uint32_t id, struct kl_slice user);
+void kl__partition_cache_reset_misses(struct kl__partition_cache *r, uint32_t id, struct kl_slice user);
 
 /* ---- cached rows (cached_rows.c); row bytes are valid while a reference to the partition is held ---- */
 /* Iterator over the rows that are live at a stamp, in _seq order. */

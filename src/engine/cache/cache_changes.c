@@ -26,7 +26,7 @@
 
 /* Appends a change to the backlog, or sets p->overflow if the backlog is full. `copy` must be true if the row's bytes
  * are not in a chunk. */
-static void keep_for_later(
+static void append_backlog(
     struct kl__cached_partition *p, int64_t seq, int64_t prev_seq, struct kl_slice row, bool copy) {
     size_t bytes = sizeof(struct kl__backlog) + (copy ? row.len : 0);
     p->overflow = p->overflow || p->backlog_bytes + bytes > KL_MIN(BACKLOG_BYTES, p->cache->max_bytes);
@@ -57,7 +57,7 @@ static void end_backlog(struct kl__cached_partition *p) {
 /* Applies a change to the cached rows. Points c->row at the cached copy and sets c->old_row. Returns false if the
  * partition must be dropped. */
 static bool change_rows(struct kl__cached_partition *p, struct kl__index_change *c) {
-    if (c->seq <= p->newest || (c->prev_seq > 0 && !kl__cached_rows_kill(p, c->prev_seq, c->seq, &c->old_row))) {
+    if (c->seq <= p->newest || (c->prev_seq > 0 && !kl__cached_rows_mark_dead(p, c->prev_seq, c->seq, &c->old_row))) {
         return false;
     }
     p->newest = c->seq;
@@ -66,7 +66,7 @@ static bool change_rows(struct kl__cached_partition *p, struct kl__index_change 
 
 /* Applies a change to the partition's rows and indexes, and adds it to the backlog during a load. Returns false if the
  * partition must be dropped, because the change cannot be applied or too many rows are dead. */
-static bool take_change(struct kl__cached_partition *p, const struct kl_change *change, int64_t committed) {
+static bool apply_change(struct kl__cached_partition *p, const struct kl_change *change, int64_t committed) {
     struct kl__index_change c = {.table = change->table,
         .seq = change->seq,
         .prev_seq = change->prev_seq,
@@ -76,7 +76,7 @@ static bool take_change(struct kl__cached_partition *p, const struct kl_change *
         return false;
     }
     if (p->loading) {
-        keep_for_later(p, c.seq, c.prev_seq, c.row, !p->ready);
+        append_backlog(p, c.seq, c.prev_seq, c.row, !p->ready);
     }
     if (p->ready) {
         kl__cached_indexes_change(p, &c);
@@ -121,7 +121,7 @@ void kl__cache_commit_begin(struct kl__partition_cache *r, struct kl__cache_comm
             continue;
         }
         pthread_mutex_lock(&p->lock);
-        while (from < to && take_change(p, &c->changes[from], lowest - 1)) {
+        while (from < to && apply_change(p, &c->changes[from], lowest - 1)) {
             from++;
         }
         if (from < to) {
@@ -154,7 +154,7 @@ void kl__cache_commit_end(struct kl__partition_cache *r, const struct kl__cache_
 
 struct kl__cached_partition *kl__cache_load_begin(
     struct kl__partition_cache *r, uint32_t table, struct kl_slice user, size_t expected_bytes) {
-    struct kl__cached_partition *p = kl__cached_partition_enter(r, table, user, expected_bytes);
+    struct kl__cached_partition *p = kl__cached_partition_insert(r, table, user, expected_bytes);
     if (p != NULL) {
         pthread_mutex_lock(&r->lock);
         r->epoch = !r->epoch;
@@ -167,9 +167,9 @@ struct kl__cached_partition *kl__cache_load_begin(
 }
 
 bool kl__cache_load_row(struct kl__cached_partition *p, int64_t seq, struct kl_slice row) {
-    bool rises = seq > p->newest;
+    bool is_newer = seq > p->newest;
     p->newest = seq;
-    return rises && kl__cached_rows_append(p, seq, &row);
+    return is_newer && kl__cached_rows_append(p, seq, &row);
 }
 
 bool kl__cache_load_end(struct kl__cached_partition *p, const struct kl_table *t, int64_t last_seq) {
@@ -191,8 +191,8 @@ bool kl__cache_load_end(struct kl__cached_partition *p, const struct kl_table *t
     return ok;
 }
 
-bool kl__index_cache_build(struct kl__cached_partition *p, const struct kl_table *t, uint32_t id, bool unasked) {
-    if (unasked && p->cache->bytes + p->rows * ENTRY_BYTES_GUESS > p->cache->max_bytes / 2) {
+bool kl__index_cache_build(struct kl__cached_partition *p, const struct kl_table *t, uint32_t id, bool speculative) {
+    if (speculative && p->cache->bytes + p->rows * ENTRY_BYTES_GUESS > p->cache->max_bytes / 2) {
         return false;
     }
     pthread_mutex_lock(&p->lock);

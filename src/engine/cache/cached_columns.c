@@ -35,13 +35,13 @@ void kl__cached_column_release(struct kl__cached_column *c) {
 
 void kl__column_cache_clear(struct kl__column_cache *c) {
     for (size_t col = 0; col < c->n_cols; col++) {
-        for (size_t i = 0; i < c->of[col].n; i++) {
-            kl__cached_column_release(c->of[col].at[i]);
+        for (size_t i = 0; i < c->by_column[col].n; i++) {
+            kl__cached_column_release(c->by_column[col].at[i]);
         }
-        free(c->of[col].at);
+        free(c->by_column[col].at);
     }
-    free(c->of);
-    c->of = NULL;
+    free(c->by_column);
+    c->by_column = NULL;
     c->table = NULL;
     c->n_cols = c->bytes = 0;
 }

@@ -20,7 +20,7 @@ struct kl__old_chunks {
 
 /* ---- appending ---- */
 
-static char *chunk_bytes(size_t cap) {
+static char *alloc_chunk_bytes(size_t cap) {
     void *bytes;
     if (cap != CHUNK_BYTES || posix_memalign(&bytes, CHUNK_BYTES, CHUNK_BYTES) != 0) {
         return kl_xmalloc(cap);
@@ -34,13 +34,13 @@ static char *chunk_bytes(size_t cap) {
 static struct kl__cached_partition_chunk *new_chunk(struct kl__cached_partition *p, size_t row_bytes) {
     size_t expected = p->rows > 0 ? p->row_bytes / p->rows * KL__CHUNK_ROWS * 9 / 8 : FIRST_BYTES;
     /* keeps at most half of the allocated space unused */
-    size_t most = KL_MIN(CHUNK_BYTES, KL_MAX(SMALL_BYTES, p->row_bytes));
-    size_t cap = KL_MAX(row_bytes, KL_MIN(most, KL_MAX(FIRST_BYTES, expected)));
+    size_t max_cap = KL_MIN(CHUNK_BYTES, KL_MAX(SMALL_BYTES, p->row_bytes));
+    size_t cap = KL_MAX(row_bytes, KL_MIN(max_cap, KL_MAX(FIRST_BYTES, expected)));
     if (!kl__cached_partition_charge(p, sizeof(struct kl__cached_partition_chunk) + cap)) {
         return NULL;
     }
     struct kl__cached_partition_chunk *c = kl_xcalloc(1, sizeof(*c));
-    c->bytes = chunk_bytes(cap);
+    c->bytes = alloc_chunk_bytes(cap);
     c->cap = (uint32_t)cap;
     return c;
 }
@@ -49,11 +49,11 @@ static struct kl__cached_partition_chunk *new_chunk(struct kl__cached_partition 
 static void publish_chunk(struct kl__cached_partition *p, struct kl__cached_partition_chunk *c) {
     size_t n = p->n_chunks;
     if (n == p->cap_chunks) {
-        struct kl__cached_partition_chunk **list = kl_xcalloc(n * 2 + 8, sizeof(*list)), **was = p->chunks;
+        struct kl__cached_partition_chunk **list = kl_xcalloc(n * 2 + 8, sizeof(*list)), **old_list = p->chunks;
         if (n > 0) {
-            memcpy(list, was, n * sizeof(*list));
+            memcpy(list, old_list, n * sizeof(*list));
             struct kl__old_chunks *o = kl_xcalloc(1, sizeof(*o));
-            *o = (struct kl__old_chunks){p->old, was};
+            *o = (struct kl__old_chunks){p->old, old_list};
             p->old = o;
         }
         p->cap_chunks = n * 2 + 8;
@@ -145,7 +145,7 @@ bool kl__cached_partition_row(const struct kl__cached_partition *p, int64_t stam
     return true;
 }
 
-bool kl__cached_rows_kill(struct kl__cached_partition *p, int64_t seq, int64_t by, struct kl_slice *ret) {
+bool kl__cached_rows_mark_dead(struct kl__cached_partition *p, int64_t seq, int64_t by, struct kl_slice *ret) {
     struct found f;
     if (!find_row(p, seq, &f) || f.chunk->rows[f.i].dead != 0) {
         return false;
@@ -202,7 +202,8 @@ static bool next_chunk(const struct kl__cached_partition *p, struct kl__cached_p
 }
 
 /* Prefetches the start of an upcoming row, because the hardware prefetcher cannot predict where long rows begin. */
-static inline void expect_row(const struct kl__cached_partition_chunk *c, const struct kl__cached_partition_pos *pos) {
+static inline void prefetch_row(
+    const struct kl__cached_partition_chunk *c, const struct kl__cached_partition_pos *pos) {
     /* wraps around before row 0 and fails the check below */
     size_t i = pos->backward ? pos->i - ROWS_AHEAD : pos->i + ROWS_AHEAD;
     if (i < pos->end) {
@@ -219,7 +220,7 @@ bool kl__cached_partition_next(const struct kl__cached_partition *p, struct kl__
         while (pos->backward ? pos->i > 0 : pos->i < pos->end) {
             size_t i = pos->backward ? --pos->i : pos->i++;
             if (!kl__cached_row_is_dead(c, i, pos->stamp)) {
-                expect_row(c, pos);
+                prefetch_row(c, pos);
                 *ret_seq = c->seq[i];
                 *ret = row_at(c, i);
                 return true;

@@ -18,7 +18,7 @@ static size_t bytes_of(const struct kl__cached_column *c) {
 
 static struct kl__cached_column *find_column(
     const struct kl__column_cache *c, const struct kl_table *t, int col, size_t chunk) {
-    const struct kl__column_chunks *list = c->table == t ? &c->of[col + KL__PSEUDO_COLS] : NULL;
+    const struct kl__column_chunks *list = c->table == t ? &c->by_column[col + KL__PSEUDO_COLS] : NULL;
     return list != NULL && chunk < list->n ? list->at[chunk] : NULL;
 }
 
@@ -38,16 +38,16 @@ struct kl__cached_column *kl__column_cache_get(
 
 /* Stores a vector in the cache, replacing any previous one. c->table needs no reference of its own, because it is set
  * only while a cached vector holds one. */
-static void keep_column(struct kl__column_cache *c, struct kl__cached_column *column) {
+static void store_column(struct kl__column_cache *c, struct kl__cached_column *column) {
     if (c->table == NULL) {
         c->table = column->table;
         c->n_cols = column->table->n_cols + KL__PSEUDO_COLS;
-        c->of = kl_xcalloc(c->n_cols, sizeof(*c->of));
+        c->by_column = kl_xcalloc(c->n_cols, sizeof(*c->by_column));
     }
-    struct kl__column_chunks *list = &c->of[column->col + KL__PSEUDO_COLS];
-    size_t had = list->n;
+    struct kl__column_chunks *list = &c->by_column[column->col + KL__PSEUDO_COLS];
+    size_t old_n = list->n;
     KL_GROW(list->at, list->n, column->chunk + 1);
-    memset(list->at + had, 0, (list->n - had) * sizeof(*list->at));
+    memset(list->at + old_n, 0, (list->n - old_n) * sizeof(*list->at));
     c->bytes += bytes_of(column) - bytes_of(list->at[column->chunk]);
     kl__cached_column_release(list->at[column->chunk]);
     list->at[column->chunk] = column;
@@ -56,7 +56,7 @@ static void keep_column(struct kl__column_cache *c, struct kl__cached_column *co
 
 /* Charges memory for a vector, but only if spare space remains for new rows, because a partition that cannot append a
  * row is dropped. */
-static bool take_room(struct kl__cached_partition *p, size_t bytes) {
+static bool charge_vector(struct kl__cached_partition *p, size_t bytes) {
     size_t spare = p->cache->max_bytes / SPARE_PART;
     bool fits = kl__cached_partition_charge(p, bytes + spare);
     if (fits) {
@@ -73,9 +73,9 @@ void kl__column_cache_put(struct kl__cached_partition *p, struct kl__cached_colu
         kl__column_cache_clear(c);
     }
     const struct kl__cached_column *old = find_column(c, column->table, column->col, column->chunk);
-    if ((old == NULL || old->n < column->n) && take_room(p, bytes_of(column))) {
+    if ((old == NULL || old->n < column->n) && charge_vector(p, bytes_of(column))) {
         kl__cached_partition_refund(p, bytes_of(old));
-        keep_column(c, column);
+        store_column(c, column);
     }
     pthread_mutex_unlock(&c->lock);
 }

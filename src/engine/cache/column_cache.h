@@ -1,4 +1,4 @@
-/* Column vectors for cached partitions (docs/adr/069). The cache may be used from any thread. */
+/* Column vectors for cached partitions (ADR 069). The cache may be used from any thread. */
 #ifndef KL_ENGINE_CACHE_COLUMN_CACHE_H
 #define KL_ENGINE_CACHE_COLUMN_CACHE_H
 
@@ -27,9 +27,9 @@ struct kl__column_chunks {
     size_t n;
 };
 struct kl__column_cache {
-    pthread_mutex_t lock;         /* acquired before the partition cache's lock */
-    const struct kl_table *table; /* table definition that all vectors share, or NULL if there are no vectors */
-    struct kl__column_chunks *of; /* vector lists, indexed by column number plus KL__PSEUDO_COLS */
+    pthread_mutex_t lock;                /* acquired before the partition cache's lock */
+    const struct kl_table *table;        /* table definition that all vectors share, or NULL if there are no vectors */
+    struct kl__column_chunks *by_column; /* vector lists, indexed by column number plus KL__PSEUDO_COLS */
     size_t n_cols, bytes;
 };
 /* Initializes an empty column cache. */

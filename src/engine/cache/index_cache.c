@@ -18,10 +18,10 @@
 #include <stdlib.h>
 
 #define PAGE_ENTRIES 128
-#define BUILT_ENTRIES 112 /* number of entries in a newly built page */
-#define MANY_DEAD 16      /* number of dead entries in a page that triggers pruning */
+#define BUILT_ENTRIES 112  /* number of entries in a newly built page */
+#define PRUNE_THRESHOLD 16 /* number of dead entries in a page that triggers pruning */
 #define KEYS_FIRST_BYTES ((size_t)2 << 10)
-#define KEYS_MOST_BYTES ((size_t)256 << 10)
+#define KEYS_MAX_BYTES ((size_t)256 << 10)
 /* time that a statement has between taking its snapshot and opening the index, before pruning may affect it */
 #define GRACE_MS 20
 
@@ -69,11 +69,11 @@ struct kl__cached_index {
     struct kl__index_reader *readers;
     _Atomic int64_t since; /* earliest stamp that the index can serve, or INVALIDATED if it can serve none */
 };
-#define GIVEN_UP INT64_MAX
+#define INVALIDATED INT64_MAX
 
 /* ---- ordering and search ---- */
 
-static struct entry make_entry(struct kl_slice key, int64_t seq) {
+static struct entry init_entry(struct kl_slice key, int64_t seq) {
     struct entry e = {.seq = seq, .key = key.ptr, .key_len = (uint32_t)key.len};
     if (key.len > 0) {
         memcpy(e.head, key.ptr, KL_MIN(key.len, sizeof(e.head)));
@@ -90,8 +90,8 @@ static inline bool is_before(const struct entry *a, const struct entry *b) {
     if (a->head[1] != b->head[1]) {
         return a->head[1] < b->head[1];
     }
-    size_t len = KL_MIN(a->key_len, b->key_len), known = sizeof(a->head);
-    int order = len > known ? memcmp(a->key + known, b->key + known, len - known) : 0;
+    size_t len = KL_MIN(a->key_len, b->key_len), head_len = sizeof(a->head);
+    int order = len > head_len ? memcmp(a->key + head_len, b->key + head_len, len - head_len) : 0;
     if (order != 0) {
         return order < 0;
     }
@@ -126,7 +126,7 @@ static struct position search(const struct kl__cached_index *x, const struct ent
 }
 
 static struct position search_end(const struct kl__cached_index *x, struct kl_slice to) {
-    struct entry bound = make_entry(to, 0);
+    struct entry bound = init_entry(to, 0);
     return to.ptr != NULL ? search(x, &bound) : (struct position){x->n_pages - 1, x->pages[x->n_pages - 1].n};
 }
 
@@ -136,7 +136,7 @@ static inline bool is_live(const struct entry *e, int64_t stamp) {
     return e->seq <= stamp && (e->dead == 0 || e->dead > stamp);
 }
 
-static inline struct kl__entry hand_out(const struct entry *e) {
+static inline struct kl__entry export_entry(const struct entry *e) {
     __builtin_prefetch(e->row);
     __builtin_prefetch(e->row + 64);
     return (struct kl__entry){kl_slice(e->key, e->key_len), e->seq, kl_slice(e->row, e->row_len)};
@@ -144,19 +144,19 @@ static inline struct kl__entry hand_out(const struct entry *e) {
 
 /* Copies up to `max` live entries into `ret`, starting at `from` and stopping before the key `to`. Returns their
  * number. The caller holds the latch. */
-static size_t read_forward(const struct kl__index_reader *r, const struct entry *from, struct kl_slice to, size_t most,
-    struct kl__entry *ret) {
+static size_t read_forward(
+    const struct kl__index_reader *r, const struct entry *from, struct kl_slice to, size_t max, struct kl__entry *ret) {
     const struct kl__cached_index *x = r->index;
-    const struct entry end = make_entry(to, 0);
+    const struct entry end = init_entry(to, 0);
     size_t n = 0;
     for (struct position at = search(x, from); at.page < x->n_pages; at.page++, at.i = 0) {
         for (const struct page *p = &x->pages[at.page]; at.i < p->n; at.i++) {
             const struct entry *e = &p->entries[at.i];
-            if (n == most || (to.ptr != NULL && !is_before(e, &end))) {
+            if (n == max || (to.ptr != NULL && !is_before(e, &end))) {
                 return n;
             }
             if (is_live(e, r->stamp)) {
-                ret[n++] = hand_out(e);
+                ret[n++] = export_entry(e);
             }
         }
     }
@@ -166,17 +166,17 @@ static size_t read_forward(const struct kl__index_reader *r, const struct entry 
 /* Copies up to `max` live entries that precede `at` into `ret`, in descending order down to the key `from`. Returns
  * their number. The caller holds the latch. */
 static size_t read_backward(
-    const struct kl__index_reader *r, struct position at, struct kl_slice from, size_t most, struct kl__entry *ret) {
+    const struct kl__index_reader *r, struct position at, struct kl_slice from, size_t max, struct kl__entry *ret) {
     const struct kl__cached_index *x = r->index;
-    const struct entry begin = make_entry(from, 0);
+    const struct entry begin = init_entry(from, 0);
     for (size_t n = 0;; at.i = x->pages[--at.page].n) {
         while (at.i > 0) {
             const struct entry *e = &x->pages[at.page].entries[--at.i];
-            if (n == most || is_before(e, &begin)) {
+            if (n == max || is_before(e, &begin)) {
                 return n;
             }
             if (is_live(e, r->stamp)) {
-                ret[n++] = hand_out(e);
+                ret[n++] = export_entry(e);
             }
         }
         if (at.page == 0) {
@@ -186,16 +186,16 @@ static size_t read_backward(
 }
 
 size_t kl__index_read(const struct kl__index_reader *r, struct kl__key_range range, bool backward,
-    const struct kl__entry *last, size_t most, struct kl__entry *ret) {
+    const struct kl__entry *last, size_t max, struct kl__entry *ret) {
     struct kl__cached_index *x = r->index;
-    const struct entry from = last != NULL ? make_entry(last->key, last->seq + !backward) : make_entry(range.from, 0);
+    const struct entry from = last != NULL ? init_entry(last->key, last->seq + !backward) : init_entry(range.from, 0);
     pthread_rwlock_rdlock(&x->latch);
     size_t n;
     if (backward) {
         struct position start = last != NULL ? search(x, &from) : search_end(x, range.to);
-        n = read_backward(r, start, range.from, most, ret);
+        n = read_backward(r, start, range.from, max, ret);
     } else {
-        n = read_forward(r, &from, range.to, most, ret);
+        n = read_forward(r, &from, range.to, max, ret);
     }
     pthread_rwlock_unlock(&x->latch);
     return n;
@@ -204,20 +204,20 @@ size_t kl__index_read(const struct kl__index_reader *r, struct kl__key_range ran
 /* Searches backward from the newest entry, because a frequently updated key has many dead entries before the live
  * one. */
 bool kl__index_read_key(const struct kl__index_reader *r, struct kl_slice key, struct kl__entry *ret) {
-    const struct entry end = make_entry(key, r->stamp + 1);
+    const struct entry end = init_entry(key, r->stamp + 1);
     pthread_rwlock_rdlock(&r->index->latch);
     bool found = read_backward(r, search(r->index, &end), key, 1, ret) == 1;
     pthread_rwlock_unlock(&r->index->latch);
     return found;
 }
 
-uint64_t kl__index_count(const struct kl__index_reader *r, struct kl__key_range range, uint64_t most) {
+uint64_t kl__index_count(const struct kl__index_reader *r, struct kl__key_range range, uint64_t max) {
     struct kl__cached_index *x = r->index;
-    const struct entry from = make_entry(range.from, 0);
+    const struct entry from = init_entry(range.from, 0);
     uint64_t n = 0;
     pthread_rwlock_rdlock(&x->latch);
     struct position end = search_end(x, range.to);
-    for (struct position at = search(x, &from); at.page <= end.page && n < most; at.page++, at.i = 0) {
+    for (struct position at = search(x, &from); at.page <= end.page && n < max; at.page++, at.i = 0) {
         const struct page *p = &x->pages[at.page];
         size_t to = at.page == end.page ? end.i : p->n;
         if (at.i < to && p->changed <= r->stamp && (p->n_dead == 0 || to - at.i == p->n)) {
@@ -229,7 +229,7 @@ uint64_t kl__index_count(const struct kl__index_reader *r, struct kl__key_range 
         }
     }
     pthread_rwlock_unlock(&x->latch);
-    return KL_MIN(n, most);
+    return KL_MIN(n, max);
 }
 
 /* ---- index definitions ---- */
@@ -252,7 +252,7 @@ static struct columns columns_of(const struct kl_table *t, uint32_t id) {
 
 /* Returns true if the index's columns have the same ids and types in this table version, so that rows encode to the
  * same keys. */
-static bool fits_table(const struct kl__cached_index *x, const struct kl_table *t, const struct columns *c) {
+static bool matches_table(const struct kl__cached_index *x, const struct kl_table *t, const struct columns *c) {
     for (size_t i = 0; i < c->n && c->n == x->n_cols; i++) {
         const struct kl_column *col = &t->cols[c->at[i]];
         if (col->id != x->cols[i].column_id || memcmp(&col->type, &x->cols[i].type, sizeof(col->type)) != 0) {
@@ -266,7 +266,7 @@ static struct kl__cached_index *find_index(
     const struct kl__cached_partition *p, const struct kl_table *t, uint32_t id) {
     struct columns c = columns_of(t, id);
     struct kl__cached_index *x = p->indexes;
-    while (x != NULL && !(x->id == id && x->since != GIVEN_UP && fits_table(x, t, &c))) {
+    while (x != NULL && !(x->id == id && x->since != INVALIDATED && matches_table(x, t, &c))) {
         x = x->next;
     }
     return x;
@@ -350,16 +350,16 @@ static bool encode_entry(struct encoder *k, struct kl_slice row, int64_t seq, st
         rc = kl_index_encode(vals, k->cols.n, &key, NULL);
     }
     kl_arena_rewind(&k->values, mark);
-    *ret = make_entry(kl_buf_view(&key), seq);
+    *ret = init_entry(kl_buf_view(&key), seq);
     ret->row = row.ptr;
     ret->row_len = (uint32_t)row.len;
     return rc == KL_OK;
 }
 
 /* Copies the entry's key into the index's permanent key storage. Returns false if there is no space. */
-static bool keep_key(struct kl__cached_index *x, struct entry *e) {
+static bool store_key(struct kl__cached_index *x, struct entry *e) {
     if (x->keys == NULL || x->keys->cap - x->keys->used < e->key_len) {
-        size_t cap = x->keys != NULL ? KL_MIN(2 * x->keys->cap, KEYS_MOST_BYTES) : KEYS_FIRST_BYTES;
+        size_t cap = x->keys != NULL ? KL_MIN(2 * x->keys->cap, KEYS_MAX_BYTES) : KEYS_FIRST_BYTES;
         if (!charge_index(x, sizeof(struct keys) + cap)) {
             return false;
         }
@@ -392,7 +392,7 @@ static void prune_page(struct kl__cached_index *x, size_t at, int64_t committed)
     struct page *p = &x->pages[at];
     int64_t before_grace = kl_snowflake_floor(kl_clock_wall_ms() - GRACE_MS);
     int64_t horizon = KL_MIN(committed, before_grace);
-    uint32_t kept = 0;
+    uint32_t n_remaining = 0;
     pthread_mutex_lock(&x->readers_lock);
     for (const struct kl__index_reader *r = x->readers; r != NULL; r = r->next) {
         horizon = KL_MIN(horizon, r->stamp);
@@ -400,15 +400,15 @@ static void prune_page(struct kl__cached_index *x, size_t at, int64_t committed)
     for (uint32_t i = 0; i < p->n; i++) {
         const struct entry *e = &p->entries[i];
         if (e->dead == 0 || e->dead > horizon) {
-            p->entries[kept++] = *e;
+            p->entries[n_remaining++] = *e;
         } else if (e->dead > x->since) {
             x->since = e->dead;
         }
     }
     pthread_mutex_unlock(&x->readers_lock);
-    p->n_dead -= p->n - kept;
-    p->n = kept;
-    if (kept == 0 && x->n_pages > 1) {
+    p->n_dead -= p->n - n_remaining;
+    p->n = n_remaining;
+    if (n_remaining == 0 && x->n_pages > 1) {
         free(p->entries);
         memmove(p, p + 1, (--x->n_pages - at) * sizeof(*p));
         x->bytes -= PAGE_BYTES;
@@ -421,7 +421,7 @@ static void prune_page(struct kl__cached_index *x, size_t at, int64_t committed)
 static void prune_next(struct kl__cached_index *x, int64_t committed) {
     x->hand = x->hand + 1 < x->n_pages ? x->hand + 1 : 0;
     const struct page *p = &x->pages[x->hand];
-    if (p->changed <= committed && (p->n_dead >= MANY_DEAD || (p->n_dead > 0 && p->n_dead == p->n))) {
+    if (p->changed <= committed && (p->n_dead >= PRUNE_THRESHOLD || (p->n_dead > 0 && p->n_dead == p->n))) {
         prune_page(x, x->hand, committed);
     }
 }
@@ -436,13 +436,13 @@ static bool insert_entry(struct kl__cached_index *x, const struct entry *e, int6
     }
     struct page *p = &x->pages[at.page];
     if (p->n == PAGE_ENTRIES) { /* split the page; when appending at the end, leave the old page nearly full */
-        size_t stay = at.page + 1 == x->n_pages && at.i == PAGE_ENTRIES ? BUILT_ENTRIES : PAGE_ENTRIES / 2;
+        size_t split_at = at.page + 1 == x->n_pages && at.i == PAGE_ENTRIES ? BUILT_ENTRIES : PAGE_ENTRIES / 2;
         if (!charge_index(x, PAGE_BYTES)) {
             return false;
         }
-        add_page(x, at.page + 1, p->entries + stay, PAGE_ENTRIES - stay, p->changed);
+        add_page(x, at.page + 1, p->entries + split_at, PAGE_ENTRIES - split_at, p->changed);
         p = &x->pages[at.page];
-        p->n = (uint32_t)stay;
+        p->n = (uint32_t)split_at;
         p->n_dead -= p[1].n_dead;
         at = search(x, e);
         p = &x->pages[at.page];
@@ -453,14 +453,14 @@ static bool insert_entry(struct kl__cached_index *x, const struct entry *e, int6
     return true;
 }
 
-static bool kill_entry(struct kl__cached_index *x, const struct entry *e, const struct kl__index_change *c) {
+static bool mark_entry_dead(struct kl__cached_index *x, const struct entry *e, const struct kl__index_change *c) {
     struct position at = search(x, e);
     struct page *p = &x->pages[at.page];
     if (at.i == p->n || p->entries[at.i].seq != e->seq) {
         return false;
     }
     p->entries[at.i].dead = p->changed = c->seq;
-    if (++p->n_dead % MANY_DEAD == 0) {
+    if (++p->n_dead % PRUNE_THRESHOLD == 0) {
         prune_page(x, at.page, c->committed);
     }
     prune_next(x, c->committed);
@@ -471,13 +471,13 @@ bool kl__cached_index_change(struct kl__cached_index *x, const struct kl__index_
     struct encoder k;
     struct entry e;
     encoder_init(&k, c->table, x->id);
-    bool ok = fits_table(x, c->table, &k.cols);
+    bool ok = matches_table(x, c->table, &k.cols);
     pthread_rwlock_wrlock(&x->latch);
     if (ok && c->old_row.len > 0) {
-        ok = encode_entry(&k, c->old_row, c->prev_seq, &e) && kill_entry(x, &e, c);
+        ok = encode_entry(&k, c->old_row, c->prev_seq, &e) && mark_entry_dead(x, &e, c);
     }
     if (ok && c->row.len > 0) {
-        ok = encode_entry(&k, c->row, c->seq, &e) && keep_key(x, &e) && insert_entry(x, &e, c->committed);
+        ok = encode_entry(&k, c->row, c->seq, &e) && store_key(x, &e) && insert_entry(x, &e, c->committed);
     }
     pthread_rwlock_unlock(&x->latch);
     kl_arena_deinit(&k.values);
@@ -503,11 +503,11 @@ static size_t empty_index(struct kl__cached_index *x) {
 /* An invalidated index is emptied by the first change that finds it without readers. */
 void kl__cached_indexes_change(struct kl__cached_partition *p, const struct kl__index_change *c) {
     for (struct kl__cached_index *x = p->indexes; x != NULL; x = x->next) {
-        if (x->bytes == 0 || (x->since != GIVEN_UP && kl__cached_index_change(x, c))) {
+        if (x->bytes == 0 || (x->since != INVALIDATED && kl__cached_index_change(x, c))) {
             continue;
         }
         pthread_mutex_lock(&x->readers_lock);
-        x->since = GIVEN_UP;
+        x->since = INVALIDATED;
         bool unread = x->readers == NULL;
         pthread_mutex_unlock(&x->readers_lock);
         if (unread) {
@@ -530,7 +530,7 @@ static bool collect_entries(struct kl__cached_index *x, const struct kl_table *t
     encoder_init(&k, t, x->id);
     kl__cached_partition_start(x->partition, x->since, 0, 0, false, &pos);
     for (; ok && kl__cached_partition_next(x->partition, &pos, &seq, &row); n++) {
-        ok = encode_entry(&k, row, seq, &all[n]) && keep_key(x, &all[n]);
+        ok = encode_entry(&k, row, seq, &all[n]) && store_key(x, &all[n]);
         sorted = sorted && (n == 0 || is_before(&all[n - 1], &all[n]));
     }
     kl_arena_deinit(&k.values);
@@ -541,19 +541,19 @@ static bool collect_entries(struct kl__cached_index *x, const struct kl_table *t
     return ok;
 }
 
-static bool fill_index(struct kl__cached_index *x, const struct kl_table *t) {
-    size_t most = x->partition->rows, paid = most / BUILT_ENTRIES + 1, n;
-    if (!charge_index(x, paid * PAGE_BYTES)) {
+static bool populate_index(struct kl__cached_index *x, const struct kl_table *t) {
+    size_t max = x->partition->rows, n_charged = max / BUILT_ENTRIES + 1, n;
+    if (!charge_index(x, n_charged * PAGE_BYTES)) {
         return false;
     }
-    struct entry *all = kl_xmalloc((most + 1) * sizeof(*all));
+    struct entry *all = kl_xmalloc((max + 1) * sizeof(*all));
     bool ok = collect_entries(x, t, all, &n);
     for (size_t i = 0; ok && (i < n || i == 0); i += BUILT_ENTRIES) {
         add_page(x, x->n_pages, all + i, KL_MIN(n - i, (size_t)BUILT_ENTRIES), x->since);
     }
     free(all);
-    x->bytes -= (paid - x->n_pages) * PAGE_BYTES;
-    kl__cached_partition_refund(x->partition, (paid - x->n_pages) * PAGE_BYTES);
+    x->bytes -= (n_charged - x->n_pages) * PAGE_BYTES;
+    kl__cached_partition_refund(x->partition, (n_charged - x->n_pages) * PAGE_BYTES);
     return ok;
 }
 
@@ -573,7 +573,7 @@ struct kl__cached_index *kl__cached_index_new(
     pthread_rwlock_init(&x->latch, &attr);
     pthread_rwlockattr_destroy(&attr);
     pthread_mutex_init(&x->readers_lock, NULL);
-    if (c.n == 0 || !fill_index(x, t)) {
+    if (c.n == 0 || !populate_index(x, t)) {
         kl__cached_partition_refund(p, kl__cached_index_free(x));
         return NULL;
     }

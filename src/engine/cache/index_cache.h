@@ -34,15 +34,15 @@ void kl__index_reader_close(struct kl__index_reader *r);
  * NULL. Returns their number, which is less than `max` only at the end of the range. The keys are valid while the
  * reader is open. */
 size_t kl__index_read(const struct kl__index_reader *r, struct kl__key_range range, bool backward,
-    const struct kl__entry *last, size_t most, struct kl__entry *ret);
+    const struct kl__entry *last, size_t max, struct kl__entry *ret);
 /* Finds the live entry with this key in a unique index or the primary key. Returns false if there is none. */
 bool kl__index_read_key(const struct kl__index_reader *r, struct kl_slice key, struct kl__entry *ret);
 /* Returns the number of live entries in the range, capped at `max`. */
-uint64_t kl__index_count(const struct kl__index_reader *r, struct kl__key_range range, uint64_t most);
+uint64_t kl__index_count(const struct kl__index_reader *r, struct kl__key_range range, uint64_t max);
 
 /* Builds an index from the partition's cached rows, on the loading thread. `t` must be the newest table version. If
  * `speculative` is set, no statement has needed the index yet, so it is built only if the cache stays at most half
  * full. Returns false if there is no space or the table has changed in the meantime. */
-bool kl__index_cache_build(struct kl__cached_partition *p, const struct kl_table *t, uint32_t id, bool unasked);
+bool kl__index_cache_build(struct kl__cached_partition *p, const struct kl_table *t, uint32_t id, bool speculative);
 
 #endif

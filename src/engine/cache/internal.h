@@ -73,8 +73,8 @@ struct kl__partition_cache {
     _Atomic size_t count, bytes; /* number of partitions and their total size; written under the lock */
     /* protected by the lock */
     struct kl__cached_partition *buckets[KL__CACHE_BUCKETS], *oldest, *newest;
-    size_t of_owner[KL__CACHE_BUCKETS]; /* bytes used per owner, indexed by the hash of a user or a shared table */
-    size_t commits[2];                  /* number of commits in progress, indexed by the epoch in which they began */
+    size_t owner_bytes[KL__CACHE_BUCKETS]; /* bytes used per owner, indexed by the hash of a user or a shared table */
+    size_t commits[2];                     /* number of commits in progress, indexed by the epoch in which they began */
     unsigned epoch;
     pthread_cond_t commit_ended;
     /* Miss counters, indexed by hash. Each packs a hash tag (24 bits), the number of reads (8 bits) and their cost (32
@@ -89,7 +89,7 @@ struct kl__cached_partition *kl__cached_partition_hold(
     struct kl__partition_cache *r, uint32_t table, struct kl_slice user);
 /* Adds an empty partition in the loading state, and returns a reference to it. Returns NULL if the partition already
  * exists or expected_bytes does not fit. */
-struct kl__cached_partition *kl__cached_partition_enter(
+struct kl__cached_partition *kl__cached_partition_insert(
     struct kl__partition_cache *r, uint32_t table, struct kl_slice user, size_t expected_bytes);
 /* Removes the partition from the cache, if it is still there. The caller must hold a reference. Other holders can
  * continue to read it. */
@@ -105,7 +105,7 @@ void kl__cached_partition_refund(struct kl__cached_partition *p, size_t bytes);
 bool kl__cached_rows_append(struct kl__cached_partition *p, int64_t seq, struct kl_slice *row);
 /* Marks the row version `seq` as dead from the _seq `by` onward, and returns its bytes in *ret. Returns false if there
  * is no such live version. */
-bool kl__cached_rows_kill(struct kl__cached_partition *p, int64_t seq, int64_t by, struct kl_slice *ret);
+bool kl__cached_rows_mark_dead(struct kl__cached_partition *p, int64_t seq, int64_t by, struct kl_slice *ret);
 /* Frees the partition's chunks and all of its chunk lists. */
 void kl__cached_rows_free(struct kl__cached_partition *p);
 

@@ -13,7 +13,7 @@
 #include <stdlib.h>
 
 #define IDLE_NS (5 * INT64_C(1000000000))
-#define FIRST_MISSES 1024 /* minimum accumulated miss cost before loading is considered */
+#define MIN_MISS_COST 1024 /* minimum accumulated miss cost before loading is considered */
 
 static uint64_t hash_of(uint32_t id, struct kl_slice user) {
     return kl_slice_hash(user) * 0x9E3779B97F4A7C15ull + id * 0xD1B54A32D192ED03ull;
@@ -48,12 +48,12 @@ static struct kl__cached_partition *find_partition(
     return p;
 }
 
-static void unlink_use(struct kl__partition_cache *r, struct kl__cached_partition *p) {
+static void lru_unlink(struct kl__partition_cache *r, struct kl__cached_partition *p) {
     *(p->older != NULL ? &p->older->newer : &r->oldest) = p->newer;
     *(p->newer != NULL ? &p->newer->older : &r->newest) = p->older;
 }
 
-static void link_use(struct kl__partition_cache *r, struct kl__cached_partition *p, int64_t now_ns) {
+static void lru_append(struct kl__partition_cache *r, struct kl__cached_partition *p, int64_t now_ns) {
     p->used_ns = now_ns;
     p->older = r->newest;
     p->newer = NULL;
@@ -63,28 +63,28 @@ static void link_use(struct kl__partition_cache *r, struct kl__cached_partition 
 
 /* Removes a partition from the cache and adds it to the list `evicted`, which unlock_cache releases. */
 static void remove_partition(
-    struct kl__partition_cache *r, struct kl__cached_partition *p, struct kl__cached_partition **gone) {
+    struct kl__partition_cache *r, struct kl__cached_partition *p, struct kl__cached_partition **evicted) {
     struct kl__cached_partition **at = &r->buckets[bucket_of(p->hash)];
     while (*at != p) {
         at = &(*at)->next;
     }
     *at = p->next;
-    unlink_use(r, p);
+    lru_unlink(r, p);
     r->count--;
     r->bytes -= p->bytes;
-    r->of_owner[p->owner] -= p->bytes;
+    r->owner_bytes[p->owner] -= p->bytes;
     p->dropped = true;
-    p->next = *gone;
-    *gone = p;
+    p->next = *evicted;
+    *evicted = p;
 }
 
 /* Unlocks the cache and then releases the evicted partitions. Freeing a large partition takes milliseconds, and must
  * not delay readers. */
-static void unlock_cache(struct kl__partition_cache *r, struct kl__cached_partition *gone) {
+static void unlock_cache(struct kl__partition_cache *r, struct kl__cached_partition *evicted) {
     pthread_mutex_unlock(&r->lock);
-    for (struct kl__cached_partition *next; gone != NULL; gone = next) {
-        next = gone->next;
-        kl__cached_partition_release(gone);
+    for (struct kl__cached_partition *next; evicted != NULL; evicted = next) {
+        next = evicted->next;
+        kl__cached_partition_release(evicted);
     }
 }
 
@@ -100,7 +100,8 @@ static struct kl__cached_partition *choose_victim(
         if (now_ns - v->used_ns > IDLE_NS) {
             return v;
         }
-        if (v->owner != p->owner && r->of_owner[v->owner] > (victim != NULL ? r->of_owner[victim->owner] : wanted)) {
+        if (v->owner != p->owner &&
+            r->owner_bytes[v->owner] > (victim != NULL ? r->owner_bytes[victim->owner] : wanted)) {
             victim = v;
         }
     }
@@ -109,21 +110,21 @@ static struct kl__cached_partition *choose_victim(
 
 /* Evicts partitions until `bytes` more fit into the budget, and returns false if that is not possible. A partition that
  * is written but no longer read may not evict others. */
-static bool make_room(struct kl__cached_partition *p, size_t bytes, struct kl__cached_partition **gone) {
+static bool make_space(struct kl__cached_partition *p, size_t bytes, struct kl__cached_partition **evicted) {
     struct kl__partition_cache *r = p->cache;
-    size_t to_come = KL_MAX(bytes, p->expected_bytes - KL_MIN(p->expected_bytes, p->bytes));
-    if (p->bytes + to_come > r->max_bytes) {
+    size_t pending_bytes = KL_MAX(bytes, p->expected_bytes - KL_MIN(p->expected_bytes, p->bytes));
+    if (p->bytes + pending_bytes > r->max_bytes) {
         return false;
     }
     while (r->bytes + bytes > r->max_bytes) {
         int64_t now_ns = kl_clock_mono_ns();
         bool only_written = p->ready && now_ns - p->used_ns > IDLE_NS;
         struct kl__cached_partition *victim =
-            only_written ? NULL : choose_victim(r, p, r->of_owner[p->owner] + to_come, now_ns);
+            only_written ? NULL : choose_victim(r, p, r->owner_bytes[p->owner] + pending_bytes, now_ns);
         if (victim == NULL) {
             return false;
         }
-        remove_partition(r, victim, gone);
+        remove_partition(r, victim, evicted);
     }
     return true;
 }
@@ -132,15 +133,15 @@ static bool make_room(struct kl__cached_partition *p, size_t bytes, struct kl__c
 
 bool kl__cached_partition_charge(struct kl__cached_partition *p, size_t bytes) {
     struct kl__partition_cache *r = p->cache;
-    struct kl__cached_partition *gone = NULL;
+    struct kl__cached_partition *evicted = NULL;
     pthread_mutex_lock(&r->lock);
-    bool fits = !p->dropped && make_room(p, bytes, &gone);
+    bool fits = !p->dropped && make_space(p, bytes, &evicted);
     if (fits) {
         p->bytes += bytes;
         r->bytes += bytes;
-        r->of_owner[p->owner] += bytes;
+        r->owner_bytes[p->owner] += bytes;
     }
-    unlock_cache(r, gone);
+    unlock_cache(r, evicted);
     return fits;
 }
 
@@ -150,16 +151,16 @@ void kl__cached_partition_refund(struct kl__cached_partition *p, size_t bytes) {
     if (!p->dropped) {
         p->bytes -= bytes;
         r->bytes -= bytes;
-        r->of_owner[p->owner] -= bytes;
+        r->owner_bytes[p->owner] -= bytes;
     }
     pthread_mutex_unlock(&r->lock);
 }
 
 /* ---- adding and removing partitions ---- */
 
-struct kl__cached_partition *kl__cached_partition_enter(
+struct kl__cached_partition *kl__cached_partition_insert(
     struct kl__partition_cache *r, uint32_t table, struct kl_slice user, size_t expected_bytes) {
-    struct kl__cached_partition *p = kl_xcalloc(1, sizeof(*p) + user.len), *gone = NULL;
+    struct kl__cached_partition *p = kl_xcalloc(1, sizeof(*p) + user.len), *evicted = NULL;
     p->refs = 1;
     p->cache = r;
     kl__column_cache_init(&p->columns);
@@ -175,17 +176,17 @@ struct kl__cached_partition *kl__cached_partition_enter(
     p->backlog_end = &p->backlog;
     pthread_mutex_init(&p->lock, NULL);
     pthread_mutex_lock(&r->lock);
-    bool enters = find_partition(r, table, user) == NULL && make_room(p, expected_bytes, &gone);
-    if (enters) {
+    bool inserted = find_partition(r, table, user) == NULL && make_space(p, expected_bytes, &evicted);
+    if (inserted) {
         p->refs++;
         p->next = r->buckets[bucket_of(p->hash)];
         r->buckets[bucket_of(p->hash)] = p;
-        link_use(r, p, kl_clock_mono_ns());
+        lru_append(r, p, kl_clock_mono_ns());
         r->count++;
     }
-    unlock_cache(r, gone);
-    if (!enters || !kl__cached_partition_charge(p, sizeof(*p) + user.len)) {
-        if (enters) {
+    unlock_cache(r, evicted);
+    if (!inserted || !kl__cached_partition_charge(p, sizeof(*p) + user.len)) {
+        if (inserted) {
             kl__cached_partition_drop(p);
         }
         kl__cached_partition_release(p);
@@ -195,25 +196,25 @@ struct kl__cached_partition *kl__cached_partition_enter(
 }
 
 void kl__cached_partition_drop(struct kl__cached_partition *p) {
-    struct kl__cached_partition *gone = NULL;
+    struct kl__cached_partition *evicted = NULL;
     pthread_mutex_lock(&p->cache->lock);
     if (!p->dropped) {
-        remove_partition(p->cache, p, &gone);
+        remove_partition(p->cache, p, &evicted);
     }
-    unlock_cache(p->cache, gone);
+    unlock_cache(p->cache, evicted);
 }
 
 void kl__partition_cache_drop(struct kl__partition_cache *r, uint32_t table, const struct kl_slice *user) {
-    struct kl__cached_partition *gone = NULL;
+    struct kl__cached_partition *evicted = NULL;
     pthread_mutex_lock(&r->lock);
     struct kl__cached_partition *p = user != NULL ? find_partition(r, table, *user) : r->oldest;
     for (struct kl__cached_partition *next; p != NULL; p = next) {
         next = user != NULL ? NULL : p->newer;
         if (p->table == table) {
-            remove_partition(r, p, &gone);
+            remove_partition(r, p, &evicted);
         }
     }
-    unlock_cache(r, gone);
+    unlock_cache(r, evicted);
 }
 
 /* ---- lookup ---- */
@@ -239,8 +240,8 @@ struct kl__cached_partition *kl__cached_partition_find(
     struct kl__cached_partition *p = find_partition(r, t->id, t->type == KL_TABLE_USER ? user : KL_SLICE_NONE);
     if (p != NULL && p->ready && p->version <= t->version) {
         p->refs++;
-        unlink_use(r, p);
-        link_use(r, p, now_ns);
+        lru_unlink(r, p);
+        lru_append(r, p, now_ns);
     } else {
         p = NULL;
     }
@@ -269,16 +270,16 @@ uint64_t kl__partition_cache_missed(struct kl__partition_cache *r, uint32_t id, 
     }
     uint64_t hash = hash_of(id, user), tag = hash >> 8 & 0xFFFFFF;
     _Atomic uint64_t *at = &r->missed[bucket_of(hash)];
-    uint64_t was = atomic_load_explicit(at, memory_order_relaxed);
-    was = was >> 40 == tag ? was : 0;
-    uint64_t uses = KL_MIN((was >> 32 & 0xFF) + 1, (uint64_t)3), before = (uint32_t)was;
+    uint64_t counter = atomic_load_explicit(at, memory_order_relaxed);
+    counter = counter >> 40 == tag ? counter : 0;
+    uint64_t uses = KL_MIN((counter >> 32 & 0xFF) + 1, (uint64_t)3), before = (uint32_t)counter;
     uint64_t sum = before + KL_MIN(cost, (uint64_t)1 << 30);
     bool doubled = (sum ^ before) > before; /* true if the sum has a new highest bit */
     atomic_store_explicit(at, tag << 40 | uses << 32 | (sum >> 31 ? sum >> 2 : sum), memory_order_relaxed);
-    return sum >= FIRST_MISSES && (uses == 2 || (uses > 2 && doubled)) ? sum : 0;
+    return sum >= MIN_MISS_COST && (uses == 2 || (uses > 2 && doubled)) ? sum : 0;
 }
 
-void kl__partition_cache_forget_misses(struct kl__partition_cache *r, uint32_t id, struct kl_slice user) {
+void kl__partition_cache_reset_misses(struct kl__partition_cache *r, uint32_t id, struct kl_slice user) {
     r->missed[bucket_of(hash_of(id, user))] = 0;
 }
 
@@ -296,12 +297,12 @@ void kl__partition_cache_free(struct kl__partition_cache *r) {
     if (r == NULL) {
         return;
     }
-    struct kl__cached_partition *gone = NULL;
+    struct kl__cached_partition *evicted = NULL;
     pthread_mutex_lock(&r->lock);
     while (r->oldest != NULL) {
-        remove_partition(r, r->oldest, &gone);
+        remove_partition(r, r->oldest, &evicted);
     }
-    unlock_cache(r, gone);
+    unlock_cache(r, evicted);
     pthread_cond_destroy(&r->commit_ended);
     pthread_mutex_destroy(&r->lock);
     free(r);

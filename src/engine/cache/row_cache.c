@@ -16,10 +16,10 @@
 
 #include <stdlib.h>
 
-#define WAYS 4
+#define BUCKET_SLOTS 4
 #define BYTES_PER_SLOT 128
 #define MAX_ROW_BYTES 4096
-#define UNDER_WAY (1ull << 40)
+#define IN_PROGRESS (1ull << 40)
 #define LARGE (1ull << 63)
 
 struct slot {
@@ -41,22 +41,24 @@ struct kl__row_cache {
 /* ---- stamps ---- */
 
 static _Atomic uint64_t *stamp_of(struct kl__key_stamps *s, uint64_t hash) {
-    return &s->of[hash >> 8 & (KL__KEY_STAMPS - 1)];
+    return &s->stamps[hash >> 8 & (KL__KEY_STAMPS - 1)];
 }
 
 uint64_t kl__key_stamp(struct kl__key_stamps *s, uint64_t hash) {
     return atomic_load_explicit(stamp_of(s, hash), memory_order_acquire);
 }
 
-void kl__key_change_begin(struct kl__key_stamps *s, uint64_t hash) { atomic_fetch_add(stamp_of(s, hash), UNDER_WAY); }
+void kl__key_change_begin(struct kl__key_stamps *s, uint64_t hash) { atomic_fetch_add(stamp_of(s, hash), IN_PROGRESS); }
 
-void kl__key_change_end(struct kl__key_stamps *s, uint64_t hash) { atomic_fetch_add(stamp_of(s, hash), 1 - UNDER_WAY); }
+void kl__key_change_end(struct kl__key_stamps *s, uint64_t hash) {
+    atomic_fetch_add(stamp_of(s, hash), 1 - IN_PROGRESS);
+}
 
 void kl__key_mark_large(struct kl__key_stamps *s, uint64_t hash) { atomic_fetch_or(stamp_of(s, hash), LARGE); }
 
-void kl__keys_forget(struct kl__key_stamps *s) {
+void kl__keys_invalidate_all(struct kl__key_stamps *s) {
     for (size_t i = 0; i < KL__KEY_STAMPS; i++) {
-        atomic_fetch_add(&s->of[i], 1);
+        atomic_fetch_add(&s->stamps[i], 1);
     }
 }
 
@@ -66,10 +68,11 @@ struct kl__row_cache *kl__row_cache_new(size_t max_bytes) {
     struct kl__row_cache *c = kl_xcalloc(1, sizeof(*c));
     c->max_bytes = max_bytes;
     c->n_buckets = 64;
-    while (c->n_buckets * WAYS * BYTES_PER_SLOT < max_bytes) {
+    while (c->n_buckets * BUCKET_SLOTS * BYTES_PER_SLOT < max_bytes) {
         c->n_buckets *= 2;
     }
-    c->slots = kl_xcalloc(c->n_buckets * WAYS, sizeof(*c->slots)); /* pages become resident only as they are used */
+    c->slots =
+        kl_xcalloc(c->n_buckets * BUCKET_SLOTS, sizeof(*c->slots)); /* pages become resident only as they are used */
     return c;
 }
 
@@ -77,7 +80,7 @@ void kl__row_cache_free(struct kl__row_cache *c) {
     if (c == NULL) {
         return;
     }
-    for (size_t i = 0; c->bytes > 0 && i < c->n_buckets * WAYS; i++) {
+    for (size_t i = 0; c->bytes > 0 && i < c->n_buckets * BUCKET_SLOTS; i++) {
         free(c->slots[i].data);
     }
     free(c->slots);
@@ -90,7 +93,7 @@ void kl__row_cache_stats(const struct kl__row_cache *c, struct kl__row_cache_sta
 }
 
 static struct slot *bucket_of(struct kl__row_cache *c, uint64_t hash) {
-    return &c->slots[(hash >> 32 & (c->n_buckets - 1)) * WAYS];
+    return &c->slots[(hash >> 32 & (c->n_buckets - 1)) * BUCKET_SLOTS];
 }
 
 static bool slot_holds(const struct slot *s, uint64_t hash, struct kl_slice key) {
@@ -100,11 +103,11 @@ static bool slot_holds(const struct slot *s, uint64_t hash, struct kl_slice key)
 bool kl__row_cache_get(struct kl__row_cache *c, uint64_t hash, struct kl_slice key, uint64_t stamp, int64_t *ret_seq,
     struct kl_slice *ret) {
     struct slot *b = bucket_of(c, hash |= 1);
-    for (int i = 0; i < WAYS; i++) {
+    for (int i = 0; i < BUCKET_SLOTS; i++) {
         if (slot_holds(&b[i], hash, key)) {
             *ret_seq = b[i].seq;
             *ret = kl_slice(b[i].data + b[i].key_len, b[i].row_len);
-            bool newest = b[i].stamp == stamp && stamp < UNDER_WAY;
+            bool newest = b[i].stamp == stamp && stamp < IN_PROGRESS;
             kl_count(newest ? &c->hits : &c->misses, 1);
             return newest;
         }
@@ -119,17 +122,17 @@ static void clear_slot(struct kl__row_cache *c, struct slot *s) {
     *s = (struct slot){0};
 }
 
-static void make_room(struct kl__row_cache *c, size_t need) {
-    for (size_t looked = 0; c->bytes + need > c->max_bytes && looked < c->n_buckets * WAYS; looked++) {
+static void make_space(struct kl__row_cache *c, size_t need) {
+    for (size_t n_checked = 0; c->bytes + need > c->max_bytes && n_checked < c->n_buckets * BUCKET_SLOTS; n_checked++) {
         clear_slot(c, &c->slots[c->hand]);
-        c->hand = (c->hand + 1) % (c->n_buckets * WAYS);
+        c->hand = (c->hand + 1) % (c->n_buckets * BUCKET_SLOTS);
     }
 }
 
 /* Returns the slot that already holds this key, or else a free slot in its bucket, or else a slot to overwrite. */
 static struct slot *choose_slot(struct kl__row_cache *c, uint64_t hash, struct kl_slice key) {
-    struct slot *b = bucket_of(c, hash), *best = &b[hash >> 60 & (WAYS - 1)];
-    for (int i = 0; i < WAYS; i++) {
+    struct slot *b = bucket_of(c, hash), *best = &b[hash >> 60 & (BUCKET_SLOTS - 1)];
+    for (int i = 0; i < BUCKET_SLOTS; i++) {
         if (slot_holds(&b[i], hash, key)) {
             return &b[i];
         }
@@ -141,13 +144,13 @@ static struct slot *choose_slot(struct kl__row_cache *c, uint64_t hash, struct k
 void kl__row_cache_put(
     struct kl__row_cache *c, uint64_t hash, struct kl_slice key, uint64_t stamp, int64_t seq, struct kl_slice row) {
     size_t need = key.len + row.len;
-    if (stamp >= UNDER_WAY || need > MAX_ROW_BYTES || need > c->max_bytes) {
+    if (stamp >= IN_PROGRESS || need > MAX_ROW_BYTES || need > c->max_bytes) {
         return;
     }
     struct slot *s = choose_slot(c, hash |= 1, key);
     if (s->cap < need) {
         clear_slot(c, s);
-        make_room(c, need);
+        make_space(c, need);
         s->data = kl_xmalloc(need);
         s->cap = (uint32_t)need;
         c->bytes += need;

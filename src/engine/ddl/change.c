@@ -78,7 +78,7 @@ int64_t kl__ddl_now_us(struct kl_engine *e) {
     return KL_MAX(kl_clock_wall_us(), kl_snowflake_ms(kl_snowflake_next(e->o.ids)) * 1000);
 }
 
-void kl__ddl_say(struct kl__ddl *d, const char *fmt, ...) {
+void kl__ddl_set_message(struct kl__ddl *d, const char *fmt, ...) {
     va_list ap;
     va_start(ap, fmt);
     vsnprintf(d->message, sizeof(d->message), fmt, ap);
@@ -99,7 +99,7 @@ static enum kl_rc run_op(struct kl__ddl_change *c, struct kl_err *err) {
     return d->op(d, err);
 }
 
-void kl__ddl_answer(struct kl__ddl *d, enum kl_rc rc) {
+void kl__ddl_finish(struct kl__ddl *d, enum kl_rc rc) {
     struct kl__run *r = d->run;
     if (d->end != NULL) {
         rc = d->end(d, rc);
@@ -123,7 +123,7 @@ static void run_ddl(struct kl_shard_call *call) {
         d->then(d);
         return;
     }
-    kl__ddl_answer(d, rc);
+    kl__ddl_finish(d, rc);
 }
 
 static void prepare_change(struct kl__ddl *d, kl__ddl_op *op, bool pause) {
@@ -133,24 +133,24 @@ static void prepare_change(struct kl__ddl *d, kl__ddl_op *op, bool pause) {
 }
 
 /* Runs the operation on the transaction's private catalog. */
-static enum kl_rc define(struct kl__ddl *d, kl__ddl_op *op, struct kl_err *err) {
-    KL_TRY(kl__workspace_define(d->ws, &d->catalog, &d->change.batch, err));
+static enum kl_rc run_op_in_transaction(struct kl__ddl *d, kl__ddl_op *op, struct kl_err *err) {
+    KL_TRY(kl__workspace_begin_ddl(d->ws, &d->catalog, &d->change.batch, err));
     enum kl_rc rc = op(d, err);
     d->change.changed = rc == KL_OK;
-    kl__workspace_defined(d->ws, d->change.changed);
+    kl__workspace_end_ddl(d->ws, d->change.changed);
     return rc == KL_E_UNCHANGED ? KL_OK : rc;
 }
 
 /* Once the call is posted, the writer thread owns the run, so this function must not access the run afterwards. */
 void kl__ddl_to_writer(struct kl__ddl *d, kl__ddl_op *op) {
     if (d->ws != NULL) {
-        kl__ddl_answer(d, define(d, op, d->run->err));
+        kl__ddl_finish(d, run_op_in_transaction(d, op, d->run->err));
         return;
     }
     prepare_change(d, op, needs_pause(d->stmt->bound.plan->kind));
     enum kl_rc rc = kl_engine_call(d->run->e, &d->call);
     if (rc != KL_OK) {
-        kl__ddl_answer(d, rc);
+        kl__ddl_finish(d, rc);
     }
 }
 
@@ -165,7 +165,7 @@ void kl__ddl_to_pool(struct kl__ddl *d, void (*step)(struct kl__ddl *d)) {
     d->step = step;
     enum kl_rc rc = kl__run_to_pool(d->run, run_step);
     if (rc != KL_OK) {
-        kl__ddl_answer(d, rc);
+        kl__ddl_finish(d, rc);
     }
 }
 

@@ -10,30 +10,30 @@
 #define LISTED_MAX 10000000 /* maximum number of objects whose sizes are held in memory */
 #define RECORD_BYTES ((size_t)64 << 20)
 
-struct look {
+struct file_check {
     struct kl_engine *engine;
     const struct kl_storage *storage;
-    const struct kl_until *until;
+    const struct kl_deadline *until;
     struct kl_snapshot *snap;
     struct kl_table *table;
-    struct kl_map there; /* listed objects: maps each path to its size plus one */
+    struct kl_map sizes; /* listed objects: maps each path to its size plus one */
     struct kl__storage_files *ret;
 };
 
-static enum kl_rc note_object(void *ctx, const struct kl_blob_item *item, struct kl_err *err) {
-    struct look *l = ctx;
-    if (l->there.count >= LISTED_MAX) {
+static enum kl_rc record_object(void *ctx, const struct kl_blob_item *item, struct kl_err *err) {
+    struct file_check *l = ctx;
+    if (l->sizes.count >= LISTED_MAX) {
         return kl_fail(err, KL_E_TOO_LARGE, "the storage contains more than %d objects", LISTED_MAX);
     }
-    kl_map_put(&l->there, kl_slice_str(item->path), (void *)(uintptr_t)(item->bytes + 1));
+    kl_map_put(&l->sizes, kl_slice_str(item->path), (void *)(uintptr_t)(item->bytes + 1));
     return KL_OK;
 }
 
 /* Checks that a segment's file is in the listing and has the expected size. For a filesystem storage, also verifies the
  * checksum. */
-static enum kl_rc compare_file(const struct look *l, const struct kl_segment *s, struct kl_err *err) {
+static enum kl_rc compare_file(const struct file_check *l, const struct kl_segment *s, struct kl_err *err) {
     char path[KL__SEGMENT_PATH_BYTES];
-    uint64_t size = (uintptr_t)kl_map_get(&l->there, kl_slice_str(s->path));
+    uint64_t size = (uintptr_t)kl_map_get(&l->sizes, kl_slice_str(s->path));
     if (size == 0) {
         return kl_fail(err, KL_E_NOT_FOUND, "segment %s: the file is missing", s->path);
     }
@@ -50,8 +50,8 @@ static enum kl_rc compare_file(const struct look *l, const struct kl_segment *s,
 
 /* Checks every segment of a partition that is in this storage. Counts the missing or corrupt files and records the
  * first error. */
-static enum kl_rc look_at_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
-    struct look *l = ctx;
+static enum kl_rc check_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
+    struct file_check *l = ctx;
     struct kl__partition p = {.engine = l->engine, .table = l->table, .scope = *scope, .snap = l->snap};
     struct kl_segment *list;
     struct kl_arena arena;
@@ -59,7 +59,7 @@ static enum kl_rc look_at_partition(void *ctx, const struct kl_scope *scope, str
     kl_arena_init(&arena, RECORD_BYTES);
     enum kl_rc rc = kl__segments(&p, &arena, &list, &n, err);
     for (size_t i = 0; rc == KL_OK && i < n; i++) {
-        struct kl_err why;
+        struct kl_err file_err;
         if (list[i].rows == 0 || strcmp(list[i].storage_id, l->storage->id) != 0) {
             continue;
         }
@@ -69,43 +69,43 @@ static enum kl_rc look_at_partition(void *ctx, const struct kl_scope *scope, str
             break;
         }
         l->ret->files++;
-        if (compare_file(l, &list[i], &why) != KL_OK && l->ret->bad++ == 0) {
-            snprintf(l->ret->first, sizeof(l->ret->first), "%s", why.msg);
+        if (compare_file(l, &list[i], &file_err) != KL_OK && l->ret->bad++ == 0) {
+            snprintf(l->ret->first, sizeof(l->ret->first), "%s", file_err.msg);
         }
     }
     kl_arena_deinit(&arena);
     return rc;
 }
 
-static enum kl_rc look_at_tables(struct look *l, struct kl_err *err) {
+static enum kl_rc check_tables(struct file_check *l, struct kl_err *err) {
     struct kl_cat *cat = kl_catalog_acquire(l->engine->o.catalog);
     enum kl_rc rc = KL_OK;
     for (size_t i = 0; rc == KL_OK && i < kl_cat_n_tables(cat); i++) {
         l->table = kl_cat_table_at(cat, i);
-        if (kl__cold_any(l->engine, l->table->id)) {
-            rc = kl__each_in(l->engine, KL_CF_SEG, l->table->id, look_at_partition, l, err);
+        if (kl__may_have_segments(l->engine, l->table->id)) {
+            rc = kl__each_partition_in(l->engine, KL_CF_SEG, l->table->id, check_partition, l, err);
         }
     }
     kl_cat_release(cat);
     return rc;
 }
 
-enum kl_rc kl__storage_check_files(struct kl_engine *e, const struct kl_storage *s, const struct kl_until *until,
+enum kl_rc kl__storage_check_files(struct kl_engine *e, const struct kl_storage *s, const struct kl_deadline *until,
     struct kl__storage_files *ret, struct kl_err *err) {
-    struct look l = {.engine = e, .storage = s, .until = until, .ret = ret, .snap = kl_snapshot_take(e->o.store)};
-    const struct kl_blob_visitor visitor = {note_object, &l};
+    struct file_check l = {.engine = e, .storage = s, .until = until, .ret = ret, .snap = kl_snapshot_take(e->o.store)};
+    const struct kl_blob_visitor visitor = {record_object, &l};
     struct kl__open_storage *o;
     *ret = (struct kl__storage_files){0};
-    kl_map_init(&l.there);
+    kl_map_init(&l.sizes);
     enum kl_rc rc = kl__archive_open(e, s->id, &o, err);
     if (rc == KL_OK) {
         rc = kl_blob_list(kl__archive_blob(o), "", &visitor, until, err);
         kl__archive_close(e, o);
     }
     if (rc == KL_OK) {
-        rc = look_at_tables(&l, err);
+        rc = check_tables(&l, err);
     }
-    kl_map_deinit(&l.there);
+    kl_map_deinit(&l.sizes);
     kl_snapshot_release(e->o.store, l.snap);
     return rc;
 }

@@ -80,18 +80,19 @@ bool kl__ddl_alters_each_row(const struct kl_plan *p) {
 }
 
 /* Runs a DDL or LOCK statement in the workspace of the open transaction, and returns its result. */
-static enum kl_rc change_in_open(struct kl__run *r, struct kl__workspace *ws, struct kl_err *err) {
+static enum kl_rc change_in_transaction(struct kl__run *r, struct kl__workspace *ws, struct kl_err *err) {
     struct kl__ddl *d = r->ddl;
     const struct kl_plan *p = d->stmt->bound.plan;
     const struct kl_cat *cat = kl__workspace_cat(ws);
     enum kl_plan_kind kind = p->kind;
-    if (!kl__plan_holds(cat, p) || (p->query != NULL && !kl__plan_holds(cat, p->query))) {
+    if (!kl__plan_is_valid(cat, p) || (p->query != NULL && !kl__plan_is_valid(cat, p->query))) {
         return KL_E_STALE_PLAN;
     }
     if (kind == KL_PLAN_LOCK) {
         KL_TRY(kl__workspace_open(ws, p->table, d->stmt->session.user, err));
         kl__workspace_reads(ws, p->table, d->stmt->session.user);
-        kl__ddl_say(d, "Table %s locked: the transaction will fail if another transaction writes to the table first",
+        kl__ddl_set_message(d,
+            "Table %s locked: the transaction will fail if another transaction writes to the table first",
             p->table->qualified.ptr);
         return KL_OK;
     }
@@ -122,21 +123,21 @@ static void bind_later_pieces(struct kl__ddl *d) {
 
 /* Runs a statement in the open transaction. If the statement depends on existing rows, first starts watching the tables
  * involved, so that the commit can validate concurrent writes. */
-static void run_in_open(struct kl__ddl *d) {
+static void run_in_transaction(struct kl__ddl *d) {
     const struct kl_plan *p = d->stmt->bound.plan;
     struct kl__workspace *ws = d->run->open->ws;
     bind_later_pieces(d);
-    bool compares = kl__ddl_alters_each_row(p) || (p->kind == KL_PLAN_CREATE_INDEX && p->index->unique);
-    bool looks = compares || (p->kind == KL_PLAN_ALTER_TABLE && kl__ddl_alter_looks(p));
+    bool forbids_writes = kl__ddl_alters_each_row(p) || (p->kind == KL_PLAN_CREATE_INDEX && p->index->unique);
+    bool checks_rows = forbids_writes || (p->kind == KL_PLAN_ALTER_TABLE && kl__ddl_alter_checks_rows(p));
     enum kl_rc rc = kl__migration_check(d->run, d->stmt, d->run->err);
-    if (rc == KL_OK && looks && !kl__workspace_has_made(ws, p->table->id)) {
-        rc = kl__workspace_watch(ws, p->table->id, compares, d->run->err);
+    if (rc == KL_OK && checks_rows && !kl__workspace_created_table(ws, p->table->id)) {
+        rc = kl__workspace_watch(ws, p->table->id, forbids_writes, d->run->err);
     }
     uint32_t parent = p->kind == KL_PLAN_ALTER_TABLE ? kl__ddl_checked_parent(d) : 0;
-    if (rc == KL_OK && parent != 0 && !kl__workspace_has_made(ws, parent)) {
+    if (rc == KL_OK && parent != 0 && !kl__workspace_created_table(ws, parent)) {
         rc = kl__workspace_watch(ws, parent, false, d->run->err);
     }
-    kl__ddl_answer(d, rc == KL_OK ? kl__open_step(d->run, change_in_open, d->run->err) : rc);
+    kl__ddl_finish(d, rc == KL_OK ? kl__open_step(d->run, change_in_transaction, d->run->err) : rc);
 }
 
 /* ---- entry point ---- */
@@ -146,7 +147,7 @@ static void start_checked_drop(struct kl__ddl *d) {
     enum kl_plan_kind kind = d->stmt->bound.plan->kind;
     enum kl_rc rc = kl__migration_check(d->run, d->stmt, d->run->err);
     if (rc != KL_OK) {
-        kl__ddl_answer(d, rc);
+        kl__ddl_finish(d, rc);
     } else if (operation_of(kind) != NULL) {
         kl__ddl_to_writer(d, operation_of(kind));
     } else {
@@ -161,7 +162,7 @@ void kl__ddl_start(struct kl__run *r, struct kl__stmt *s) {
         return;
     }
     if (r->open != NULL) {
-        kl__ddl_to_pool(d, run_in_open);
+        kl__ddl_to_pool(d, run_in_transaction);
     } else if (kl__migration_spans_request(r, s)) {
         kl__ddl_to_pool(d, start_checked_drop);
     } else if (operation_of(kind) != NULL) {
@@ -169,7 +170,7 @@ void kl__ddl_start(struct kl__run *r, struct kl__stmt *s) {
     } else if (preparation_of(kind) != NULL) {
         kl__ddl_to_pool(d, preparation_of(kind));
     } else {
-        kl__ddl_answer(
+        kl__ddl_finish(
             d, kl_fail(r->err, KL_E_UNSUPPORTED, "%s is not available in this version", kl_plan_kind_name(kind)));
     }
 }

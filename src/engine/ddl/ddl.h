@@ -24,11 +24,11 @@ bool kl__index_build_committed(struct kl__run *r);
  * interrupted. */
 void kl__index_resume(struct kl_engine *e);
 /* Restarts index builds that failed with a transient error, such as a full disk. Called by a timer. */
-void kl__index_look(struct kl_engine *e);
+void kl__index_retry_builds(struct kl_engine *e);
 /* Drops the temporary tables of closed connections. Called by a timer. */
 void kl__temporary_sweep(struct kl_engine *e);
 /* Handler for the cluster request that lists this node's connections with temporary tables. */
-extern const struct kl_peer_source kl__temporary_questions;
+extern const struct kl_peer_source kl__temporary_requests;
 /* Registers the handler for the requests that CLUSTER statements on other nodes send to this node. */
 void kl__ddl_cluster_serve(struct kl_engine *e);
 
@@ -81,10 +81,10 @@ struct kl__ddl {
     /* Workspace of the enclosing transaction, or NULL. If it is set, the whole statement runs synchronously in one step
      * in the query pool, without waiting for other threads. */
     struct kl__workspace *ws;
-    enum kl_rc rc;                   /* result of the statement, stored by kl__ddl_answer; used only if `ws` is set */
+    enum kl_rc rc;                   /* result of the statement, stored by kl__ddl_finish; used only if `ws` is set */
     void (*step)(struct kl__ddl *d); /* next function to run in the query pool */
     kl__ddl_op *op;                  /* operation to run on the metadata writer */
-    /* Optional callback that runs on the metadata writer after the change has succeeded, instead of kl__ddl_answer. */
+    /* Optional callback that runs on the metadata writer after the change has succeeded, instead of kl__ddl_finish. */
     void (*then)(struct kl__ddl *d);
     /* optional callback that runs just before the statement finishes and returns its final result code */
     enum kl_rc (*end)(struct kl__ddl *d, enum kl_rc rc);
@@ -99,14 +99,14 @@ struct kl__ddl {
  * so far, so a cursor can be compared with it to find out whether the cursor is older. */
 int64_t kl__ddl_now_us(struct kl_engine *e);
 /* Formats the statement's success message into d->message, truncating it if it does not fit. */
-void kl__ddl_say(struct kl__ddl *d, const char *fmt, ...) KL_PRINTF(2, 3);
+void kl__ddl_set_message(struct kl__ddl *d, const char *fmt, ...) KL_PRINTF(2, 3);
 /* Adds the statement's audit log entry to the batch of the change. Pass "" if there are no details. Always returns
  * KL_OK. */
 enum kl_rc kl__ddl_audit(struct kl__ddl *d, const char *details);
 /* Allocates the state of a DDL statement in the request's arena. If the arena is full, fails the statement, resumes the
  * run and returns NULL. */
 struct kl__ddl *kl__ddl_new(struct kl__run *r, struct kl__stmt *s);
-/* Runs `op` as a catalog change on the metadata writer, and then calls d->then or kl__ddl_answer. Inside a transaction,
+/* Runs `op` as a catalog change on the metadata writer, and then calls d->then or kl__ddl_finish. Inside a transaction,
  * runs `op` immediately on the transaction's catalog. May be called from any thread. */
 void kl__ddl_to_writer(struct kl__ddl *d, kl__ddl_op *op);
 /* Runs `op` on the metadata writer to undo the statement's earlier change. Unlike with kl__ddl_to_writer, the call is
@@ -114,7 +114,7 @@ void kl__ddl_to_writer(struct kl__ddl *d, kl__ddl_op *op);
 void kl__ddl_undo(struct kl__ddl *d, kl__ddl_op *op);
 /* Finishes the statement with result `rc` and resumes the run. The caller has set run->err on failure, or d->message on
  * success. Inside a transaction, only stores the result in d->rc. May be called from any thread. */
-void kl__ddl_answer(struct kl__ddl *d, enum kl_rc rc);
+void kl__ddl_finish(struct kl__ddl *d, enum kl_rc rc);
 /* Runs `step` in the query pool, or fails the statement if the pool rejects the task. May be called from any thread. */
 void kl__ddl_to_pool(struct kl__ddl *d, void (*step)(struct kl__ddl *d));
 

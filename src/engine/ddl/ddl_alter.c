@@ -14,11 +14,12 @@
 /* ---- checking existing rows ---- */
 
 #define FEW_ROWS 1000 /* the writers are paused once a round checks fewer rows than this */
-#define LOOKS 5 /* maximum number of catch-up rounds; after that, the writers are paused however many rows remain */
+#define MAX_ROUNDS                                                                                                     \
+    5 /* maximum number of catch-up rounds; after that, the writers are paused however many rows remain */
 #define CHECK_EVERY 256
 
 /* State of the check that a table's live rows satisfy the altered definition. */
-struct pass {
+struct row_check {
     struct kl__ddl *d;
     struct kl_table *t; /* table definition that the statement was bound to */
     const struct kl_alter *a;
@@ -34,22 +35,22 @@ struct pass {
     const struct kl_scope *scope;
     struct kl__key_check key;
     /* Checks one row. NULL if the operation does not need to check rows. */
-    enum kl_rc (*look)(struct pass *p, const struct kl_row_view *v, struct kl_err *err);
+    enum kl_rc (*check_row)(struct row_check *p, const struct kl_row_view *v, struct kl_err *err);
 };
 
-static enum kl_rc look_at_null(struct pass *p, const struct kl_row_view *v, struct kl_err *err) {
+static enum kl_rc check_not_null(struct row_check *p, const struct kl_row_view *v, struct kl_err *err) {
     struct kl_val val;
     KL_TRY(kl_table_get(p->t, v, p->col, &p->arena, &val));
     if (!val.null) {
         return KL_OK;
     }
-    return kl_fail(err, KL_E_CONSTRAINT, "column \"%s\" of table \"%s\" contains NULL values and cannot be NOT NULL",
-        p->t->cols[p->col].name, p->t->qualified.ptr);
+    return kl_fail(err, KL_E_CONSTRAINT, "column \"%s\" of relation \"%s\" contains NULL values and cannot be NOT NULL",
+        p->t->cols[p->col].name, p->t->name);
 }
 
 /* Reports a value that cannot be cast to the new type. The error includes the value only if it is in a SHARED table or
  * in the caller's own partition, where the caller could read it. */
-static enum kl_rc cannot_cast(struct pass *p, const struct kl_val *val, struct kl_err *why, struct kl_err *err) {
+static enum kl_rc fail_cast(struct row_check *p, const struct kl_val *val, struct kl_err *cause, struct kl_err *err) {
     struct kl_slice user = p->d->stmt->session.user;
     bool may_see = p->t->type == KL_TABLE_SHARED || kl_slice_eq(p->scope->user, user);
     struct kl_buf type, text;
@@ -63,7 +64,7 @@ static enum kl_rc cannot_cast(struct pass *p, const struct kl_val *val, struct k
         kl_fail(err, KL_E_CONSTRAINT, "column \"%s\" of table \"%s\" cannot be converted to %.*s: %s%.*s%s%.200s",
             p->t->cols[p->col].name, p->t->qualified.ptr, KL_FMT(kl_buf_view(&type)),
             may_see ? "the value '" : "a value of another user does not fit", (int)KL_MIN(text.len, (size_t)60),
-            text.data ? text.data : "", may_see ? "' does not fit: " : "", may_see ? why->msg : "");
+            text.data ? text.data : "", may_see ? "' does not fit: " : "", may_see ? cause->msg : "");
     kl_buf_deinit(&type);
     kl_buf_deinit(&text);
     return rc;
@@ -71,40 +72,40 @@ static enum kl_rc cannot_cast(struct pass *p, const struct kl_val *val, struct k
 
 /* Checks that a row's value can be cast to the column's new type and satisfies its enum labels, length limit and NOT
  * NULL constraint. */
-static enum kl_rc look_at_type(struct pass *p, const struct kl_row_view *v, struct kl_err *err) {
-    struct kl_val val, made;
-    struct kl_err why;
+static enum kl_rc check_cast(struct row_check *p, const struct kl_row_view *v, struct kl_err *err) {
+    struct kl_val val, converted;
+    struct kl_err cause;
     KL_TRY(kl_table_get(p->t, v, p->col, &p->arena, &val));
-    kl_err_clear(&why);
-    if (kl_val_cast(&val, p->a->type, KL_CAST_EXPLICIT, &p->arena, &made, &why) != KL_OK) {
-        return cannot_cast(p, &val, &why, err);
+    kl_err_clear(&cause);
+    if (kl_val_cast(&val, p->a->type, KL_CAST_EXPLICIT, &p->arena, &converted, &cause) != KL_OK) {
+        return fail_cast(p, &val, &cause, err);
     }
     const struct kl_enum *e = p->a->declared.enum_type;
-    if (e != NULL && !made.null && kl_enum_position(e, kl_val_slice(&made)) < 0) {
+    if (e != NULL && !converted.null && kl_enum_position(e, kl_val_slice(&converted)) < 0) {
         bool may_see = p->t->type == KL_TABLE_SHARED || kl_slice_eq(p->scope->user, p->d->stmt->session.user);
         return kl_enum_fail(
-            kl_slice_str(e->name), may_see ? kl_val_slice(&made) : KL_S("a value of another user"), err);
+            kl_slice_str(e->name), may_see ? kl_val_slice(&converted) : KL_S("a value of another user"), err);
     }
-    if (made.type == KL_T_TEXT && !made.null && p->a->declared.has_modifier &&
-        kl_utf8_len(kl_val_slice(&made)) > p->a->declared.modifier) {
+    if (converted.type == KL_T_TEXT && !converted.null && p->a->declared.has_modifier &&
+        kl_utf8_len(kl_val_slice(&converted)) > p->a->declared.modifier) {
         return kl_fail(err, KL_E_TYPE, "column \"%s\" of table \"%s\" has a value too long for type character%s(%u)",
             p->t->cols[p->col].name, p->t->qualified.ptr, p->a->declared.name == KL_DECLARED_VARCHAR ? " varying" : "",
             p->a->declared.modifier);
     }
-    return val.null && p->a->null == KL_ALTER_NULL_NO ? look_at_null(p, v, err) : KL_OK;
+    return val.null && p->a->null == KL_ALTER_NULL_NO ? check_not_null(p, v, err) : KL_OK;
 }
 
 /* Evaluates the new CHECK constraint for one row, and fails if the result is false or the evaluation fails. */
-static enum kl_rc look_at_check(struct pass *p, const struct kl_row_view *v, struct kl_err *err) {
+static enum kl_rc check_condition(struct row_check *p, const struct kl_row_view *v, struct kl_err *err) {
     struct kl_val ok;
     for (size_t i = 0; i < p->t->n_cols; i++) {
         KL_TRY(kl_table_get(p->t, v, (unsigned)i, &p->arena, &p->vals[i]));
     }
     p->vals[p->t->n_cols] = kl_val_i64(v->head.seq);
     p->ev.row = p->vals;
-    struct kl_err why; /* never shown to the caller, because it may contain values of other users */
-    kl_err_clear(&why);
-    bool fails = kl_expr_eval(p->check, &p->ev, &ok, &why) != KL_OK;
+    struct kl_err cause; /* never shown to the caller, because it may contain values of other users */
+    kl_err_clear(&cause);
+    bool fails = kl_expr_eval(p->check, &p->ev, &ok, &cause) != KL_OK;
     if (fails || (!ok.null && !ok.b)) {
         return kl_fail(err, KL_E_CONSTRAINT, "check constraint \"%.*s\" of table %s %s", KL_FMT(p->a->new_name),
             p->t->qualified.ptr, fails ? "cannot be evaluated for some row" : "is violated by some row");
@@ -112,24 +113,25 @@ static enum kl_rc look_at_check(struct pass *p, const struct kl_row_view *v, str
     return KL_OK;
 }
 
-static enum kl_rc look_at_key(struct pass *p, const struct kl_row_view *v, struct kl_err *err) {
+static enum kl_rc check_foreign_key(struct row_check *p, const struct kl_row_view *v, struct kl_err *err) {
     struct kl__partition_at at = {.table = p->t, .scope = p->scope, .snap = p->snap};
     if (p->d->ws != NULL) {
-        kl__workspace_look_at(p->d->ws, &at);
+        kl__workspace_set_source(p->d->ws, &at);
     }
     return kl__ddl_key_check_row(p->d, &p->key, &at, v, &p->arena, err);
 }
 
-static enum kl_rc look_at_row(void *ctx, struct kl_slice bytes, int64_t seq, struct kl_err *err) {
-    struct pass *p = ctx;
+/* Decodes one stored row and validates it with check_row. Checks the statement's deadline periodically. */
+static enum kl_rc visit_row(void *ctx, struct kl_slice bytes, int64_t seq, struct kl_err *err) {
+    struct row_check *p = ctx;
     struct kl_row_view v;
     struct kl_arena_mark mark = kl_arena_mark(&p->arena);
     if (p->n++ % CHECK_EVERY == 0) {
-        KL_TRY(kl_until_check(&p->d->run->ctx.until, err));
+        KL_TRY(kl_deadline_check(&p->d->run->ctx.until, err));
     }
     enum kl_rc rc = kl_table_open_row(p->t, bytes, seq, &v);
     if (rc == KL_OK) {
-        rc = p->look(p, &v, err);
+        rc = p->check_row(p, &v, err);
     }
     if (rc == KL_E_CORRUPT) {
         kl_fail(err, rc, "a row of table \"%s\" is corrupt", p->t->qualified.ptr);
@@ -138,18 +140,18 @@ static enum kl_rc look_at_row(void *ctx, struct kl_slice bytes, int64_t seq, str
     return rc;
 }
 
-static enum kl_rc look_at_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
-    struct pass *p = ctx;
+static enum kl_rc visit_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
+    struct row_check *p = ctx;
     struct kl__partition_at at = {.table = p->t, .scope = scope, .snap = p->snap};
     if (p->d->ws != NULL) {
-        kl__workspace_look_at(p->d->ws, &at);
+        kl__workspace_set_source(p->d->ws, &at);
     }
     p->scope = scope;
-    return kl__each_row(p->d->run->e, &at, look_at_row, p, err);
+    return kl__each_row(p->d->run->e, &at, visit_row, p, err);
 }
 
 /* Fails unless the STREAM table is empty. Its rows expire, so the user only has to wait briefly and retry. */
-static enum kl_rc look_at_stream(struct pass *p, struct kl_err *err) {
+static enum kl_rc check_stream_is_empty(struct row_check *p, struct kl_err *err) {
     bool any = false;
     KL_TRY(kl__table_any_row(p->d->run->e, p->t, &any, err));
     if (any) {
@@ -161,45 +163,45 @@ static enum kl_rc look_at_stream(struct pass *p, struct kl_err *err) {
     return KL_OK;
 }
 
-static void begin_looking(struct pass *p) {
+static void begin_check(struct row_check *p) {
     kl_arena_init(&p->arena, (size_t)64 << 20);
     kl__eval_init(p->d->run, &p->d->stmt->bound, &p->arena, &p->ev);
 }
 
-static enum kl_rc look_at_rows(struct pass *p, struct kl_err *err) {
-    begin_looking(p);
-    enum kl_rc rc = kl__each_partition(p->d->run->e, p->t->id, look_at_partition, p, err);
+static enum kl_rc check_all_rows(struct row_check *p, struct kl_err *err) {
+    begin_check(p);
+    enum kl_rc rc = kl__each_partition(p->d->run->e, p->t->id, visit_partition, p, err);
     kl_arena_deinit(&p->arena);
     return rc;
 }
 
 /* Checks a row that the watch recorded. If the row has been replaced since, the watch has recorded the replacement
  * too. */
-static enum kl_rc look_at_watched(struct pass *p, const struct kl__watched_row *row, struct kl_err *err) {
+static enum kl_rc check_watched_row(struct row_check *p, const struct kl__watched_row *row, struct kl_err *err) {
     struct kl_engine *e = p->d->run->e;
     const struct kl__partition partition = {
         .engine = e, .table = p->t, .scope = kl_table_scope(p->t, row->user, e->user_shards)};
     p->scope = &partition.scope;
-    return kl__visit_row_at(&partition, row->seq, look_at_row, p, err);
+    return kl__visit_row_at(&partition, row->seq, visit_row, p, err);
 }
 
-static enum kl_rc look_at_new(struct pass *p, size_t *ret_n, struct kl_err *err) {
+static enum kl_rc check_new_rows(struct row_check *p, size_t *ret_n, struct kl_err *err) {
     struct kl__watched w = kl__watch_take(p->d->run->e, &p->watch);
     enum kl_rc rc = KL_OK;
     *ret_n = w.n;
-    begin_looking(p);
+    begin_check(p);
     for (size_t i = 0; rc == KL_OK && i < w.n; i++) {
-        rc = look_at_watched(p, &w.rows[i], err);
+        rc = check_watched_row(p, &w.rows[i], err);
     }
     kl_arena_deinit(&p->arena);
-    rc = rc == KL_OK && w.too_many ? look_at_rows(p, err) : rc;
+    rc = rc == KL_OK && w.too_many ? check_all_rows(p, err) : rc;
     kl__watched_free(&w);
     return rc;
 }
 
 /* ---- checks for each operation ---- */
 
-static enum kl_rc fail_not_empty(const struct pass *p, struct kl_err *err) {
+static enum kl_rc fail_not_empty(const struct row_check *p, struct kl_err *err) {
     kl_fail(err, KL_E_CONSTRAINT, "cannot add NOT NULL column \"%.*s\" without a DEFAULT: table \"%s\" is not empty",
         KL_FMT(p->a->add.name), p->t->qualified.ptr);
     kl_err_hint(err, "Give the column a DEFAULT, or omit NOT NULL.");
@@ -208,16 +210,17 @@ static enum kl_rc fail_not_empty(const struct pass *p, struct kl_err *err) {
 
 /* Returns true if the operation adds a NOT NULL column without a default, for which existing rows would have no
  * value. */
-static bool needs_none(const struct kl_alter *a) {
+static bool needs_empty_table(const struct kl_alter *a) {
     return a->op == KL_ALTER_ADD && !a->add.nullable && a->add.def.kind == KL_DEFAULT_NONE;
 }
 
 /* Prepares ADD COLUMN: checks that the table is empty if that is required, and computes a->missing, the value of the
  * new column in existing rows. */
-static enum kl_rc check_new_column(struct pass *p, struct kl_alter *a, struct kl_err *err) {
+static enum kl_rc check_new_column(struct row_check *p, struct kl_alter *a, struct kl_err *err) {
     struct kl__ddl *d = p->d;
     struct kl_column c = {.name = "", .type = a->add.type, .nullable = a->add.nullable, .def = a->add.def};
-    if (needs_none(a) && d->ws == NULL) { /* inside a transaction, check_in_transaction has already checked this */
+    if (needs_empty_table(a) &&
+        d->ws == NULL) { /* inside a transaction, check_in_transaction has already checked this */
         bool any = false;
         KL_TRY(kl__table_any_row(d->run->e, p->t, &any, err));
         if (any) {
@@ -243,69 +246,69 @@ static bool same_type(struct kl_type a, struct kl_type b) {
 
 /* Selects the row check for the operation and stores it in p->check_row. An unknown column name is not an error here,
  * because the catalog reports it later. */
-static enum kl_rc choose_look(struct pass *p, struct kl_err *err) {
+static enum kl_rc choose_row_check(struct row_check *p, struct kl_err *err) {
     const struct kl_alter *a = p->a;
     int col = kl_table_col(p->t, a->column);
     bool may_be_null = col >= 0 && p->t->cols[col].nullable;
     p->col = col >= 0 ? (unsigned)col : 0;
     if (a->op == KL_ALTER_SET_NOT_NULL) {
-        p->look = may_be_null ? look_at_null : NULL;
+        p->check_row = may_be_null ? check_not_null : NULL;
     } else if (a->op == KL_ALTER_TYPE && col >= 0) {
         const struct kl_declared *was = &p->t->cols[col].declared;
         bool shorter = a->type.id == KL_T_TEXT && a->declared.has_modifier &&
                        (!was->has_modifier || a->declared.modifier < was->modifier);
         if (shorter || a->declared.enum_type != NULL || !same_type(p->t->cols[col].type, a->type)) {
-            p->look = look_at_type;
+            p->check_row = check_cast;
         } else if (may_be_null && a->null == KL_ALTER_NULL_NO) {
-            p->look = look_at_null;
+            p->check_row = check_not_null;
         } else {
-            p->look = NULL;
+            p->check_row = NULL;
         }
     } else if (a->op == KL_ALTER_ADD_CHECK) {
         struct kl_expr *e;
         KL_TRY(kl_sql_bind_check(p->t, a->check, p->d->run->x->arena, &e, err));
         p->check = e;
-        p->look = look_at_check;
+        p->check_row = check_condition;
         p->vals = KL_ARENA_ARRAY(p->d->run->x->arena, struct kl_val, p->t->n_cols + 1);
         return p->vals != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
     } else {
         KL_TRY(kl__ddl_key_check_begin(p->d, &p->key, err));
-        p->look = p->key.cat != NULL ? look_at_key : NULL;
+        p->check_row = p->key.cat != NULL ? check_foreign_key : NULL;
     }
     return KL_OK;
 }
 
 /* ---- checking rows inside a transaction ---- */
 
-static enum kl_rc found_any(struct pass *p, const struct kl_row_view *v, struct kl_err *err) {
+static enum kl_rc reject_any_row(struct row_check *p, const struct kl_row_view *v, struct kl_err *err) {
     (void)v;
     return fail_not_empty(p, err);
 }
 
-bool kl__ddl_alter_looks(const struct kl_plan *p) {
+bool kl__ddl_alter_checks_rows(const struct kl_plan *p) {
     if (p->table == NULL) {
         return false;
     }
     enum kl_alter_op op = p->alter->op;
     return (op == KL_ALTER_SET_NOT_NULL || op == KL_ALTER_TYPE || op == KL_ALTER_ADD_CHECK ||
-            op == KL_ALTER_ADD_FOREIGN_KEY || op == KL_ALTER_VALIDATE || needs_none(p->alter));
+            op == KL_ALTER_ADD_FOREIGN_KEY || op == KL_ALTER_VALIDATE || needs_empty_table(p->alter));
 }
 
 /* Checks the rows that the transaction sees. Rows that other transactions write from now on are checked at commit
- * (txn/fit.c). */
-static enum kl_rc look_inside(struct pass *p, struct kl_err *err) {
-    if (p->t == NULL || (p->look == NULL && !needs_none(p->a))) {
+ * (txn/watched_tables.c). */
+static enum kl_rc check_in_transaction(struct row_check *p, struct kl_err *err) {
+    if (p->t == NULL || (p->check_row == NULL && !needs_empty_table(p->a))) {
         return KL_OK;
     }
-    if (p->t->type == KL_TABLE_STREAM && !kl__workspace_has_made(p->d->ws, p->t->id)) {
+    if (p->t->type == KL_TABLE_STREAM && !kl__workspace_created_table(p->d->ws, p->t->id)) {
         kl_fail(err, KL_E_UNSUPPORTED,
             "this change of STREAM table \"%s\" depends on its rows, which are not transactional", p->t->qualified.ptr);
         kl_err_hint(err, "Run the statement before BEGIN or after COMMIT.");
         return KL_E_UNSUPPORTED;
     }
-    p->look = p->look != NULL ? p->look : found_any;
-    begin_looking(p);
-    enum kl_rc rc = kl__workspace_each_partition(p->d->ws, p->t->id, look_at_partition, p, err);
+    p->check_row = p->check_row != NULL ? p->check_row : reject_any_row;
+    begin_check(p);
+    enum kl_rc rc = kl__workspace_each_partition(p->d->ws, p->t->id, visit_partition, p, err);
     kl_arena_deinit(&p->arena);
     return rc;
 }
@@ -313,7 +316,7 @@ static enum kl_rc look_inside(struct pass *p, struct kl_err *err) {
 /* ---- checking rows in the query pool ---- */
 
 static enum kl_rc end_watch(struct kl__ddl *d, enum kl_rc rc) {
-    struct pass *p = d->ctx;
+    struct row_check *p = d->ctx;
     if (p->watching) {
         kl__watch_end(d->run->e, &p->watch);
     }
@@ -326,30 +329,30 @@ static enum kl_rc end_watch(struct kl__ddl *d, enum kl_rc rc) {
 
 /* Checks all rows in a snapshot, and then the rows committed since, for up to MAX_ROUNDS rounds. If all of them pass,
  * sends the statement to the metadata writer. */
-static void look_first(struct kl__ddl *d) {
-    struct pass *p = d->ctx;
+static void check_in_pool(struct kl__ddl *d) {
+    struct row_check *p = d->ctx;
     struct kl_store *store = d->run->e->o.store;
     size_t n = FEW_ROWS;
     p->snap = kl_snapshot_take(store);
-    enum kl_rc rc = look_at_rows(p, d->run->err);
+    enum kl_rc rc = check_all_rows(p, d->run->err);
     kl_snapshot_release(store, p->snap);
     p->snap = NULL;
-    for (int i = 0; rc == KL_OK && p->watching && i < LOOKS && n >= FEW_ROWS; i++) {
-        rc = look_at_new(p, &n, d->run->err);
+    for (int i = 0; rc == KL_OK && p->watching && i < MAX_ROUNDS && n >= FEW_ROWS; i++) {
+        rc = check_new_rows(p, &n, d->run->err);
     }
     if (rc == KL_OK) {
         kl__ddl_to_writer(d, kl__ddl_alter_table);
         return;
     }
-    bool changed = rc == KL_E_CORRUPT && !kl__plan_holds_now(d->run->e, d->stmt->bound.plan);
+    bool changed = rc == KL_E_CORRUPT && !kl__plan_is_valid_now(d->run->e, d->stmt->bound.plan);
     /* rows written under a newer schema version look corrupt to this plan, so report the plan as stale */
-    kl__ddl_answer(d, changed ? KL_E_STALE_PLAN : rc);
+    kl__ddl_finish(d, changed ? KL_E_STALE_PLAN : rc);
 }
 
 static void begin_watch(struct kl_shard_call *call) {
     struct kl__ddl *d = KL_CONTAINER_OF(call, struct kl__ddl, call);
     struct kl__writer *w = kl__writer_current();
-    struct pass *p = d->ctx;
+    struct row_check *p = d->ctx;
     kl__writers_pause(w);
     kl__watch_begin(d->run->e, &p->watch, p->t->id);
     if (p->key.cat != NULL) {
@@ -357,40 +360,40 @@ static void begin_watch(struct kl_shard_call *call) {
     }
     kl__writers_resume(w);
     p->watching = true;
-    kl__ddl_to_pool(d, look_first);
+    kl__ddl_to_pool(d, check_in_pool);
 }
 
 void kl__ddl_alter_start(struct kl__ddl *d) {
     struct kl__run *r = d->run;
-    struct pass *p = KL_ARENA_NEW(r->x->arena, struct pass);
+    struct row_check *p = KL_ARENA_NEW(r->x->arena, struct row_check);
     kl_err_clear(r->err);
     if (p == NULL) {
-        kl__ddl_answer(d, kl_fail(r->err, KL_E_NOMEM, "request exceeds its memory limit"));
+        kl__ddl_finish(d, kl_fail(r->err, KL_E_NOMEM, "request exceeds its memory limit"));
         return;
     }
-    *p = (struct pass){.d = d, .t = d->stmt->bound.plan->table, .a = d->stmt->bound.plan->alter};
+    *p = (struct row_check){.d = d, .t = d->stmt->bound.plan->table, .a = d->stmt->bound.plan->alter};
     d->ctx = p;
     d->end = end_watch;
-    enum kl_rc rc = p->t != NULL ? choose_look(p, r->err) : KL_OK;
+    enum kl_rc rc = p->t != NULL ? choose_row_check(p, r->err) : KL_OK;
     if (rc == KL_OK && d->ws != NULL) {
-        rc = look_inside(p, r->err);
+        rc = check_in_transaction(p, r->err);
         if (rc != KL_OK) {
-            kl__ddl_answer(d, rc);
+            kl__ddl_finish(d, rc);
             return;
         }
     }
-    if (rc == KL_OK && (d->ws != NULL || p->look == NULL || p->t->type == KL_TABLE_STREAM)) {
+    if (rc == KL_OK && (d->ws != NULL || p->check_row == NULL || p->t->type == KL_TABLE_STREAM)) {
         kl__ddl_to_writer(d, kl__ddl_alter_table);
         return;
     }
     if (rc == KL_OK && p->a->op == KL_ALTER_VALIDATE) {
-        look_first(d);
+        check_in_pool(d);
         return;
     }
     d->call = (struct kl_shard_call){.shard = KL_SHARD_META, .run = begin_watch};
     rc = rc == KL_OK ? kl_engine_call(r->e, &d->call) : rc;
     if (rc != KL_OK) {
-        kl__ddl_answer(d, rc);
+        kl__ddl_finish(d, rc);
     }
 }
 
@@ -405,7 +408,7 @@ static enum kl_rc find_table(struct kl__ddl *d, struct kl_table **ret) {
 /* Drops a UNIQUE constraint by dropping the index that implements it, including the index entries. */
 static enum kl_rc drop_unique(
     struct kl__ddl *d, const struct kl_table *t, const struct kl_index *x, struct kl_err *err) {
-    kl__ddl_say(
+    kl__ddl_set_message(
         d, "Table %s altered successfully: DROP CONSTRAINT %s (version %u)", t->qualified.ptr, x->name, t->version);
     KL_TRY(kl__ddl_audit(d, "DROP CONSTRAINT"));
     return kl_cat_drop_index(d->catalog, t->id, x->id, err);
@@ -450,14 +453,15 @@ enum kl_rc kl__ddl_check_expressions(struct kl__ddl *d, struct kl_slice ns, stru
     return t != NULL ? check_expressions(d, t, err) : KL_OK;
 }
 
-static void say_unchanged(struct kl__ddl *d, const struct kl_table *t, const struct kl_alter *a) {
-    struct kl_buf what;
-    kl_buf_init(&what, 1024);
-    kl__ddl_describe_change(t, a, &what);
+static void report_unchanged(struct kl__ddl *d, const struct kl_table *t, const struct kl_alter *a) {
+    struct kl_buf description;
+    kl_buf_init(&description, 1024);
+    kl__ddl_describe_change(t, a, &description);
     const char *notice = d->stmt->bound.plan->notice;
-    kl__ddl_say(d, "Table %s unchanged: %.*s (version %u - no changes needed)%s%s", t->qualified.ptr,
-        KL_FMT(kl_buf_view(&what)), t->version, notice != NULL ? ". Notice: " : "", notice != NULL ? notice : "");
-    kl_buf_deinit(&what);
+    kl__ddl_set_message(d, "Table %s unchanged: %.*s (version %u - no changes needed)%s%s", t->qualified.ptr,
+        KL_FMT(kl_buf_view(&description)), t->version, notice != NULL ? ". Notice: " : "",
+        notice != NULL ? notice : "");
+    kl_buf_deinit(&description);
 }
 
 /* Applies the operation to the draft catalog, updates dependent key entries and views, checks policies, and writes the
@@ -471,11 +475,11 @@ static enum kl_rc change_table(
         KL_TRY(kl__ddl_check_expressions(d, kl_slice_str(t->ns), kl_slice_str(t->name), err));
     }
     if (version == t->version) {
-        say_unchanged(d, t, a);
+        report_unchanged(d, t, a);
         return KL_E_UNCHANGED;
     }
     if (a->op == KL_ALTER_ADD_KEY || a->op == KL_ALTER_DROP_KEY) {
-        KL_TRY(kl__ddl_key_entries(d, t, err));
+        KL_TRY(kl__ddl_update_key_entries(d, t, err));
     } else if (a->op == KL_ALTER_RENAME_TABLE) {
         KL_TRY(kl__ddl_rename_in_views(d, t, a->new_name, err));
     } else if (a->op == KL_ALTER_DROP && d->stmt->bound.plan->cascade) {
@@ -485,14 +489,14 @@ static enum kl_rc change_table(
         KL_TRY(kl__ddl_check_policies(d->catalog, &d->stmt->session, err));
     }
     const char *notice = d->stmt->bound.plan->notice;
-    struct kl_buf what;
-    kl_buf_init(&what, 1024);
-    kl__ddl_describe_change(t, a, &what);
-    kl__ddl_say(d, "Table %s altered successfully: %.*s (version %u)%s%s", t->qualified.ptr, KL_FMT(kl_buf_view(&what)),
-        version, notice != NULL ? ". Notice: " : "", notice != NULL ? notice : "");
-    kl_buf_putc(&what, 0);
-    enum kl_rc rc = kl__ddl_audit(d, what.failed ? "" : what.data);
-    kl_buf_deinit(&what);
+    struct kl_buf description;
+    kl_buf_init(&description, 1024);
+    kl__ddl_describe_change(t, a, &description);
+    kl__ddl_set_message(d, "Table %s altered successfully: %.*s (version %u)%s%s", t->qualified.ptr,
+        KL_FMT(kl_buf_view(&description)), version, notice != NULL ? ". Notice: " : "", notice != NULL ? notice : "");
+    kl_buf_putc(&description, 0);
+    enum kl_rc rc = kl__ddl_audit(d, description.failed ? "" : description.data);
+    kl_buf_deinit(&description);
     return rc;
 }
 
@@ -521,7 +525,7 @@ static bool nothing_to_do(const struct kl_plan *p, const struct kl_table *t, con
 enum kl_rc kl__ddl_alter_table(struct kl__ddl *d, struct kl_err *err) {
     struct kl_table *t;
     if (d->stmt->bound.plan->table == NULL) {
-        kl__ddl_say(d, "Table %.*s does not exist (skipped)", KL_FMT(d->stmt->bound.plan->name));
+        kl__ddl_set_message(d, "Table %.*s does not exist (skipped)", KL_FMT(d->stmt->bound.plan->name));
         return KL_E_UNCHANGED;
     }
     KL_TRY(find_table(d, &t));
@@ -531,10 +535,10 @@ enum kl_rc kl__ddl_alter_table(struct kl__ddl *d, struct kl_err *err) {
         return KL_E_STALE_PLAN;
     }
     if (nothing_to_do(d->stmt->bound.plan, t, &a)) {
-        say_unchanged(d, t, &a);
+        report_unchanged(d, t, &a);
         return KL_E_UNCHANGED;
     }
-    if (a.op == KL_ALTER_RENAME_CONSTRAINT && d->ws != NULL && kl__workspace_defers(d->ws)) {
+    if (a.op == KL_ALTER_RENAME_CONSTRAINT && d->ws != NULL && kl__workspace_has_deferred_checks(d->ws)) {
         /* deferred checks identify their constraint by name */
         return kl_fail(err, KL_E_EXEC, "cannot rename a constraint while checks of foreign keys are deferred");
     }
@@ -542,15 +546,15 @@ enum kl_rc kl__ddl_alter_table(struct kl__ddl *d, struct kl_err *err) {
     if (unique != NULL) {
         return drop_unique(d, t, unique, err);
     }
-    struct pass *p = d->ctx;
+    struct row_check *p = d->ctx;
     size_t n;
     if (p->watching) {
         if (p->key.cat != NULL) {
             KL_TRY(kl__ddl_key_check_end(d, &p->key, err));
         }
-        KL_TRY(look_at_new(p, &n, err));
-    } else if (p->look != NULL && d->ws == NULL && t->type == KL_TABLE_STREAM) {
-        KL_TRY(look_at_stream(p, err));
+        KL_TRY(check_new_rows(p, &n, err));
+    } else if (p->check_row != NULL && d->ws == NULL && t->type == KL_TABLE_STREAM) {
+        KL_TRY(check_stream_is_empty(p, err));
     }
     if (a.op == KL_ALTER_ADD) {
         KL_TRY(check_new_column(p, &a, err));
@@ -573,7 +577,7 @@ enum kl_rc kl__ddl_comment(struct kl__ddl *d, struct kl_err *err) {
     } else if (t->type == KL_TABLE_VIEW) {
         kind = "view";
     }
-    kl__ddl_say(d, "Comment on %s %s%s%.*s %s", kind, t->qualified.ptr, a->column.len ? "." : "", KL_FMT(a->column),
-        a->comment.len ? "set" : "removed");
+    kl__ddl_set_message(d, "Comment on %s %s%s%.*s %s", kind, t->qualified.ptr, a->column.len ? "." : "",
+        KL_FMT(a->column), a->comment.len ? "set" : "removed");
     return kl__ddl_audit(d, a->column.len ? "COMMENT ON COLUMN" : "COMMENT");
 }

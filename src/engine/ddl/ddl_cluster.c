@@ -12,7 +12,7 @@
 #include <stdio.h>
 
 #define SERVERS_MAX KL_LEN(((struct kl_cluster_state *)0)->members)
-#define ASK_NS ((int64_t)60 * 1000000000)
+#define REQUEST_TIMEOUT_NS ((int64_t)60 * 1000000000)
 #define GROUP "meta" /* name under which clients see the single Raft group */
 
 /* ---- result rows ---- */
@@ -21,7 +21,7 @@ struct outcome {
     uint16_t node;        /* the new leader, or the node that performed the action */
     uint64_t index, upto; /* log indexes reported by SNAPSHOT and PURGE respectively; 0 if there is none */
     struct kl_cleared cleared;
-    char folder[512];  /* the node's checkpoint directory, or empty */
+    char dir[512];     /* the node's checkpoint directory, or empty */
     struct kl_err err; /* error that occurred on this node */
 };
 
@@ -32,26 +32,26 @@ static struct kl_val optional_text(const char *text) {
 static struct kl_val number(uint64_t n) { return kl_val_i64((int64_t)n); }
 static struct kl_val optional_number(uint64_t n) { return n > 0 ? number(n) : kl_val_null(KL_T_BIGINT); }
 
-static enum kl_rc answer_outcomes(struct kl__ddl *d, const struct outcome *list, size_t n, struct kl_err *err) {
+static enum kl_rc send_outcomes(struct kl__ddl *d, const struct outcome *list, size_t n, struct kl_err *err) {
     struct kl_sink *sink = d->run->x->sink;
-    KL_TRY(kl__begin_own_rows(d->run, sink, err));
+    KL_TRY(kl__begin_fixed_result(d->run, sink, err));
     for (const struct outcome *o = list; o < list + n; o++) {
         const struct kl_val vals[] = {kl_val_text(d->stmt->bound.plan->name), kl_val_text(KL_S(GROUP)),
             kl_val_bool(o->err.rc == KL_OK), optional_text(o->err.msg), optional_number(o->index), kl_val_i64(o->node),
-            optional_number(o->upto), optional_text(o->folder)};
+            optional_number(o->upto), optional_text(o->dir)};
         KL_TRY(sink->row(sink, vals, err));
     }
     sink->end(sink, n);
     return KL_OK;
 }
 
-static enum kl_rc answer_cleared(struct kl__ddl *d, const struct outcome *list, size_t n, struct kl_err *err) {
+static enum kl_rc send_cleared(struct kl__ddl *d, const struct outcome *list, size_t n, struct kl_err *err) {
     struct kl_sink *sink = d->run->x->sink;
-    KL_TRY(kl__begin_own_rows(d->run, sink, err));
+    KL_TRY(kl__begin_fixed_result(d->run, sink, err));
     for (const struct outcome *o = list; o < list + n; o++) {
         const struct kl_cleared *c = &o->cleared;
-        const struct kl_val vals[] = {kl_val_text(d->stmt->bound.plan->name), optional_text(o->folder),
-            kl_val_bool(c->has_folder), number(c->found), number(c->found_bytes), number(c->cleared),
+        const struct kl_val vals[] = {kl_val_text(d->stmt->bound.plan->name), optional_text(o->dir),
+            kl_val_bool(c->has_dir), number(c->found), number(c->found_bytes), number(c->cleared),
             number(c->cleared_bytes), number(o->err.rc != KL_OK), optional_text(o->err.msg), number(o->node)};
         KL_TRY(sink->row(sink, vals, err));
     }
@@ -61,7 +61,7 @@ static enum kl_rc answer_cleared(struct kl__ddl *d, const struct outcome *list, 
 
 /* ---- actions on the local node ---- */
 
-static uint16_t own_node(const struct kl_engine *e) { return (uint16_t)KL_MAX(e->o.facts.node_id, 1); }
+static uint16_t own_node(const struct kl_engine *e) { return (uint16_t)KL_MAX(e->o.server_info.node_id, 1); }
 
 /* Flushes the store to disk and sets *ret_index to the last durable log index. A standalone server has only RocksDB's
  * write-ahead log, so *ret_index is left unchanged. */
@@ -69,11 +69,11 @@ static enum kl_rc write_out(struct kl_engine *e, uint64_t *ret_index, struct kl_
     struct kl_position at;
     if (e->cluster == NULL) {
         for (int cf = 0; cf < KL_CF_COUNT; cf++) {
-            KL_TRY(kl_store_write_out(e->o.store, (enum kl_cf)cf, err));
+            KL_TRY(kl_store_flush(e->o.store, (enum kl_cf)cf, err));
         }
         return KL_OK;
     }
-    KL_TRY(kl_store_write_out(e->o.store, KL_CF_META, err)); /* flushes all column families at once */
+    KL_TRY(kl_store_flush(e->o.store, KL_CF_META, err)); /* flushes all column families at once */
     KL_TRY(kl_commit_log_durable(e->o.store, &at, err));
     kl_cluster_durable(e->cluster, at);
     *ret_index = at.index;
@@ -82,9 +82,9 @@ static enum kl_rc write_out(struct kl_engine *e, uint64_t *ret_index, struct kl_
 
 /* Runs the snapshot, clear or rebalance action on this node. The last two do nothing on a standalone server, which has
  * no checkpoints and cannot move clients to other nodes. */
-static enum kl_rc do_here(struct kl_engine *e, const char *action, struct outcome *o, struct kl_err *err) {
+static enum kl_rc run_locally(struct kl_engine *e, const char *action, struct outcome *o, struct kl_err *err) {
     struct kl_cluster *c = e->cluster;
-    snprintf(o->folder, sizeof(o->folder), "%s", c != NULL ? kl_cluster_checkpoints_folder(c) : "");
+    snprintf(o->dir, sizeof(o->dir), "%s", c != NULL ? kl_cluster_checkpoints_dir(c) : "");
     if (strcmp(action, "snapshot") == 0) {
         return write_out(e, &o->index, err);
     }
@@ -107,48 +107,48 @@ static enum kl_rc do_here(struct kl_engine *e, const char *action, struct outcom
  *                                found u64 | found bytes u64 | cleared u64 | cleared bytes u64 */
 
 /* Runs an action on node o->node, waits for the response and decodes it into `o`. */
-static enum kl_rc ask(struct kl_engine *e, const char *action, struct outcome *o, struct kl_err *err) {
+static enum kl_rc run_remotely(struct kl_engine *e, const char *action, struct outcome *o, struct kl_err *err) {
     kl_autofree char *name = kl_xprintf("cluster/%s", action);
-    const struct kl_until until = {.deadline_ns = kl_clock_mono_ns() + ASK_NS};
-    struct kl_buf answer = {0};
+    const struct kl_deadline until = {.deadline_ns = kl_clock_mono_ns() + REQUEST_TIMEOUT_NS};
+    struct kl_buf response = {0};
     struct kl_reader r;
-    enum kl_rc rc = kl_peer_ask(
-        e->cluster, &(struct kl_peer_question){.node = o->node, .name = name, .until = &until}, &answer, err);
-    kl_reader_init(&r, kl_buf_view(&answer)); /* fields missing from the response are read as 0 */
+    enum kl_rc rc = kl_peer_call(
+        e->cluster, &(struct kl_peer_request){.node = o->node, .name = name, .until = &until}, &response, err);
+    kl_reader_init(&r, kl_buf_view(&response)); /* fields missing from the response are read as 0 */
     o->index = kl_read_le64(&r);
-    struct kl_slice folder = kl_read_lstr(&r);
-    snprintf(o->folder, sizeof(o->folder), "%.*s", KL_FMT(folder));
-    o->cleared.has_folder = kl_read_u8(&r);
+    struct kl_slice dir = kl_read_lstr(&r);
+    snprintf(o->dir, sizeof(o->dir), "%.*s", KL_FMT(dir));
+    o->cleared.has_dir = kl_read_u8(&r);
     o->cleared.found = kl_read_le64(&r);
     o->cleared.found_bytes = kl_read_le64(&r);
     o->cleared.cleared = kl_read_le64(&r);
     o->cleared.cleared_bytes = kl_read_le64(&r);
-    kl_buf_deinit(&answer);
+    kl_buf_deinit(&response);
     return rc;
 }
 
 /* Handles a cluster/ACTION request from node `from` and encodes the response. */
-static enum kl_rc answer_peer(
-    void *ctx, uint16_t from, const char *action, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
+static enum kl_rc serve_peer_request(void *ctx, uint16_t from, const char *action, struct kl_slice request,
+    struct kl_buf *response, struct kl_err *err) {
     struct kl_engine *e = ctx;
     struct outcome o = {0};
     if (strcmp(action, "remove") == 0) {
         return kl_cluster_remove(e->cluster, from, err);
     }
-    KL_TRY(do_here(e, action, &o, err));
-    kl_buf_le64(answer, o.index);
-    kl_buf_lstr(answer, kl_slice_str(o.folder));
-    kl_buf_u8(answer, o.cleared.has_folder);
-    kl_buf_le64(answer, o.cleared.found);
-    kl_buf_le64(answer, o.cleared.found_bytes);
-    kl_buf_le64(answer, o.cleared.cleared);
-    kl_buf_le64(answer, o.cleared.cleared_bytes);
+    KL_TRY(run_locally(e, action, &o, err));
+    kl_buf_le64(response, o.index);
+    kl_buf_lstr(response, kl_slice_str(o.dir));
+    kl_buf_u8(response, o.cleared.has_dir);
+    kl_buf_le64(response, o.cleared.found);
+    kl_buf_le64(response, o.cleared.found_bytes);
+    kl_buf_le64(response, o.cleared.cleared);
+    kl_buf_le64(response, o.cleared.cleared_bytes);
     return KL_OK;
 }
 
 /* Runs an action on every node, starting with this one, and stores one outcome per node in `ret`. Returns the number of
  * nodes. */
-static size_t do_everywhere(struct kl_engine *e, const char *action, struct outcome ret[SERVERS_MAX]) {
+static size_t run_on_all_nodes(struct kl_engine *e, const char *action, struct outcome ret[SERVERS_MAX]) {
     struct kl_cluster_state s = {.n_members = 1, .members[0].node = own_node(e)};
     if (e->cluster != NULL) {
         kl_cluster_state(e->cluster, &s);
@@ -158,11 +158,11 @@ static size_t do_everywhere(struct kl_engine *e, const char *action, struct outc
         *o = (struct outcome){.node = s.members[i].node};
         enum kl_rc rc;
         if (i == 0) {
-            rc = do_here(e, action, o, &o->err);
+            rc = run_locally(e, action, o, &o->err);
         } else if (strcmp(kl_cluster_status(&s, &s.members[i]), "offline") == 0) {
             rc = kl_fail(&o->err, KL_E_IO, "node %u is not responding", o->node);
         } else {
-            rc = ask(e, action, o, &o->err);
+            rc = run_remotely(e, action, o, &o->err);
         }
         if (rc == KL_OK) {
             kl_err_clear(&o->err);
@@ -172,29 +172,29 @@ static size_t do_everywhere(struct kl_engine *e, const char *action, struct outc
 }
 
 void kl__ddl_cluster_serve(struct kl_engine *e) {
-    kl_peer_serve(e->cluster, &(struct kl_peer_source){.kind = "cluster", .answer = answer_peer, .ctx = e});
+    kl_peer_serve(e->cluster, &(struct kl_peer_source){.kind = "cluster", .handle = serve_peer_request, .ctx = e});
 }
 
 /* ---- statements ---- */
 
-static enum kl_rc fail_alone(struct kl_err *err) {
+static enum kl_rc fail_standalone(struct kl_err *err) {
     kl_fail(err, KL_E_EXEC, "this server is not part of a cluster");
     kl_err_hint(err, "To form a cluster, set cluster.peers in the configuration of each server.");
     return KL_E_EXEC;
 }
 
 /* Transfers leadership to `node`, or to any other node if `node` is 0, and sends the result row. */
-static enum kl_rc hand_over(struct kl__ddl *d, uint16_t node, struct kl_err *err) {
+static enum kl_rc transfer_leadership(struct kl__ddl *d, uint16_t node, struct kl_err *err) {
     struct kl_engine *e = d->run->e;
     struct outcome o = {.node = node};
     if (e->cluster == NULL && node != own_node(e)) {
-        return fail_alone(err);
+        return fail_standalone(err);
     }
     KL_TRY(kl__relay_await_copies(e, node, err));
     if (e->cluster != NULL) {
-        KL_TRY(kl_cluster_hand_over(e->cluster, node, &o.node, err));
+        KL_TRY(kl_cluster_transfer_leadership(e->cluster, node, &o.node, err));
     }
-    return answer_outcomes(d, &o, 1, err);
+    return send_outcomes(d, &o, 1, err);
 }
 
 static enum kl_rc join(struct kl__ddl *d, const struct kl_plan_cluster *p, struct kl_err *err) {
@@ -204,10 +204,10 @@ static enum kl_rc join(struct kl__ddl *d, const struct kl_plan_cluster *p, struc
     struct kl_cluster *c = d->run->e->cluster;
     struct kl_sink *sink = d->run->x->sink;
     if (c == NULL) {
-        return fail_alone(err);
+        return fail_standalone(err);
     }
     KL_TRY(kl_cluster_add(c, &(struct kl_cluster_peer){p->node, p->rpc_addr, p->api_addr}, err));
-    KL_TRY(kl__begin_own_rows(d->run, sink, err));
+    KL_TRY(kl__begin_fixed_result(d->run, sink, err));
     KL_TRY(sink->row(sink, vals, err));
     sink->end(sink, 1);
     return KL_OK;
@@ -218,18 +218,18 @@ static enum kl_rc join(struct kl__ddl *d, const struct kl_plan_cluster *p, struc
 static enum kl_rc remove_self(struct kl_engine *e, struct kl_err *err) {
     struct outcome next = {0};
     KL_TRY(kl__relay_await_copies(e, 0, err));
-    KL_TRY(kl_cluster_hand_over(e->cluster, 0, &next.node, err));
-    return ask(e, "remove", &next, err);
+    KL_TRY(kl_cluster_transfer_leadership(e->cluster, 0, &next.node, err));
+    return run_remotely(e, "remove", &next, err);
 }
 
 static enum kl_rc remove_node(struct kl__ddl *d, uint16_t node, struct kl_err *err) {
     struct kl_engine *e = d->run->e;
-    enum kl_rc rc = e->cluster != NULL ? kl_cluster_remove(e->cluster, node, err) : fail_alone(err);
+    enum kl_rc rc = e->cluster != NULL ? kl_cluster_remove(e->cluster, node, err) : fail_standalone(err);
     if (rc == KL_E_DECLINED) {
         rc = remove_self(e, err);
     }
     KL_TRY(rc);
-    return answer_outcomes(d, &(struct outcome){.node = node}, 1, err);
+    return send_outcomes(d, &(struct outcome){.node = node}, 1, err);
 }
 
 /* Runs CLUSTER PURGE. Every node flushes its store first, because the log can discard only entries that the store has
@@ -237,21 +237,21 @@ static enum kl_rc remove_node(struct kl__ddl *d, uint16_t node, struct kl_err *e
 static enum kl_rc purge(struct kl__ddl *d, uint64_t upto, struct kl_err *err) {
     struct kl_engine *e = d->run->e;
     struct outcome list[SERVERS_MAX];
-    do_everywhere(e, "snapshot", list);
+    run_on_all_nodes(e, "snapshot", list);
     if (e->cluster != NULL) {
         KL_TRY(kl_cluster_purge(e->cluster, upto, &list[0].upto, err));
     }
-    return answer_outcomes(d, list, 1, err);
+    return send_outcomes(d, list, 1, err);
 }
 
-static enum kl_rc run_everywhere(struct kl__ddl *d, const struct kl_plan *p, struct kl_err *err) {
+static enum kl_rc run_cluster_wide(struct kl__ddl *d, const struct kl_plan *p, struct kl_err *err) {
     struct outcome list[SERVERS_MAX];
     kl_autofree char *action = kl_xprintf("%.*s", KL_FMT(p->name));
-    size_t n = do_everywhere(d->run->e, action, list);
+    size_t n = run_on_all_nodes(d->run->e, action, list);
     if (p->cluster->action == KL_CLUSTER_CLEAR) {
-        return answer_cleared(d, list, n, err);
+        return send_cleared(d, list, n, err);
     }
-    return answer_outcomes(d, list, n, err);
+    return send_outcomes(d, list, n, err);
 }
 
 /* Dispatches a CLUSTER statement by its action and returns the result. */
@@ -260,31 +260,31 @@ static enum kl_rc run_action(struct kl__ddl *d, const struct kl_plan_cluster *p,
     case KL_CLUSTER_TRANSFER_LEADER:
     case KL_CLUSTER_STEPDOWN:
     case KL_CLUSTER_TRIGGER_ELECTION:
-        return hand_over(d, p->node, err);
+        return transfer_leadership(d, p->node, err);
     case KL_CLUSTER_JOIN:
         return join(d, p, err);
     case KL_CLUSTER_REMOVE:
         return remove_node(d, p->node, err);
     case KL_CLUSTER_UPGRADE:
-        return d->run->e->cluster != NULL ? kl__format_upgrade(d, err) : fail_alone(err);
+        return d->run->e->cluster != NULL ? kl__format_upgrade(d, err) : fail_standalone(err);
     case KL_CLUSTER_PURGE:
         return purge(d, p->upto, err);
     case KL_CLUSTER_SNAPSHOT:
     case KL_CLUSTER_REBALANCE:
     case KL_CLUSTER_CLEAR:
-        return run_everywhere(d, d->stmt->bound.plan, err);
+        return run_cluster_wide(d, d->stmt->bound.plan, err);
     }
     KL_UNREACHABLE();
 }
 
 /* Writes the statement's audit log entry. A failure is only logged, because a full disk must not prevent replacing a
  * node. */
-static void record(struct kl__ddl *d) {
+static void write_audit_entry(struct kl__ddl *d) {
     struct kl__audit_entry entry;
     struct kl_err err = {0};
     if (kl__audit_of(d->stmt->bound.plan, &d->stmt->session, d->run->x->arena, &entry)) {
         entry.details = d->stmt->inner;
-        if (kl__audit_now(d->run->e, &entry, &err) != KL_OK) {
+        if (kl__audit_sync(d->run->e, &entry, &err) != KL_OK) {
             kl_log_warn("audit", "%.*s by %.*s could not be written to the audit log: %s", KL_FMT(entry.details),
                 KL_FMT(entry.actor), err.msg);
         }
@@ -292,6 +292,6 @@ static void record(struct kl__ddl *d) {
 }
 
 void kl__ddl_cluster_start(struct kl__ddl *d) {
-    record(d);
-    kl__ddl_answer(d, run_action(d, d->stmt->bound.plan->cluster, d->run->err));
+    write_audit_entry(d);
+    kl__ddl_finish(d, run_action(d, d->stmt->bound.plan->cluster, d->run->err));
 }

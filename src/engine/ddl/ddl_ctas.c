@@ -23,13 +23,13 @@ struct kl__ctas {
     bool *is_seq;             /* for each query column, whether it holds a _seq value */
     struct kl_sink_col *cols; /* columns that are copied to the table */
     struct kl_val *vals;
-    size_t n_given, n_kept;
+    size_t n_query_cols, n_table_cols;
     bool dropping; /* the table is being dropped again because the insert failed with `rc` and `err` */
     enum kl_rc rc;
     struct kl_err err;
     struct kl_bound insert;
     struct kl__write write;
-    struct kl__beside beside;
+    struct kl__optimistic optimistic;
     struct kl__txn_shard shard;
 };
 
@@ -49,22 +49,22 @@ static enum kl_rc query_begin(struct kl_sink *s, const struct kl_sink_col *cols,
     if (c->keep == NULL || c->is_seq == NULL || c->cols == NULL || c->vals == NULL) {
         return no_memory(err);
     }
-    c->n_given = n;
+    c->n_query_cols = n;
     for (size_t i = 0; i < n; i++) {
         c->keep[i] = !kl_slice_eq_str(cols[i].name, "_seq") && !kl_slice_eq_str(cols[i].name, "_deleted");
         c->is_seq[i] = kl_plan_output_is_seq(c->d->stmt->bound.plan->query, cols, n, i);
         if (c->keep[i]) {
-            c->cols[c->n_kept++] = cols[i];
+            c->cols[c->n_table_cols++] = cols[i];
         }
     }
     KL_TRY(kl__ddl_columns(c->d, cols, n, true, err));
-    return c->rows->sink.begin(&c->rows->sink, c->cols, c->n_kept, err);
+    return c->rows->sink.begin(&c->rows->sink, c->cols, c->n_table_cols, err);
 }
 
 static enum kl_rc query_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
     struct kl__ctas *c = KL_CONTAINER_OF(s, struct kl__ctas, sink);
     size_t n = 0;
-    for (size_t i = 0; i < c->n_given; i++) {
+    for (size_t i = 0; i < c->n_query_cols; i++) {
         if (c->keep[i] && c->is_seq[i] && !vals[i].null) {
             KL_TRY(kl_check_committed_seq(vals[i].i, err));
         }
@@ -92,48 +92,48 @@ static enum kl_rc run_query(struct kl__ctas *c, struct kl_err *err) {
 /* ---- inserting the rows ---- */
 
 /* Reports success after the rows have been committed, and continues the request. Runs on the event loop. */
-static void rows_are_in(struct kl__ctas *c) {
+static void finish_insert(struct kl__ctas *c) {
     struct kl__ddl *d = c->d;
     kl_bound_release(&c->insert);
     kl__run_message(d->run, c->write.affected, "%s", d->message);
     c->d->end = NULL;
     d->run->rc = KL_OK;
-    d->run->go_on(d->run);
+    d->run->resume(d->run);
 }
 
 /* Drops the new table after a failed insert, so that the statement does not leave an empty table behind. */
-static enum kl_rc drop_again(struct kl__ddl *d, struct kl_err *err) {
+static enum kl_rc drop_new_table(struct kl__ddl *d, struct kl_err *err) {
     return kl_cat_drop_table(d->catalog, d->def.ns, d->def.name, err);
 }
 
-static void give_up(struct kl__ctas *c, enum kl_rc rc, const struct kl_err *err) {
+static void abort_insert(struct kl__ctas *c, enum kl_rc rc, const struct kl_err *err) {
     c->rc = rc;
     c->err = *err;
     c->dropping = true;
     kl__rows_free(c->rows);
     c->rows = NULL;
-    kl__ddl_undo(c->d, drop_again);
+    kl__ddl_undo(c->d, drop_new_table);
 }
 
 static enum kl_rc write_rows(struct kl__run *r, struct kl__workspace *ws, struct kl__worker *q, struct kl_err *err) {
-    return kl__write_beside(r, ws, &((struct kl__ctas *)r->ddl->ctx)->write, err);
+    return kl__write_in_workspace(r, ws, &((struct kl__ctas *)r->ddl->ctx)->write, err);
 }
 
 static void end_insert(struct kl__ctas *c, enum kl_rc rc, const struct kl_err *err) {
     c->rows = NULL;
     if (rc == KL_OK) {
-        rows_are_in(c);
+        finish_insert(c);
         return;
     }
     kl_bound_release(&c->insert);
-    give_up(c, rc, err);
+    abort_insert(c, rc, err);
 }
 
 static void insert_done(struct kl__run *r) {
     struct kl__ctas *c = r->ddl->ctx;
     kl__write_deinit(&c->write);
-    kl__beside_end(r);
-    end_insert(c, c->beside.rc, &c->beside.err);
+    kl__optimistic_end(r);
+    end_insert(c, c->optimistic.rc, &c->optimistic.err);
 }
 
 static void stream_done(struct kl_task *t) {
@@ -184,11 +184,11 @@ static void insert_rows(struct kl__run *r) {
     kl_err_clear(&err);
     enum kl_rc rc = bind_insert(c, &err);
     if (rc != KL_OK) {
-        give_up(c, rc, &err);
+        abort_insert(c, rc, &err);
         return;
     }
     kl__write_init(r, &c->insert, &c->write);
-    c->write.given = c->rows;
+    c->write.input_rows = c->rows;
     struct kl_scope scope = kl_table_scope(c->insert.plan->table, d->stmt->session.user, r->e->user_shards);
     if (d->def.type == KL_TABLE_STREAM) {
         /* STREAM rows are stored in the writer thread's memory, so the writer must insert them */
@@ -198,14 +198,15 @@ static void insert_rows(struct kl__run *r) {
         return;
     }
     c->shard.shard = kl__shard(r->e, scope.shard);
-    c->beside = (struct kl__beside){.shards = &c->shard, .n_shards = 1, .write = write_rows, .done = insert_done};
-    kl__beside_start(r, &c->beside);
+    c->optimistic =
+        (struct kl__optimistic){.shards = &c->shard, .n_shards = 1, .write = write_rows, .done = insert_done};
+    kl__optimistic_start(r, &c->optimistic);
 }
 
 static void table_created(struct kl__ddl *d) {
     struct kl__ctas *c = d->ctx;
     if (c->dropping || !d->change.changed || c->rows->n == 0) {
-        kl__ddl_answer(d, KL_OK);
+        kl__ddl_finish(d, KL_OK);
         return;
     }
     enum kl_rc rc = kl__run_to_pool(d->run, insert_rows);
@@ -213,7 +214,7 @@ static void table_created(struct kl__ddl *d) {
         struct kl_err err;
         kl_err_clear(&err);
         kl_fail(&err, rc, "the server is overloaded or shutting down");
-        give_up(c, rc, &err);
+        abort_insert(c, rc, &err);
     }
 }
 
@@ -223,7 +224,7 @@ static void table_created(struct kl__ddl *d) {
  * transactional. */
 static enum kl_rc open_table(struct kl__ddl *d, struct kl_table *t, struct kl_err *err) {
     struct kl_slice user = d->stmt->session.user;
-    if (!kl__txn_keeps_rows(t)) {
+    if (!kl__table_is_transactional(t)) {
         return t == NULL ? KL_OK : kl_fail(err, KL_E_EXEC, "%s cannot be read inside a transaction", t->qualified.ptr);
     }
     KL_TRY(kl__workspace_open(d->ws, t, user, err));
@@ -240,13 +241,13 @@ static enum kl_rc open_tables(struct kl__ddl *d, const struct kl_plan *query, st
 }
 
 /* Inserts the buffered rows into the new table in the transaction's workspace. */
-static enum kl_rc insert_inside(struct kl__ctas *c, struct kl_err *err) {
+static enum kl_rc insert_in_transaction(struct kl__ctas *c, struct kl_err *err) {
     struct kl__ddl *d = c->d;
     struct kl__writer *w = kl__writer_current();
     KL_TRY(bind_insert(c, err));
     struct kl_table *t = c->insert.plan->table;
     kl__write_init(d->run, &c->insert, &c->write);
-    c->write.given = c->rows;
+    c->write.input_rows = c->rows;
     c->rows = NULL;
     enum kl_rc rc = kl__workspace_open(d->ws, t, d->stmt->session.user, err);
     if (rc == KL_OK) {
@@ -259,7 +260,7 @@ static enum kl_rc insert_inside(struct kl__ctas *c, struct kl_err *err) {
 }
 
 /* Runs the whole statement in one step, so that both the table and its rows become part of the transaction. */
-static enum kl_rc run_inside(struct kl__ctas *c, struct kl_err *err) {
+static enum kl_rc run_in_transaction(struct kl__ctas *c, struct kl_err *err) {
     struct kl__ddl *d = c->d;
     const struct kl_plan *p = d->stmt->bound.plan;
     if (p->create->type == KL_TABLE_STREAM) {
@@ -276,7 +277,7 @@ static enum kl_rc run_inside(struct kl__ctas *c, struct kl_err *err) {
     if (!d->change.changed || c->rows->n == 0) {
         return KL_OK;
     }
-    KL_TRY(insert_inside(c, err));
+    KL_TRY(insert_in_transaction(c, err));
     kl__run_message(d->run, c->write.affected, "%s", d->message);
     d->message[0] = '\0';
     return KL_OK;
@@ -311,15 +312,15 @@ void kl__ddl_ctas_start(struct kl__ddl *d) {
     struct kl__ctas *c = KL_ARENA_NEW(r->x->arena, struct kl__ctas);
     kl_err_clear(r->err);
     if (c == NULL) {
-        kl__ddl_answer(d, no_memory(r->err));
+        kl__ddl_finish(d, no_memory(r->err));
         return;
     }
     *c = (struct kl__ctas){
         .sink = {query_begin, query_row, query_end, NULL}, .d = d, .rows = kl__rows_new(r->x->charge)};
     if (d->ws != NULL) {
-        enum kl_rc rc = run_inside(c, r->err);
+        enum kl_rc rc = run_in_transaction(c, r->err);
         kl__rows_free(c->rows);
-        kl__ddl_answer(d, rc);
+        kl__ddl_finish(d, rc);
         return;
     }
     d->ctx = c;
@@ -330,7 +331,7 @@ void kl__ddl_ctas_start(struct kl__ddl *d) {
         rc = p->with_data ? run_query(c, r->err) : kl__ddl_query_columns(d, r->err);
     }
     if (rc != KL_OK) {
-        kl__ddl_answer(d, rc);
+        kl__ddl_finish(d, rc);
         return;
     }
     kl__ddl_to_writer(d, kl__ddl_create_table);

@@ -43,7 +43,7 @@ enum kl_rc kl__ddl_key_check_begin(struct kl__ddl *d, struct kl__key_check *c, s
     if (key != NULL) {
         c->key = *key;
     } else {
-        KL_TRY(kl_cat_make_foreign_key(c->cat, p->table, p->alter->foreign_key, d->run->x->arena, &c->key, err));
+        KL_TRY(kl_cat_resolve_foreign_key(c->cat, p->table, p->alter->foreign_key, d->run->x->arena, &c->key, err));
     }
     return kl_cat_reference(c->cat, p->table, &c->key, &c->reference, err);
 }
@@ -63,8 +63,8 @@ enum kl_rc kl__ddl_key_check_row(struct kl__ddl *d, const struct kl__key_check *
         KL_TRY(kl_table_get(r->child, row, r->cols[i], arena, &vals[i]));
     }
     const struct kl_session *s = &d->stmt->session;
-    bool may_see =
-        r->child->type == KL_TABLE_SHARED ? !kl_auth_is_guarded(s, r->child) : kl_slice_eq(at->scope->user, s->user);
+    bool may_see = r->child->type == KL_TABLE_SHARED ? !kl_auth_has_policy_filter(s, r->child)
+                                                     : kl_slice_eq(at->scope->user, s->user);
     return kl__fail_no_parent(r, may_see ? vals : NULL, err);
 }
 
@@ -73,7 +73,7 @@ enum kl_rc kl__ddl_key_check_end(struct kl__ddl *d, struct kl__key_check *c, str
     struct kl__watched w = kl__watch_take(d->run->e, &c->watch);
     enum kl_rc rc = kl_cat_table_by_id(kl__writer_current()->cat, parent->id) != parent
                         ? KL_E_STALE_PLAN
-                        : kl__check_parents_stayed(&c->reference, &w, err);
+                        : kl__check_parents_unchanged(&c->reference, &w, err);
     kl__watched_free(&w);
     return rc;
 }

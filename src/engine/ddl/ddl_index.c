@@ -21,7 +21,7 @@ struct entries {
     struct entry {
         int64_t seq;
         struct kl_slice key;
-        bool sole;
+        bool unique;
     } * all;
     size_t n, cap;
 };
@@ -35,8 +35,8 @@ static enum kl_rc primary_key(
         KL_TRY(kl_table_get(e->t, view, e->t->pk[i], &w->scratch, &vals[i]));
         if (vals[i].null) {
             return kl_fail(err, KL_E_CONSTRAINT,
-                "column \"%s\" of table \"%s\" contains NULL values and cannot be a PRIMARY KEY",
-                e->t->cols[e->t->pk[i]].name, e->t->qualified.ptr);
+                "column \"%s\" of relation \"%s\" contains NULL values and cannot be a PRIMARY KEY",
+                e->t->cols[e->t->pk[i]].name, e->t->name);
         }
     }
     kl_buf_clear(&w->pk);
@@ -51,7 +51,7 @@ static enum kl_rc add_row(void *ctx, struct kl_slice bytes, int64_t seq, struct 
     struct kl__writer *w = kl__writer_current();
     struct kl_row_view view;
     struct kl_key key;
-    bool sole = true;
+    bool unique = true;
     struct kl_val *vals = KL_ARENA_ARRAY(&w->scratch, struct kl_val, e->t->n_cols);
     enum kl_rc rc = kl_table_open_row(e->t, bytes, seq, &view);
     if (rc != KL_OK || vals == NULL) {
@@ -61,13 +61,13 @@ static enum kl_rc add_row(void *ctx, struct kl_slice bytes, int64_t seq, struct 
         KL_TRY(kl_table_get(e->t, &view, e->ix->cols[i], &w->scratch, &vals[e->ix->cols[i]]));
     }
     if (e->ix != NULL) {
-        KL_TRY(kl__index_key(e->ix, e->scope, vals, seq, &w->idx, &key, &sole, err));
+        KL_TRY(kl__index_key(e->ix, e->scope, vals, seq, &w->idx, &key, &unique, err));
     } else {
         KL_TRY(primary_key(e, &view, &key, err));
     }
     kl_arena_reset(&w->scratch);
     KL_GROW(e->all, e->cap, e->n + 1);
-    e->all[e->n++] = (struct entry){seq, kl_arena_dup(&e->arena, kl_key_view(&key)), sole};
+    e->all[e->n++] = (struct entry){seq, kl_arena_dup(&e->arena, kl_key_view(&key)), unique};
     if (e->all[e->n - 1].key.ptr == NULL) {
         kl_fail(err, KL_E_TOO_LARGE, "table \"%s\" has too many rows to build an index inside a transaction",
             e->t->qualified.ptr);
@@ -100,13 +100,13 @@ static enum kl_rc put_entry(struct entries *e, struct kl_batch *b, const struct 
     struct kl_key key = {.len = (uint16_t)x->key.len};
     int64_t owner;
     memcpy(key.data, x->key.ptr, x->key.len);
-    if (x->sole) {
+    if (x->unique) {
         enum kl_rc rc = kl__index_owner(b, &key, &kl__writer_current()->value, &owner, err);
         if (rc != KL_E_NOT_FOUND) {
             return rc == KL_OK ? kl__index_fail_duplicate(e->t, e->ix, err) : rc;
         }
     }
-    kl__index_put(b, &key, x->sole, x->seq);
+    kl__index_put(b, &key, x->unique, x->seq);
     return KL_OK;
 }
 
@@ -119,7 +119,7 @@ static enum kl_rc add_partition(void *ctx, const struct kl_scope *scope, struct 
     kl_arena_reset(&e->arena);
     KL_TRY(kl__workspace_open(e->d->ws, e->t, scope->user, err));
     kl__workspace_reads(e->d->ws, e->t, scope->user);
-    kl__workspace_look_at(e->d->ws, &at);
+    kl__workspace_set_source(e->d->ws, &at);
     KL_TRY(kl__each_row(e->d->run->e, &at, add_row, e, err));
     struct kl_batch *b = kl__writer_shard(kl__writer_current(), scope->shard)->batch;
     for (size_t i = 0; i < e->n; i++) {
@@ -142,18 +142,18 @@ static enum kl_rc put_entries(struct entries e, struct kl_err *err) {
     return rc;
 }
 
-enum kl_rc kl__ddl_key_entries(struct kl__ddl *d, const struct kl_table *t, struct kl_err *err) {
+enum kl_rc kl__ddl_update_key_entries(struct kl__ddl *d, const struct kl_table *t, struct kl_err *err) {
     bool removes = t->n_pk > 0;
     struct kl_table *keyed =
         kl_cat_table_by_id(removes ? kl__writer_current()->cat : kl_catalog_draft(d->catalog), t->id);
     return put_entries((struct entries){.d = d, .t = keyed, .removes = removes}, err);
 }
 
-static enum kl_rc fill_index(struct kl__ddl *d, uint32_t table, uint32_t index, struct kl_err *err) {
+static enum kl_rc build_in_transaction(struct kl__ddl *d, uint32_t table, uint32_t index, struct kl_err *err) {
     struct kl_table *t = kl_cat_table_by_id(kl_catalog_draft(d->catalog), table);
     const struct kl_index *ix = kl_table_index(t, index);
-    bool made = kl__workspace_has_made(d->ws, table);
-    if (ix->method != KL_INDEX_BTREE || (!made && !ix->unique)) {
+    bool created = kl__workspace_created_table(d->ws, table);
+    if (ix->method != KL_INDEX_BTREE || (!created && !ix->unique)) {
         return ix->method == KL_INDEX_HNSW ? kl__vector_available(err) : KL_OK;
     }
     KL_TRY(put_entries((struct entries){.d = d, .t = t, .ix = ix}, err));
@@ -166,7 +166,7 @@ static void build_index(struct kl__ddl *d) {
     if (d->change.changed) {
         kl__index_build(d, d->stmt->bound.plan->table->id, d->index_id);
     } else {
-        kl__ddl_answer(d, KL_OK);
+        kl__ddl_finish(d, KL_OK);
     }
 }
 
@@ -180,18 +180,18 @@ enum kl_rc kl__ddl_create_index(struct kl__ddl *d, struct kl_err *err) {
     enum kl_rc rc = kl_cat_create_index(
         d->catalog, kl_slice_str(t->ns), kl_slice_str(t->name), p->index, kl_clock_wall_us(), &d->index_id, err);
     if (rc == KL_E_EXISTS && p->if_not_exists) {
-        kl__ddl_say(d, "Index '%.*s' already exists (skipped)", KL_FMT(p->index->name));
+        kl__ddl_set_message(d, "Index '%.*s' already exists (skipped)", KL_FMT(p->index->name));
         return KL_E_UNCHANGED;
     }
     KL_TRY(rc);
     if (d->ws != NULL) {
-        KL_TRY(fill_index(d, t->id, d->index_id, err));
+        KL_TRY(build_in_transaction(d, t->id, d->index_id, err));
     }
     const struct kl_index *ix = kl_table_index(kl_cat_table_by_id(kl_catalog_draft(d->catalog), t->id), d->index_id);
-    kl__ddl_say(d, "Index '%s' created successfully on table %s%s%s", ix->name, t->qualified.ptr,
+    kl__ddl_set_message(d, "Index '%s' created successfully on table %s%s%s", ix->name, t->qualified.ptr,
         p->notice != NULL ? ". Notice: " : "", p->notice != NULL ? p->notice : "");
     if (p->text.len > 0) { /* the plan supplies its own success message */
-        kl__ddl_say(d, "%.*s", KL_FMT(p->text));
+        kl__ddl_set_message(d, "%.*s", KL_FMT(p->text));
     }
     return kl__ddl_audit(d, "");
 }
@@ -199,7 +199,7 @@ enum kl_rc kl__ddl_create_index(struct kl__ddl *d, struct kl_err *err) {
 enum kl_rc kl__ddl_drop_index(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
     if (p->table == NULL) {
-        kl__ddl_say(d, "Index '%.*s' does not exist (skipped)", KL_FMT(p->name));
+        kl__ddl_set_message(d, "Index '%.*s' does not exist (skipped)", KL_FMT(p->name));
         return KL_E_UNCHANGED;
     }
     const struct kl_table *t = kl_cat_table_by_id(kl__writer_current()->cat, p->table->id);
@@ -207,9 +207,9 @@ enum kl_rc kl__ddl_drop_index(struct kl__ddl *d, struct kl_err *err) {
     if (ix == NULL) {
         return KL_E_STALE_PLAN;
     }
-    kl__ddl_say(d, "Index '%s' dropped successfully", ix->name);
+    kl__ddl_set_message(d, "Index '%s' dropped successfully", ix->name);
     if (p->text.len > 0) {
-        kl__ddl_say(d, "%.*s", KL_FMT(p->text));
+        kl__ddl_set_message(d, "%.*s", KL_FMT(p->text));
     }
     KL_TRY(kl_cat_drop_index(d->catalog, t->id, ix->id, err));
     return kl__ddl_audit(d, "");

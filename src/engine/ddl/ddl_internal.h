@@ -12,11 +12,11 @@ kl__ddl_op kl__ddl_create_table, kl__ddl_drop_table;
 /* ---- temporary.c ---- */
 /* Creates the namespace for a connection's temporary tables if it does not exist. Returns KL_E_TOO_LARGE if the
  * namespace already holds the maximum number of tables. */
-enum kl_rc kl__ddl_temporary_room(struct kl__ddl *d, struct kl_slice ns, struct kl_err *err);
+enum kl_rc kl__ddl_ensure_temporary_namespace(struct kl__ddl *d, struct kl_slice ns, struct kl_err *err);
 
 /* Creates the namespace of a new table or type if it does not exist and the session's role may create namespaces. Sets
  * *ret_made to true in that case. */
-enum kl_rc kl__ddl_make_namespace(struct kl__ddl *d, struct kl_slice ns, bool *ret_made, struct kl_err *err);
+enum kl_rc kl__ddl_ensure_namespace(struct kl__ddl *d, struct kl_slice ns, bool *ret_made, struct kl_err *err);
 
 /* ---- ddl_type.c ---- */
 kl__ddl_op kl__ddl_change_type;
@@ -25,7 +25,7 @@ kl__ddl_op kl__ddl_change_type;
 /* Starts ALTER TABLE in the query pool: checks the existing rows if necessary, and then changes the catalog. */
 void kl__ddl_alter_start(struct kl__ddl *d);
 /* Returns true if the ALTER TABLE plan has to check existing rows, which can make the statement fail. */
-bool kl__ddl_alter_looks(const struct kl_plan *p);
+bool kl__ddl_alter_checks_rows(const struct kl_plan *p);
 kl__ddl_op kl__ddl_alter_table, kl__ddl_comment;
 /* Binds the CHECK constraints and DEFAULT expressions of a table in the draft catalog, and returns the error of the
  * first one that is invalid. */
@@ -51,7 +51,7 @@ enum kl_rc kl__ddl_key_check_row(struct kl__ddl *d, const struct kl__key_check *
  * row since the watch began, or KL_E_STALE_PLAN if the parent's definition has changed. */
 enum kl_rc kl__ddl_key_check_end(struct kl__ddl *d, struct kl__key_check *c, struct kl_err *err);
 
-/* ---- ddl_alter_words.c ---- */
+/* ---- ddl_alter_describe.c ---- */
 /* Appends an SQL-like description of an ALTER TABLE operation to `out`. May be called from any thread. */
 void kl__ddl_describe_change(const struct kl_table *t, const struct kl_alter *a, struct kl_buf *out);
 
@@ -64,7 +64,7 @@ kl__ddl_op kl__ddl_create_index, kl__ddl_drop_index;
 
 /* Writes or deletes the primary key entries of all rows, after the current transaction has added or dropped the table's
  * primary key. `t` is the table before that change. */
-enum kl_rc kl__ddl_key_entries(struct kl__ddl *d, const struct kl_table *t, struct kl_err *err);
+enum kl_rc kl__ddl_update_key_entries(struct kl__ddl *d, const struct kl_table *t, struct kl_err *err);
 
 /* ---- index_build.c ---- */
 /* Builds the index in the background, and then finishes the statement. */

@@ -11,12 +11,12 @@ static enum kl_rc check_policy(struct kl_catalog *catalog, const struct kl_sessi
     const struct kl_session admin = {.role = KL_ROLE_SYSTEM};
     struct kl_sql_ctx ctx = {.cat = kl__writer_current()->cat, .session = &admin};
     uint64_t was, is;
-    bool was_whole = kl_sql_check_policy(&ctx, before, p, &was, NULL) == KL_OK;
+    bool was_valid = kl_sql_check_policy(&ctx, before, p, &was, NULL) == KL_OK;
     ctx.cat = kl_catalog_draft(catalog);
-    bool is_whole = kl_sql_check_policy(&ctx, after, p, &is, NULL) == KL_OK;
+    bool is_valid = kl_sql_check_policy(&ctx, after, p, &is, NULL) == KL_OK;
     /* The policy may already be broken, for example by a restore. A change that repairs it determines which rows it
      * allows, so only a caller who bypasses the table's policies may make such a change. */
-    if (was_whole ? is_whole && is == was : !is_whole || by == NULL || kl_auth_passes_policies_of(by, after)) {
+    if (was_valid ? is_valid && is == was : !is_valid || by == NULL || kl_auth_bypasses_policies_of(by, after)) {
         return KL_OK;
     }
     kl_fail(err, KL_E_EXEC, "cannot make this change because policy \"%s\" on table %s depends on what it changes",

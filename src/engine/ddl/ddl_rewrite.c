@@ -8,7 +8,7 @@
 #include "engine/ddl/ddl_internal.h"
 #include "engine/history/history.h"
 
-#define WAITING "new value of USING"
+#define TEMP_COLUMN "new value of USING"
 
 struct rewrite {
     struct kl__ddl *d;
@@ -55,8 +55,8 @@ static enum kl_rc update_partition(void *ctx, const struct kl_scope *scope, stru
     struct kl__run *r = x->d->run;
     struct kl__writer *w = kl__writer_current();
     struct kl_slice caller = x->d->stmt->session.user;
-    bool is_others = scope->user.len > 0 && !kl_slice_eq(scope->user, caller);
-    const struct kl_session session = session_of(x, is_others ? kl_arena_dup(r->x->arena, scope->user) : caller);
+    bool is_other_user = scope->user.len > 0 && !kl_slice_eq(scope->user, caller);
+    const struct kl_session session = session_of(x, is_other_user ? kl_arena_dup(r->x->arena, scope->user) : caller);
     struct kl__context as = r->ctx;
     struct kl_bound update;
     as.session = &session;
@@ -71,7 +71,7 @@ static enum kl_rc update_partition(void *ctx, const struct kl_scope *scope, stru
     kl__write_deinit(&write);
     kl_bound_release(&update);
     kl_arena_reset(&w->scratch);
-    if (is_others && rc != KL_OK && rc != KL_E_CANCELLED && rc != KL_E_TIMEOUT) {
+    if (is_other_user && rc != KL_OK && rc != KL_E_CANCELLED && rc != KL_E_TIMEOUT) {
         /* the original error may quote the other user's values */
         kl_err_clear(err);
         return kl_fail(
@@ -92,7 +92,7 @@ static enum kl_rc update(struct rewrite *x, const char *assignments, struct kl_e
     }
     KL_TRY(bind_update(x, &session, &tried, err));
     kl_bound_release(&tried);
-    KL_TRY(kl__journal_rewrites(kl__writer_current(), &x->d->stmt->session, x->t->id, err));
+    KL_TRY(kl__journal_mark_rewrite(kl__writer_current(), &x->d->stmt->session, x->t->id, err));
     return kl__workspace_each_partition(x->d->ws, x->t->id, update_partition, x, err);
 }
 
@@ -100,7 +100,7 @@ static enum kl_rc update(struct rewrite *x, const char *assignments, struct kl_e
 
 /* Fails if a topic publishes the table's updates, because its consumers would receive the intermediate states of the
  * rows. */
-static enum kl_rc refuse_source(const struct kl_table *t, struct kl_err *err) {
+static enum kl_rc reject_topic_source(const struct kl_table *t, struct kl_err *err) {
     const struct kl_cat *cat = kl__writer_current()->cat;
     for (size_t i = 0; i < kl_cat_n_topics(cat); i++) {
         const struct kl_topic *topic = kl_cat_topic_at(cat, i);
@@ -127,17 +127,18 @@ static enum kl_rc change_type(struct rewrite *x, const struct kl_alter *a, struc
         KL_TRY(alter(x, *a));
         return update(x, kl_arena_printf(arena, "\"%s\" = (%.*s)", c->name, KL_FMT(using)), err);
     }
-    const struct kl_column_def waiting = {.name = KL_S(WAITING), .type = a->type, .nullable = true};
-    KL_TRY(refuse_source(x->t, err));
-    KL_TRY(alter(x, (struct kl_alter){.op = KL_ALTER_ADD, .add = waiting, .missing = kl_val_null(a->type.id)}));
+    const struct kl_column_def temp_column = {.name = KL_S(TEMP_COLUMN), .type = a->type, .nullable = true};
+    KL_TRY(reject_topic_source(x->t, err));
+    KL_TRY(alter(x, (struct kl_alter){.op = KL_ALTER_ADD, .add = temp_column, .missing = kl_val_null(a->type.id)}));
     KL_TRY(alter(x, (struct kl_alter){.op = KL_ALTER_DROP_NOT_NULL, .column = a->column}));
-    KL_TRY(update(x, kl_arena_printf(arena, "\"" WAITING "\" = (%.*s), \"%s\" = NULL", KL_FMT(using), c->name), err));
+    KL_TRY(
+        update(x, kl_arena_printf(arena, "\"" TEMP_COLUMN "\" = (%.*s), \"%s\" = NULL", KL_FMT(using), c->name), err));
     KL_TRY(alter(x, *a));
     if (!c->nullable) {
         KL_TRY(alter(x, (struct kl_alter){.op = KL_ALTER_SET_NOT_NULL, .column = a->column}));
     }
-    KL_TRY(update(x, kl_arena_printf(arena, "\"%s\" = \"" WAITING "\", \"" WAITING "\" = NULL", c->name), err));
-    return alter(x, (struct kl_alter){.op = KL_ALTER_DROP, .column = waiting.name});
+    KL_TRY(update(x, kl_arena_printf(arena, "\"%s\" = \"" TEMP_COLUMN "\", \"" TEMP_COLUMN "\" = NULL", c->name), err));
+    return alter(x, (struct kl_alter){.op = KL_ALTER_DROP, .column = temp_column.name});
 }
 
 static enum kl_rc end_op(struct kl__ddl *d, struct kl_err *err) {
@@ -155,13 +156,14 @@ enum kl_rc kl__ddl_rewrite(struct kl__ddl *d, struct kl_err *err) {
     if (a->op == KL_ALTER_TYPE) {
         KL_TRY(change_type(&x, a, p->text, err));
     } else if (p->if_not_exists && kl_table_col(x.t, a->add.name) >= 0) {
-        kl__ddl_say(d, "Table %s unchanged: column %.*s already exists", x.t->qualified.ptr, KL_FMT(a->add.name));
+        kl__ddl_set_message(
+            d, "Table %s unchanged: column %.*s already exists", x.t->qualified.ptr, KL_FMT(a->add.name));
         return KL_OK;
     } else {
         KL_TRY(alter(&x, *a));
         KL_TRY(update(&x, kl_arena_printf(d->run->x->arena, "\"%.*s\" = DEFAULT", KL_FMT(a->add.name)), err));
     }
-    kl__ddl_say(d, "Table %s altered successfully: column %.*s was written for every row", x.t->qualified.ptr,
+    kl__ddl_set_message(d, "Table %s altered successfully: column %.*s was written for every row", x.t->qualified.ptr,
         KL_FMT(a->op == KL_ALTER_ADD ? a->add.name : a->column));
     kl__ddl_to_writer(d, end_op);
     return d->rc;

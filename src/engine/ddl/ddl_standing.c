@@ -21,12 +21,12 @@ struct change {
     struct kl__standing_definition definition; /* query to add, or to drop if its text is empty */
     struct kl__standing_key key;
     struct kl_bound bound; /* bound form of the query text; owned */
-    uint32_t most;         /* maximum number of queries that this user may have on the topic; 0 means unlimited */
+    uint32_t max_queries;  /* maximum number of queries that this user may have on the topic; 0 means unlimited */
     bool is_skipped;
 };
 
 static enum kl_rc new_change(struct kl__ddl *d, struct change **ret, struct kl_err *err) {
-    KL_TRY(kl_format_need(KL_FORMAT_AGENTS, "a standing query", err));
+    KL_TRY(kl_format_require(KL_FORMAT_AGENTS, "a standing query", err));
     d->ctx = *ret = KL_ARENA_NEW(d->run->x->arena, struct change);
     if (*ret == NULL) {
         return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
@@ -35,24 +35,24 @@ static enum kl_rc new_change(struct kl__ddl *d, struct change **ret, struct kl_e
     return KL_OK;
 }
 
-struct naming {
+struct view_search {
     const struct kl_cat *cat;
     struct kl_slice ns;
     const struct kl_table *view;
 };
 
-static void note_view(void *ctx, struct kl_slice ns, struct kl_slice name) {
-    struct naming *n = ctx;
+static void record_view(void *ctx, struct kl_slice ns, struct kl_slice name) {
+    struct view_search *n = ctx;
     const struct kl_table *t = kl_cat_table(n->cat, kl_cat_resolve_namespace(n->cat, ns.len > 0 ? ns : n->ns), name);
     n->view = t != NULL && t->type == KL_TABLE_VIEW ? t : n->view;
 }
 
 /* Rejects a query that reads a view. The query text is inspected, because a simple view leaves no trace in the plan.
  * The standing query would not follow later changes to the view. */
-static enum kl_rc refuse_views(const struct kl__standing_definition *q, const struct kl_cat *cat, struct kl_err *err) {
-    struct naming n = {cat, q->ns, NULL};
+static enum kl_rc reject_views(const struct kl__standing_definition *q, const struct kl_cat *cat, struct kl_err *err) {
+    struct view_search n = {cat, q->ns, NULL};
     kl_autofree char *text = kl_xprintf("%.*s", KL_FMT(q->text));
-    if (kl_sql_each_relation(text, note_view, &n, NULL) != KL_OK || n.view == NULL) {
+    if (kl_sql_each_relation(text, record_view, &n, NULL) != KL_OK || n.view == NULL) {
         return KL_OK;
     }
     kl_fail(err, KL_E_UNSUPPORTED, "a standing query cannot read views, such as %s", n.view->qualified.ptr);
@@ -86,7 +86,7 @@ static enum kl_rc define_query(struct change *c, struct kl_slice written, struct
     q->table_id = t->id;
     q->id = kl_snowflake_next(e->o.ids);
     q->created_us = kl_clock_wall_us();
-    KL_TRY(refuse_views(q, ctx.cat, err));
+    KL_TRY(reject_views(q, ctx.cat, err));
     if (q->table_ns.ptr == NULL || q->table_name.ptr == NULL) {
         return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
     }
@@ -97,24 +97,24 @@ static enum kl_rc define_query(struct change *c, struct kl_slice written, struct
 
 /* Runs the query's backfill and finishes the statement. The query is already committed, so the statement succeeds even
  * if the backfill does not complete. */
-static void fill_in_pool(struct kl__ddl *d) {
+static void backfill_in_pool(struct kl__ddl *d) {
     const struct change *c = d->ctx;
     struct kl_err ignored = {0};
-    if (kl__standing_fill(d->run->e, kl__standing_key_view(&c->key), &d->run->ctx.until, &ignored) != KL_OK) {
+    if (kl__standing_backfill(d->run->e, kl__standing_key_view(&c->key), &d->run->ctx.until, &ignored) != KL_OK) {
         size_t len = strlen(d->message);
         snprintf(d->message + len, sizeof(d->message) - len, ". Existing rows are being processed in the background");
     }
-    kl__ddl_answer(d, KL_OK);
+    kl__ddl_finish(d, KL_OK);
 }
 
-static enum kl_rc forgive_pool(struct kl__ddl *d, enum kl_rc rc) {
+static enum kl_rc ignore_pool_error(struct kl__ddl *d, enum kl_rc rc) {
     (void)d, (void)rc;
     return KL_OK;
 }
 
-static void start_fill(struct kl__ddl *d) {
-    d->end = forgive_pool;
-    kl__ddl_to_pool(d, fill_in_pool);
+static void start_backfill(struct kl__ddl *d) {
+    d->end = ignore_pool_error;
+    kl__ddl_to_pool(d, backfill_in_pool);
 }
 
 enum kl_rc kl__ddl_topic_query(struct kl__ddl *d, uint32_t topic, struct kl_err *err) {
@@ -129,27 +129,27 @@ enum kl_rc kl__ddl_topic_query(struct kl__ddl *d, uint32_t topic, struct kl_err 
     struct kl__shard *s =
         d->ws != NULL ? kl__txn_open_shard(d->ws, KL_SHARD_SHARED) : kl__shard(d->run->e, KL_SHARD_SHARED);
     kl__standing_definition_put(d->run->e, s->batch, &c->definition);
-    d->then = start_fill;
+    d->then = start_backfill;
     return KL_OK;
 }
 
 /* ---- ADD QUERY and DROP QUERY: on the writer thread ---- */
 
 /* Returns KL_E_TOO_LARGE if the user already has the maximum number of queries on the topic. */
-static enum kl_rc check_number(const struct change *c, struct kl_batch *batch, struct kl_err *err) {
+static enum kl_rc check_query_limit(const struct change *c, struct kl_batch *batch, struct kl_err *err) {
     const struct kl_plan_standing *p = c->ddl->stmt->bound.plan->standing;
     struct kl_slice prefix = kl_slice(c->key.data, c->key.len - c->definition.name.len);
     struct kl_iter *it = kl_batch_iter(batch, &(struct kl_iter_options){.cf = KL_CF_DEAD, .prefix = prefix});
     uint32_t n = 0;
-    for (kl_iter_seek_first(it); n < c->most && kl_iter_valid(it); kl_iter_next(it)) {
+    for (kl_iter_seek_first(it); n < c->max_queries && kl_iter_valid(it); kl_iter_next(it)) {
         n++;
     }
     KL_TRY(kl_iter_end(it, KL_OK, err));
-    if (n < c->most) {
+    if (n < c->max_queries) {
         return KL_OK;
     }
     kl_fail(err, KL_E_TOO_LARGE, "topic \"%.*s.%.*s\" allows at most %u queries per user", KL_FMT(p->ns),
-        KL_FMT(p->topic), c->most);
+        KL_FMT(p->topic), c->max_queries);
     kl_err_hint(err, "List the queries in system.topic_queries, and remove one with ALTER TOPIC ... DROP QUERY.");
     return KL_E_TOO_LARGE;
 }
@@ -181,23 +181,23 @@ static enum kl_rc apply_change(struct kl__cmd *cmd, struct kl__writer *w, struct
     }
     if (adds == (rc == KL_OK)) {
         c->is_skipped = adds ? plan->if_not_exists : plan->if_exists;
-        kl__ddl_say(c->ddl, "Query '%.*s' of topic '%.*s.%.*s' %s%s", KL_FMT(q->name), KL_FMT(p->ns), KL_FMT(p->topic),
-            adds ? "already exists" : "does not exist", c->is_skipped ? " (skipped)" : "");
+        kl__ddl_set_message(c->ddl, "Query '%.*s' of topic '%.*s.%.*s' %s%s", KL_FMT(q->name), KL_FMT(p->ns),
+            KL_FMT(p->topic), adds ? "already exists" : "does not exist", c->is_skipped ? " (skipped)" : "");
         if (c->is_skipped) {
             return KL_OK;
         }
         return kl_fail(&cmd->err, adds ? KL_E_EXISTS : KL_E_NOT_FOUND, "%s", c->ddl->message);
     }
     if (adds) {
-        KL_TRY(kl__check_room(w->engine, &cmd->err));
-        if (c->most > 0) {
-            KL_TRY(check_number(c, s->batch, &cmd->err));
+        KL_TRY(kl__check_disk_space(w->engine, &cmd->err));
+        if (c->max_queries > 0) {
+            KL_TRY(check_query_limit(c, s->batch, &cmd->err));
         }
         kl__standing_definition_put(w->engine, s->batch, q);
     } else {
         kl_batch_del(s->batch, KL_CF_DEAD, kl__standing_key_view(&c->key));
     }
-    kl__ddl_say(c->ddl, "%s query '%.*s' %s topic '%.*s.%.*s'", adds ? "Added" : "Removed", KL_FMT(q->name),
+    kl__ddl_set_message(c->ddl, "%s query '%.*s' %s topic '%.*s.%.*s'", adds ? "Added" : "Removed", KL_FMT(q->name),
         adds ? "to" : "from", KL_FMT(p->ns), KL_FMT(p->topic));
     audit_change(c, s->batch);
     return KL_OK;
@@ -210,14 +210,14 @@ static void finish_change(struct kl_task *t) {
     if (c->cmd.rc != KL_OK) {
         *c->ddl->run->err = c->cmd.err;
     } else if (!c->is_skipped) {
-        const struct kl__standing_known known = {c->definition.id, c->bound};
+        const struct kl__standing_prebound known = {c->definition.id, c->bound};
         kl__standing_reread(c->cmd.engine, kl__standing_key_view(&c->key), &known);
     }
     kl_bound_release(&c->bound);
     if (c->cmd.rc == KL_OK && !c->is_skipped && c->definition.text.len > 0) {
-        start_fill(c->ddl);
+        start_backfill(c->ddl);
     } else {
-        kl__ddl_answer(c->ddl, c->cmd.rc);
+        kl__ddl_finish(c->ddl, c->cmd.rc);
     }
 }
 
@@ -231,10 +231,10 @@ static enum kl_rc check_caller(struct change *c, const struct kl_topic *topic, s
     struct kl_session as = d->stmt->session;
     struct kl_slice user = c->definition.user;
     c->definition.is_limited = user.len > 0 && topic->options.user_queries > 0;
-    c->most = kl_role_is_admin(as.role) ? 0 : topic->options.user_queries;
+    c->max_queries = kl_role_is_admin(as.role) ? 0 : topic->options.user_queries;
     bool drops = d->stmt->bound.plan->standing->query.len == 0;
-    bool is_invited = as.role >= KL_ROLE_USER && (drops ? user.len > 0 : c->definition.is_limited);
-    if (!kl_role_is_admin(as.role) && !is_invited) {
+    bool is_allowed = as.role >= KL_ROLE_USER && (drops ? user.len > 0 : c->definition.is_limited);
+    if (!kl_role_is_admin(as.role) && !is_allowed) {
         kl_fail(err, KL_E_PERMISSION_DENIED, "topic \"%s\" does not allow user queries", topic->qualified.ptr);
         kl_err_hint(
             err, "An administrator can allow them with ALTER TOPIC %s SET (user_queries = 10).", topic->qualified.ptr);
@@ -283,6 +283,6 @@ void kl__ddl_standing_start(struct kl__ddl *d) {
     enum kl_rc rc = post_change(d, cat, d->run->err);
     kl_cat_release(cat);
     if (rc != KL_OK) {
-        kl__ddl_answer(d, rc);
+        kl__ddl_finish(d, rc);
     }
 }

@@ -15,8 +15,8 @@
 #include <stdio.h>
 #include <time.h>
 
-#define TRY_MS 30000
-#define TRY_ATTEMPTS 3
+#define PROBE_TIMEOUT_MS 30000
+#define PROBE_ATTEMPTS 3
 #define POLL_MS 20
 #define SEGMENTS_BYTES ((size_t)64 << 20) /* memory limit for the segment records of one partition */
 
@@ -57,32 +57,32 @@ static enum kl_rc convert_credentials(struct kl__ddl *d, struct kl_storage *s, b
 
 /* ---- probing a storage ---- */
 
-static struct kl_until try_until(const struct kl__ddl *d) {
-    int64_t deadline_ns = kl_clock_mono_ns() + TRY_MS * 1000000LL;
-    return (struct kl_until){.deadline_ns = d->run->ctx.until.deadline_ns > 0
-                                                ? KL_MIN(d->run->ctx.until.deadline_ns, deadline_ns)
-                                                : deadline_ns,
+static struct kl_deadline probe_deadline(const struct kl__ddl *d) {
+    int64_t deadline_ns = kl_clock_mono_ns() + PROBE_TIMEOUT_MS * 1000000LL;
+    return (struct kl_deadline){.deadline_ns = d->run->ctx.until.deadline_ns > 0
+                                                   ? KL_MIN(d->run->ctx.until.deadline_ns, deadline_ns)
+                                                   : deadline_ns,
         .cancelled = &d->run->x->cancelled};
 }
 
 /* Probes a storage whose credentials are in plaintext. An invalid configuration is returned as an error, while the
  * results of accessing the storage, including failures, are stored in *ret. */
-static enum kl_rc try_storage(
+static enum kl_rc probe_storage(
     struct kl__ddl *d, const struct kl_storage *s, struct kl_blob_probe *ret, struct kl_err *err) {
     const struct kl_engine *e = d->run->e;
-    const struct kl_blob_texts texts = {.id = s->id,
+    const struct kl_blob_definition texts = {.id = s->id,
         .type = s->type,
         .base = kl__storage_base(e, s),
         .credentials = s->credentials,
         .config = s->config};
-    const struct kl_until until = try_until(d);
+    const struct kl_deadline until = probe_deadline(d);
     struct kl_blob_config c;
     struct kl_blob *b;
     KL_TRY(kl_blob_read_config(&texts, d->run->x->arena, &c, err));
     c.connect_timeout_ms = e->o.remote_connect_timeout_ms;
     c.stall_timeout_ms = e->o.remote_stall_timeout_ms;
-    c.attempts = TRY_ATTEMPTS;
-    c.mark = d->stmt->bound.plan->kind == KL_PLAN_CHECK_STORAGE ? s->id : NULL;
+    c.attempts = PROBE_ATTEMPTS;
+    c.marker = d->stmt->bound.plan->kind == KL_PLAN_CHECK_STORAGE ? s->id : NULL;
     enum kl_rc rc = kl_blob_open(&c, &b, err);
     if (rc == KL_E_IO) { /* an I/O error, such as a directory that cannot be created, is a result of the probe */
         *ret = (struct kl_blob_probe){0};
@@ -91,17 +91,17 @@ static enum kl_rc try_storage(
         return KL_OK;
     }
     KL_TRY(rc);
-    kl_blob_try(b, &until, ret);
-    if (c.mark == NULL && ret->error[0] == '\0') {
-        rc = kl_blob_mark(b, s->id, err);
+    kl_blob_run_probe(b, &until, ret);
+    if (c.marker == NULL && ret->error[0] == '\0') {
+        rc = kl_blob_create_marker(b, s->id, err);
     }
     kl_blob_close(b);
     return rc;
 }
 
-static enum kl_rc must_work(struct kl__ddl *d, const struct kl_storage *s, struct kl_err *err) {
+static enum kl_rc check_connectivity(struct kl__ddl *d, const struct kl_storage *s, struct kl_err *err) {
     struct kl_blob_probe p;
-    KL_TRY(try_storage(d, s, &p, err));
+    KL_TRY(probe_storage(d, s, &p, err));
     if (p.error[0] != '\0') {
         return kl_fail(err, KL_E_EXEC, "Storage connectivity check failed (latency %lld ms): %s",
             (long long)p.latency_ms, p.error);
@@ -120,7 +120,7 @@ static enum kl_rc prepare_new(struct kl__ddl *d, const struct kl_storage *old, s
     if (is_remote(s)) {
         KL_TRY(find_secret(d->run->e, s, &secret, err));
     }
-    KL_TRY(must_work(d, s, err));
+    KL_TRY(check_connectivity(d, s, err));
     return convert_credentials(d, s, true, err);
 }
 
@@ -140,7 +140,7 @@ static enum kl_rc prepare_altered(struct kl__ddl *d, const struct kl_storage *ol
             merged.credentials = old->credentials;
             KL_TRY(convert_credentials(d, &merged, false, err));
         }
-        KL_TRY(must_work(d, &merged, err));
+        KL_TRY(check_connectivity(d, &merged, err));
     }
     enum kl_rc rc = convert_credentials(d, s, true, err);
     s->type = NULL; /* the type does not change, and its string is owned by the catalog snapshot */
@@ -168,7 +168,7 @@ static enum kl_rc send_check(const struct kl__run *r, const struct kl_plan *plan
         p->error[0] != '\0' ? kl_val_text(kl_slice_str(p->error)) : kl_val_null(KL_T_TEXT),
         kl_val_int(KL_T_TIMESTAMP, kl_clock_wall_us())};
     struct kl_sink *to = r->x->sink;
-    KL_TRY(kl__begin_own_rows(r, to, err));
+    KL_TRY(kl__begin_fixed_result(r, to, err));
     KL_TRY(to->row(to, vals, err));
     to->end(to, 1);
     return KL_OK;
@@ -177,7 +177,7 @@ static enum kl_rc send_check(const struct kl__run *r, const struct kl_plan *plan
 /* Verifies the archived files in the storage. Returns false, and describes the problem in p->error, if any are missing
  * or corrupt. */
 static bool check_files(struct kl__ddl *d, const struct kl_storage *s, struct kl_blob_probe *p) {
-    const struct kl_until until = try_until(d);
+    const struct kl_deadline until = probe_deadline(d);
     struct kl__storage_files files;
     struct kl_err err;
     kl_err_clear(&err);
@@ -199,15 +199,15 @@ static enum kl_rc check_storage(struct kl__ddl *d, const struct kl_storage *old,
         return kl_fail(err, KL_E_NOT_FOUND, "Storage '%.*s' not found", KL_FMT(plan->name));
     }
     struct kl_storage s = *old;
-    struct kl_err why;
-    enum kl_rc rc = convert_credentials(d, &s, false, &why);
+    struct kl_err cause;
+    enum kl_rc rc = convert_credentials(d, &s, false, &cause);
     if (rc == KL_OK) {
-        rc = try_storage(d, &s, &p, &why);
+        rc = probe_storage(d, &s, &p, &cause);
     }
     if (rc != KL_OK) {
-        snprintf(p.error, sizeof(p.error), "%s", why.msg);
+        snprintf(p.error, sizeof(p.error), "%s", cause.msg);
     }
-    kl__timer_hurry(d->run->e, kl__storage_health_check); /* refresh system.problems promptly */
+    kl__timer_run_now(d->run->e, kl__storage_health_check); /* refresh system.problems promptly */
     bool files = !plan->extended || p.error[0] != '\0' || check_files(d, old, &p);
     return send_check(d->run, plan, &p, files, err);
 }
@@ -230,7 +230,7 @@ static void count_file(void *ctx, const char *storage_id, const char *path) {
     l->files += kl_slice_eq_str(l->storage_id, storage_id);
 }
 
-static enum kl_rc must_be_empty(struct kl_engine *e, struct kl_slice id, struct kl_err *err) {
+static enum kl_rc check_no_files_left(struct kl_engine *e, struct kl_slice id, struct kl_err *err) {
     struct leftovers l = {.storage_id = id};
     KL_TRY(kl__cleanup_each_file(e, count_file, &l, err));
     KL_TRY(kl__garbage_each(e, count_file, &l, err));
@@ -246,17 +246,17 @@ static enum kl_rc must_be_empty(struct kl_engine *e, struct kl_slice id, struct 
  * running table cleanup keeps turning segments into more files to remove. */
 static enum kl_rc wait_until_empty(struct kl__ddl *d, const char *id, struct kl_err *err) {
     struct kl_engine *e = d->run->e;
-    const struct kl_until until = try_until(d);
+    const struct kl_deadline until = probe_deadline(d);
     enum kl_rc rc;
-    while ((rc = must_be_empty(e, kl_slice_str(id), err)) == KL_E_EXEC && kl_clock_mono_ns() < until.deadline_ns &&
-           !*until.cancelled && !e->stopping) {
-        struct kl_err why;
-        kl_err_clear(&why);
-        enum kl_rc removed = kl__garbage_clear(e, id, POLL_MS, &why);
+    while ((rc = check_no_files_left(e, kl_slice_str(id), err)) == KL_E_EXEC &&
+           kl_clock_mono_ns() < until.deadline_ns && !*until.cancelled && !e->stopping) {
+        struct kl_err cause;
+        kl_err_clear(&cause);
+        enum kl_rc removed = kl__garbage_clear(e, id, POLL_MS, &cause);
         if (removed != KL_OK && removed != KL_E_TIMEOUT && removed != KL_E_CLUSTER_UNAVAILABLE) {
             kl_fail(err, removed,
                 "Cannot drop storage '%s': files of dropped tables or users cannot be removed from it: %s", id,
-                why.msg);
+                cause.msg);
             rc = removed;
             break;
         }
@@ -308,8 +308,7 @@ static enum kl_rc search_partition(void *ctx, const struct kl_scope *scope, stru
 
 /* Fails if a user is assigned to the storage, or if a table with per-user storage has segments in it. A table that
  * names another storage can have segments here if one of its users is or was assigned to this storage. */
-static enum kl_rc must_be_unused(
-    struct kl_engine *e, const struct kl_cat *cat, struct kl_slice id, struct kl_err *err) {
+static enum kl_rc check_unused(struct kl_engine *e, const struct kl_cat *cat, struct kl_slice id, struct kl_err *err) {
     struct leftovers users = {.engine = e, .storage_id = id};
     KL_TRY(kl_user_each(e->o.store, count_user, &users, err));
     if (users.files > 0) {
@@ -319,7 +318,7 @@ static enum kl_rc must_be_unused(
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
         struct search x = {.partition = {.engine = e, .table = kl_cat_table_at(cat, i)}, .storage_id = id};
         enum kl_rc rc = x.partition.table->options.use_user_storage
-                            ? kl__each_in(e, KL_CF_SEG, x.partition.table->id, search_partition, &x, err)
+                            ? kl__each_partition_in(e, KL_CF_SEG, x.partition.table->id, search_partition, &x, err)
                             : KL_OK;
         if (rc == KL_E_END) {
             kl_fail(err, KL_E_EXEC, "Cannot drop storage '%.*s': it still contains archived rows of table %s",
@@ -339,26 +338,27 @@ static enum kl_rc put_storage(struct kl__ddl *d, struct kl_err *err) {
     bool alter = d->stmt->bound.plan->kind == KL_PLAN_ALTER_STORAGE;
     KL_TRY(kl_cat_put_storage(d->run->e->o.catalog, &d->storage, alter, kl_clock_wall_us(), err));
     if (!alter) {
-        kl__storage_is_marked(d->change.batch, kl_slice_str(d->storage.id), true);
+        kl__storage_set_marked(d->change.batch, kl_slice_str(d->storage.id), true);
     }
-    kl__ddl_say(d, "Storage '%s' %s successfully", d->storage.id, alter ? "altered" : "created");
+    kl__ddl_set_message(d, "Storage '%s' %s successfully", d->storage.id, alter ? "altered" : "created");
     return kl__ddl_audit(d, "");
 }
 
+/* Runs DROP STORAGE. Fails if the storage is in use or, without FORCE, still has files to remove. */
 static enum kl_rc drop_storage(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
     enum kl_rc rc = kl_cat_drop_storage(d->run->e->o.catalog, p->name, err);
     if (rc == KL_E_NOT_FOUND && p->if_exists) {
-        kl__ddl_say(d, "Storage '%.*s' does not exist (skipped)", KL_FMT(p->name));
+        kl__ddl_set_message(d, "Storage '%.*s' does not exist (skipped)", KL_FMT(p->name));
         return KL_E_UNCHANGED;
     }
     KL_TRY(rc);
-    KL_TRY(must_be_unused(d->run->e, kl__writer_current()->cat, p->name, err));
+    KL_TRY(check_unused(d->run->e, kl__writer_current()->cat, p->name, err));
     if (!p->force) {
-        KL_TRY(must_be_empty(d->run->e, p->name, err));
+        KL_TRY(check_no_files_left(d->run->e, p->name, err));
     }
-    kl__storage_is_marked(d->change.batch, p->name, false);
-    kl__ddl_say(d, "Storage '%.*s' dropped successfully", KL_FMT(p->name));
+    kl__storage_set_marked(d->change.batch, p->name, false);
+    kl__ddl_set_message(d, "Storage '%.*s' dropped successfully", KL_FMT(p->name));
     return kl__ddl_audit(d, "");
 }
 
@@ -381,7 +381,7 @@ void kl__ddl_storage_start(struct kl__ddl *d) {
     }
     kl_cat_release(cat);
     if (plan->kind == KL_PLAN_CHECK_STORAGE || rc != KL_OK) {
-        kl__ddl_answer(d, rc);
+        kl__ddl_finish(d, rc);
         return;
     }
     kl__ddl_to_writer(d, plan->kind == KL_PLAN_DROP_STORAGE ? drop_storage : put_storage);

@@ -8,22 +8,22 @@
 enum kl_rc kl__ddl_create_namespace(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
     if (kl_slice_eq_str(kl_cat_resolve_namespace(kl__writer_current()->cat, p->name), "default")) {
-        kl__ddl_say(d, "Namespace '%.*s' already exists: it is an alias of 'default'", KL_FMT(p->name));
+        kl__ddl_set_message(d, "Namespace '%.*s' already exists: it is an alias of 'default'", KL_FMT(p->name));
         return KL_E_UNCHANGED;
     }
     enum kl_rc rc = kl_cat_create_namespace(d->catalog, p->name, kl_clock_wall_us(), err);
     if (rc == KL_E_EXISTS && p->if_not_exists) {
-        kl__ddl_say(d, "Namespace '%.*s' already exists", KL_FMT(p->name));
+        kl__ddl_set_message(d, "Namespace '%.*s' already exists", KL_FMT(p->name));
         return KL_E_UNCHANGED;
     }
     KL_TRY(rc);
-    kl__ddl_say(d, "Namespace '%.*s' created successfully", KL_FMT(p->name));
+    kl__ddl_set_message(d, "Namespace '%.*s' created successfully", KL_FMT(p->name));
     return kl__ddl_audit(d, "");
 }
 
 enum kl_rc kl__ddl_alter_namespace(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
-    kl__ddl_say(d, "Namespace '%.*s' altered successfully", KL_FMT(p->name));
+    kl__ddl_set_message(d, "Namespace '%.*s' altered successfully", KL_FMT(p->name));
     KL_TRY(kl_cat_set_namespace_options(d->catalog, p->name, p->text, err));
     return kl__ddl_audit(d, "");
 }
@@ -62,16 +62,16 @@ enum kl_rc kl__ddl_drop_namespace(struct kl__ddl *d, struct kl_err *err) {
         rc = kl_cat_drop_namespace(d->catalog, p->name, err);
     }
     if (rc == KL_E_NOT_FOUND && p->if_exists) {
-        kl__ddl_say(d, "Namespace '%.*s' does not exist", KL_FMT(p->name));
+        kl__ddl_set_message(d, "Namespace '%.*s' does not exist", KL_FMT(p->name));
         return KL_E_UNCHANGED;
     }
     KL_TRY(rc);
     KL_TRY(kl__ddl_check_policies(d->catalog, &d->stmt->session, err));
-    kl__ddl_say(d, "Namespace '%.*s' dropped successfully", KL_FMT(p->name));
+    kl__ddl_set_message(d, "Namespace '%.*s' dropped successfully", KL_FMT(p->name));
     return kl__ddl_audit(d, "");
 }
 
-enum kl_rc kl__ddl_make_namespace(struct kl__ddl *d, struct kl_slice ns, bool *ret_made, struct kl_err *err) {
+enum kl_rc kl__ddl_ensure_namespace(struct kl__ddl *d, struct kl_slice ns, bool *ret_made, struct kl_err *err) {
     struct kl_err ignored;
     *ret_made = kl_cat_namespace(kl__writer_current()->cat, ns) == NULL &&
                 kl_auth_may(d->stmt->session.role, KL_MAY_NAMESPACE_DDL, &ignored) == KL_OK;
@@ -86,16 +86,16 @@ enum kl_rc kl__ddl_create_table(struct kl__ddl *d, struct kl_err *err) {
     if (filled.options.deleted_retention_hours == 0) {
         filled.options.deleted_retention_hours = d->run->e->o.deleted_retention_hours;
     }
-    bool made = false;
+    bool created_namespace = false;
     bool temporary = kl_temporary_number(def->ns) != 0;
     if (temporary) {
-        KL_TRY(kl__ddl_temporary_room(d, def->ns, err));
+        KL_TRY(kl__ddl_ensure_temporary_namespace(d, def->ns, err));
     } else {
-        KL_TRY(kl__ddl_make_namespace(d, def->ns, &made, err));
+        KL_TRY(kl__ddl_ensure_namespace(d, def->ns, &created_namespace, err));
     }
     enum kl_rc rc = kl_cat_create_table(d->catalog, def, kl__ddl_now_us(d->run->e), &id, err);
     if (rc == KL_E_EXISTS && p->if_not_exists) {
-        kl__ddl_say(d, "Table %.*s.%.*s already exists (skipped)", KL_FMT(def->ns), KL_FMT(def->name));
+        kl__ddl_set_message(d, "Table %.*s.%.*s already exists (skipped)", KL_FMT(def->ns), KL_FMT(def->name));
         return KL_E_UNCHANGED;
     }
     KL_TRY(rc);
@@ -106,12 +106,14 @@ enum kl_rc kl__ddl_create_table(struct kl__ddl *d, struct kl_err *err) {
     if (p->drop_on_commit) {
         KL_TRY(kl__open_drop_on_commit(d->run->open, id, err));
     }
-    char also[160] = "";
-    if (made) {
-        snprintf(also, sizeof(also), ". Notice: namespace '%.*s' was created, too", KL_FMT(def->ns));
+    char namespace_notice[160] = "";
+    if (created_namespace) {
+        snprintf(
+            namespace_notice, sizeof(namespace_notice), ". Notice: namespace '%.*s' was created, too", KL_FMT(def->ns));
     }
-    kl__ddl_say(d, "%s table %.*s.%.*s created successfully%s%s%s", kl_table_type_name(def->type), KL_FMT(def->ns),
-        KL_FMT(def->name), also, p->notice != NULL ? ". Notice: " : "", p->notice != NULL ? p->notice : "");
+    kl__ddl_set_message(d, "%s table %.*s.%.*s created successfully%s%s%s", kl_table_type_name(def->type),
+        KL_FMT(def->ns), KL_FMT(def->name), namespace_notice, p->notice != NULL ? ". Notice: " : "",
+        p->notice != NULL ? p->notice : "");
     return kl__ddl_audit(d, kl_table_type_name(def->type));
 }
 
@@ -144,7 +146,7 @@ enum kl_rc kl__ddl_drop_table(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
     char job[KL__JOB_ID_BYTES];
     if (p->table == NULL) {
-        kl__ddl_say(d, "Table %.*s does not exist (skipped)", KL_FMT(p->name));
+        kl__ddl_set_message(d, "Table %.*s does not exist (skipped)", KL_FMT(p->name));
         return KL_E_UNCHANGED;
     }
     struct kl_table *t = kl_cat_table_by_id(kl__writer_current()->cat, p->table->id);
@@ -160,7 +162,7 @@ enum kl_rc kl__ddl_drop_table(struct kl__ddl *d, struct kl_err *err) {
         KL_TRY(check_unreferenced(d, t, err));
     }
     kl__cleanup_job_id(t->id, job);
-    kl__ddl_say(d, "Table %s dropped successfully. Cleanup job%s: %s", t->qualified.ptr,
+    kl__ddl_set_message(d, "Table %s dropped successfully. Cleanup job%s: %s", t->qualified.ptr,
         d->ws != NULL ? " after the commit" : "", job);
     KL_TRY(kl_cat_drop_table(d->catalog, kl_slice_str(t->ns), kl_slice_str(t->name), err));
     if (p->cascade) {

@@ -23,19 +23,19 @@ struct token_stmt {
     size_t count;
     char named[KL_AGENT_ID_BYTES + 1]; /* ID of the token that the statement names, or empty if there is none */
     char ended[KL_AGENT_ID_BYTES + 1]; /* ID of some other token that is no longer valid, or empty if there is none */
-    bool named_holds;
+    bool named_is_valid;
 };
 
 /* ---- on the metadata writer ---- */
 
-static enum kl_rc note_token(void *ctx, const struct kl_agent_token *t) {
+static enum kl_rc inspect_token(void *ctx, const struct kl_agent_token *t) {
     struct token_stmt *x = ctx;
     struct kl_slice name = x->stmt->bound.plan->name;
-    bool has_ended = kl_agent_has_ended(&t->agent, kl_clock_wall_us());
+    bool has_ended = kl_agent_is_expired(&t->agent, kl_clock_wall_us());
     x->count++;
     if (kl_slice_eq_str(name, t->agent.name) || kl_slice_eq_str(name, t->agent.id)) {
         memcpy(x->named, t->agent.id, sizeof(x->named));
-        x->named_holds = !has_ended;
+        x->named_is_valid = !has_ended;
     } else if (has_ended) {
         memcpy(x->ended, t->agent.id, sizeof(x->ended));
     }
@@ -65,10 +65,10 @@ static enum kl_rc check_owner(const struct token_stmt *x, const struct kl_user *
 
 /* Removes a token that is no longer valid if the new token reuses its name or the user is at the token limit. Fails if
  * a valid token has the name, or if the limit is reached and all tokens are valid. */
-static enum kl_rc make_room(const struct token_stmt *x, struct kl_batch *b, struct kl_err *err) {
+static enum kl_rc evict_ended_token(const struct token_stmt *x, struct kl_batch *b, struct kl_err *err) {
     struct kl_slice name = x->stmt->bound.plan->name;
     struct kl_agent_token old = {.user = x->user};
-    if (x->named_holds) {
+    if (x->named_is_valid) {
         kl_fail(err, KL_E_EXISTS, "token \"%.*s\" already exists", KL_FMT(name));
         kl_err_hint(
             err, "Its secret cannot be shown again. Use DROP TOKEN and create it again, or choose another name.");
@@ -92,14 +92,14 @@ static enum kl_rc create_token(struct token_stmt *x, struct kl_batch *b, struct 
     const struct kl_plan *plan = x->stmt->bound.plan;
     const struct kl_plan_token *p = plan->token;
     struct kl_user u;
-    KL_TRY(kl_format_need(KL_FORMAT_AGENTS, "a token", err));
+    KL_TRY(kl_format_require(KL_FORMAT_AGENTS, "a token", err));
     KL_TRY(kl_user_get_in_batch(b, x->stmt->session.actor, arena, &u, err));
     if (u.token_epoch != x->actor_epoch) {
         return kl_fail(err, KL_E_INVALID_CREDENTIALS, "Invalid credentials");
     }
     KL_TRY(kl_user_get_in_batch(b, x->user, arena, &u, err));
     KL_TRY(check_owner(x, &u, err));
-    KL_TRY(make_room(x, b, err));
+    KL_TRY(evict_ended_token(x, b, err));
     x->token = (struct kl_agent_token){
         .agent = {.scopes = p->scopes,
             .max_reads = p->max_reads,
@@ -123,16 +123,17 @@ static enum kl_rc change_token(struct token_stmt *x, struct kl_batch *b, struct 
     const struct kl_plan *plan = x->stmt->bound.plan;
     const struct kl_plan_token *p = plan->token;
     struct kl_agent_token *t = &x->token;
-    bool of_any = plan->kind == KL_PLAN_DROP_TOKEN && p->user.len == 0 && kl_role_is_admin(x->stmt->session.role);
-    struct kl_slice id = x->named[0] == '\0' && of_any ? plan->name : kl_slice_str(x->named);
+    bool any_owner = plan->kind == KL_PLAN_DROP_TOKEN && p->user.len == 0 && kl_role_is_admin(x->stmt->session.role);
+    struct kl_slice id = x->named[0] == '\0' && any_owner ? plan->name : kl_slice_str(x->named);
     enum kl_rc rc = kl_agent_token_get(NULL, b, id, arena, t, err);
     if (rc == KL_E_NOT_FOUND) {
-        bool may_be_for = p->user.len == 0 && x->stmt->session.role >= KL_ROLE_SERVICE;
+        bool suggest_for_user = p->user.len == 0 && x->stmt->session.role >= KL_ROLE_SERVICE;
         if (plan->if_exists) {
             return KL_E_UNCHANGED;
         }
         return kl_fail(err, KL_E_NOT_FOUND, "user \"%.*s\" has no token \"%.*s\"; see system.tokens%s", KL_FMT(x->user),
-            KL_FMT(plan->name), may_be_for ? "; for another user's token, add FOR USER, or --for in kalam token" : "");
+            KL_FMT(plan->name),
+            suggest_for_user ? "; for another user's token, add FOR USER, or --for in kalam token" : "");
     }
     KL_TRY(rc);
     t->agent.max_reads = p->set_max_reads ? p->max_reads : t->agent.max_reads;
@@ -157,7 +158,7 @@ static void audit_token(const struct token_stmt *x, struct kl_batch *b, struct k
     struct kl_buf target = {0}, details = {0};
     KL_ASSERT(kl__audit_of(plan, &x->stmt->session, arena, &e));
     kl_buf_printf(&target, "token:%s", a->id);
-    kl_agent_scopes_text(a->scopes, ", ", &details);
+    kl_agent_scopes_format(a->scopes, ", ", &details);
     kl_buf_printf(&details, "; max_reads %llu, max_writes %llu", (unsigned long long)a->max_reads,
         (unsigned long long)a->max_writes);
     e.target = kl_buf_view(&target);
@@ -173,7 +174,7 @@ static enum kl_rc apply_token(struct kl__cmd *c, struct kl__writer *w, struct kl
     struct token_stmt *x = KL_CONTAINER_OF(c, struct token_stmt, cmd);
     bool creates = x->stmt->bound.plan->kind == KL_PLAN_CREATE_TOKEN;
     x->now_us = kl__ddl_now_us(c->engine);
-    KL_TRY(kl_agent_token_each(c->engine->o.tokens, s->batch, x->user, note_token, x, &c->err));
+    KL_TRY(kl_agent_token_each(c->engine->o.tokens, s->batch, x->user, inspect_token, x, &c->err));
     enum kl_rc rc;
     if (creates) {
         rc = create_token(x, s->batch, &w->scratch, &c->err);
@@ -193,19 +194,19 @@ static enum kl_rc send_secret(struct token_stmt *x) {
     struct kl_sink *sink = r->x->sink;
     const struct kl_agent *a = &x->token.agent;
     struct kl_buf scopes = kl_buf_on((char[64]){0}, 64);
-    kl_agent_scopes_text(a->scopes, ", ", &scopes);
+    kl_agent_scopes_format(a->scopes, ", ", &scopes);
     const struct kl_val vals[] = {kl_val_text(kl_slice_str(a->id)), kl_val_text(x->user),
         kl_val_text(kl_slice_str(a->name)), kl_val_text(kl_buf_view(&scopes)),
         a->expires_us != 0 ? kl_val_int(KL_T_TIMESTAMP, a->expires_us) : kl_val_null(KL_T_TIMESTAMP),
         kl_val_text(kl_slice_str(x->secret))};
-    KL_TRY(kl__begin_own_rows(r, sink, r->err));
+    KL_TRY(kl__begin_fixed_result(r, sink, r->err));
     KL_TRY(sink->row(sink, vals, r->err));
     sink->end(sink, 1);
     return KL_OK;
 }
 
 /* Sends the statement's result, wipes the secret from memory and continues the request. */
-static void answer_token(struct kl_task *t) {
+static void token_done(struct kl_task *t) {
     struct token_stmt *x = KL_CONTAINER_OF(t, struct token_stmt, cmd.task);
     struct kl__run *r = x->run;
     const struct kl_plan *plan = x->stmt->bound.plan;
@@ -223,7 +224,7 @@ static void answer_token(struct kl_task *t) {
         kl__run_message(r, 0, "Token '%s' %s", name, plan->kind == KL_PLAN_DROP_TOKEN ? "dropped" : "updated");
     }
     explicit_bzero(x->secret, sizeof(x->secret));
-    r->go_on(r);
+    r->resume(r);
 }
 
 /* Authenticates the caller again, bypassing the caches, and records the caller's token epoch from before that check so
@@ -250,7 +251,7 @@ static enum kl_rc post_token(struct kl__run *r, struct kl__stmt *s) {
     if (owner.role < KL_ROLE_USER) {
         return kl_fail(r->err, KL_E_PERMISSION_DENIED, "managing tokens requires a logged-in user");
     }
-    KL_TRY(kl_engine_may_record(r->e, r->err));
+    KL_TRY(kl_engine_check_can_audit(r->e, r->err));
     enum kl_rc rc = target.len > 0 ? kl_engine_act_as(r->e, &owner, target, r->x->arena, r->err) : KL_OK;
     if (rc == KL_E_NOT_FOUND) { /* replace the message, which refers to EXECUTE AS USER */
         kl_fail(r->err, rc, "User '%.*s' not found", KL_FMT(target));
@@ -264,7 +265,7 @@ static enum kl_rc post_token(struct kl__run *r, struct kl__stmt *s) {
         KL_TRY(check_login(x));
     }
     x->cmd = (struct kl__cmd){
-        .engine = r->e, .loop = r->l->loop, .shard = KL_SHARD_META, .apply = apply_token, .finish = answer_token};
+        .engine = r->e, .loop = r->l->loop, .shard = KL_SHARD_META, .apply = apply_token, .finish = token_done};
     return kl__cmd_post(&x->cmd);
 }
 

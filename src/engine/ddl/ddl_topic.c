@@ -12,19 +12,19 @@ enum kl_rc kl__ddl_create_topic(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan_topic *t = p->topic;
     struct kl_topic_options options = t->options;
     uint32_t id, visibility_s = d->run->e->o.topic_visibility_s;
-    if (!(t->given & KL_TOPIC_VISIBILITY) && visibility_s > 0) {
+    if (!(t->specified & KL_TOPIC_VISIBILITY) && visibility_s > 0) {
         options.visibility_seconds = visibility_s;
     }
     enum kl_rc rc = kl_cat_create_topic(d->catalog, t->ns, t->name, &options, kl_clock_wall_us(), &id, err);
     if (rc == KL_E_EXISTS && p->if_not_exists) {
-        kl__ddl_say(d, "Topic '%.*s.%.*s' already exists (skipped)", KL_FMT(t->ns), KL_FMT(t->name));
+        kl__ddl_set_message(d, "Topic '%.*s.%.*s' already exists (skipped)", KL_FMT(t->ns), KL_FMT(t->name));
         return KL_E_UNCHANGED;
     }
     KL_TRY(rc);
     if (p->text.len > 0) {
         KL_TRY(kl__ddl_topic_query(d, id, err));
     }
-    kl__ddl_say(
+    kl__ddl_set_message(
         d, "Created topic '%.*s.%.*s' with %u partition(s)", KL_FMT(t->ns), KL_FMT(t->name), t->options.partitions);
     return kl__ddl_audit(d, "");
 }
@@ -49,12 +49,12 @@ static enum kl_rc drop_sources(struct kl__ddl *d, struct kl_topic *topic, struct
 static struct kl_topic_options new_options(const struct kl_topic *topic, const struct kl_plan_topic *t) {
     struct kl_topic_options o = topic->options;
     const struct kl_topic_options *to = &t->options;
-    o.retention_seconds = t->given & KL_TOPIC_RETENTION_SECONDS ? to->retention_seconds : o.retention_seconds;
-    o.retention_bytes = t->given & KL_TOPIC_RETENTION_BYTES ? to->retention_bytes : o.retention_bytes;
-    o.visibility_seconds = t->given & KL_TOPIC_VISIBILITY ? to->visibility_seconds : o.visibility_seconds;
-    o.max_deliveries = t->given & KL_TOPIC_MAX_DELIVERIES ? to->max_deliveries : o.max_deliveries;
-    o.dead_letter = t->given & KL_TOPIC_DEAD_LETTER ? to->dead_letter : o.dead_letter;
-    o.user_queries = t->given & KL_TOPIC_USER_QUERIES ? to->user_queries : o.user_queries;
+    o.retention_seconds = t->specified & KL_TOPIC_RETENTION_SECONDS ? to->retention_seconds : o.retention_seconds;
+    o.retention_bytes = t->specified & KL_TOPIC_RETENTION_BYTES ? to->retention_bytes : o.retention_bytes;
+    o.visibility_seconds = t->specified & KL_TOPIC_VISIBILITY ? to->visibility_seconds : o.visibility_seconds;
+    o.max_deliveries = t->specified & KL_TOPIC_MAX_DELIVERIES ? to->max_deliveries : o.max_deliveries;
+    o.dead_letter = t->specified & KL_TOPIC_DEAD_LETTER ? to->dead_letter : o.dead_letter;
+    o.user_queries = t->specified & KL_TOPIC_USER_QUERIES ? to->user_queries : o.user_queries;
     return o;
 }
 
@@ -70,21 +70,22 @@ enum kl_rc kl__ddl_alter_topic(struct kl__ddl *d, struct kl_err *err) {
     case KL_TOPIC_ADD_SOURCE:;
         enum kl_rc rc = kl_cat_add_source(c, topic, &t->source, kl_clock_wall_us(), err);
         if (rc == KL_E_EXISTS && p->if_not_exists) {
-            kl__ddl_say(d, "This source of topic '%.*s' already exists (skipped)", KL_FMT(topic->qualified));
+            kl__ddl_set_message(d, "This source of topic '%.*s' already exists (skipped)", KL_FMT(topic->qualified));
             return KL_E_UNCHANGED;
         }
         KL_TRY(rc);
-        kl__ddl_say(d, "Added source %.*s ON %s to topic '%.*s'", KL_FMT(p->table->qualified),
+        kl__ddl_set_message(d, "Added source %.*s ON %s to topic '%.*s'", KL_FMT(p->table->qualified),
             (const char *const[]){"Insert", "Update", "Delete"}[t->source.op], KL_FMT(topic->qualified));
         break;
     case KL_TOPIC_DROP_SOURCE:
         KL_TRY(drop_sources(d, topic, err));
-        kl__ddl_say(d, "Removed source %.*s from topic '%.*s'", KL_FMT(p->table->qualified), KL_FMT(topic->qualified));
+        kl__ddl_set_message(
+            d, "Removed source %.*s from topic '%.*s'", KL_FMT(p->table->qualified), KL_FMT(topic->qualified));
         break;
     default:;
         struct kl_topic_options options = new_options(topic, t);
         KL_TRY(kl_cat_set_topic(c, topic, &options, kl_clock_wall_us(), err));
-        kl__ddl_say(d, "Altered topic '%.*s'", KL_FMT(topic->qualified));
+        kl__ddl_set_message(d, "Altered topic '%.*s'", KL_FMT(topic->qualified));
         break;
     }
     return kl__ddl_audit(d, "");
@@ -94,12 +95,12 @@ enum kl_rc kl__ddl_drop_topic(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
     struct kl_topic *topic = find_topic(d);
     if (topic == NULL) {
-        kl__ddl_say(d, "Topic '%.*s.%.*s' does not exist%s", KL_FMT(p->topic->ns), KL_FMT(p->topic->name),
+        kl__ddl_set_message(d, "Topic '%.*s.%.*s' does not exist%s", KL_FMT(p->topic->ns), KL_FMT(p->topic->name),
             p->if_exists ? " (skipped)" : "");
         return p->if_exists ? KL_E_UNCHANGED : kl_fail(err, KL_E_NOT_FOUND, "%s", d->message);
     }
     KL_TRY(kl_cat_check_dead_letters(kl__writer_current()->cat, p->topic->ns, p->topic->name, err));
-    kl__ddl_say(d, "Dropped topic '%.*s'", KL_FMT(topic->qualified));
+    kl__ddl_set_message(d, "Dropped topic '%.*s'", KL_FMT(topic->qualified));
     kl_cat_drop_topic(d->catalog, topic);
     return kl__ddl_audit(d, "");
 }
@@ -116,8 +117,8 @@ void kl__ddl_clear_topic(struct kl__ddl *d) {
     for (uint32_t i = 0; rc == KL_OK && i < topic->options.partitions; i++) {
         rc = kl_topic_trim(e->topics, topic, i, UINT64_MAX, err);
     }
-    kl__timer_hurry(e, kl__topics_sweep);
-    kl__ddl_say(d, "Cleared topic '%.*s.%.*s'", KL_FMT(p->ns), KL_FMT(p->name));
+    kl__timer_run_now(e, kl__topics_sweep);
+    kl__ddl_set_message(d, "Cleared topic '%.*s.%.*s'", KL_FMT(p->ns), KL_FMT(p->name));
     kl_cat_release(cat);
-    kl__ddl_answer(d, rc);
+    kl__ddl_finish(d, rc);
 }

@@ -90,17 +90,17 @@ static enum kl_rc check_service_options(const struct kl_plan_user *p, enum kl_ro
 
 static enum kl_rc save_user(struct user_stmt *u, struct kl__shard *s, const struct kl_user *user, struct kl_err *err) {
     u->is_admin = kl__is_usable_admin(user);
-    return kl_user_change(s->batch, user, KL_EMAIL_REFUSE, &kl__writer_current()->scratch, err);
+    return kl_user_change(s->batch, user, KL_EMAIL_REJECT, &kl__writer_current()->scratch, err);
 }
 
 /* Reports that the user record has changed since hash_password read it. */
-static enum kl_rc changed_meanwhile(const struct kl_plan_user *p, struct kl_err *err) {
+static enum kl_rc fail_concurrent_change(const struct kl_plan_user *p, struct kl_err *err) {
     return kl_fail(err, KL_E_EXEC, "user \"%.*s\" was changed concurrently; try again", KL_FMT(p->id));
 }
 
 /* Checks the result of looking up the user that CREATE USER is about to create. Fails if the user exists, unless IF NOT
  * EXISTS applies, in which case *ret_skip is set. */
-static enum kl_rc find_older(
+static enum kl_rc check_existing_user(
     struct user_stmt *u, enum kl_rc found, const struct kl_user *old, bool *ret_skip, struct kl_err *err) {
     const struct kl_plan *plan = u->stmt->bound.plan;
     *ret_skip = false;
@@ -125,14 +125,14 @@ static enum kl_rc create_user(
     struct kl_user old;
     bool skip;
     enum kl_rc rc = kl_user_get_in_batch(s->batch, p->id, arena, &old, err);
-    KL_TRY(find_older(u, rc, &old, &skip, err));
+    KL_TRY(check_existing_user(u, rc, &old, &skip, err));
     if (skip) {
         *ret_changed = false;
         snprintf(u->message, sizeof(u->message), "User '%.*s' already exists (skipped)", KL_FMT(p->id));
         return KL_OK;
     }
     if (p->set_password && u->hash[0] == '\0') {
-        return changed_meanwhile(p, err);
+        return fail_concurrent_change(p, err);
     }
     KL_TRY(check_role(u, NULL, err));
     KL_TRY(check_service_options(p, p->role, err));
@@ -171,7 +171,7 @@ static enum kl_rc alter_user(struct user_stmt *u, struct kl_user *old, struct kl
     }
     if (p->set_password &&
         (u->hash[0] == '\0' || (u->old_hash[0] != '\0' && !kl_slice_eq_str(old->password_hash, u->old_hash)))) {
-        return changed_meanwhile(p, err);
+        return fail_concurrent_change(p, err);
     }
     /* hash_password reuses the stored hash if the password is unchanged, so equal hashes mean no change. */
     if (p->set_password && !kl_slice_eq_str(old->password_hash, u->hash)) {
@@ -196,7 +196,7 @@ static enum kl_rc alter_user(struct user_stmt *u, struct kl_user *old, struct kl
         old->storage_id = p->storage_id;
     }
     if (p->set_storage_limit) {
-        KL_TRY(kl_format_need(KL_FORMAT_LIMITS, "STORAGE LIMIT", err));
+        KL_TRY(kl_format_require(KL_FORMAT_LIMITS, "STORAGE LIMIT", err));
         if (old->role == KL_ROLE_SYSTEM && p->storage_limit > 0) {
             return kl_fail(err, KL_E_INVALID_INPUT, "a user with the role system cannot have a storage limit");
         }
@@ -210,9 +210,9 @@ static enum kl_rc alter_user(struct user_stmt *u, struct kl_user *old, struct kl
     return KL_OK;
 }
 
-static void ask_erasure(struct user_stmt *u, struct kl__shard *s) {
+static void request_erasure(struct user_stmt *u, struct kl__shard *s) {
     char id[KL__JOB_ID_BYTES];
-    kl__erasure_ask(u->run->e, s->batch, u->stmt->bound.plan->user->id, &u->erasure);
+    kl__erasure_request(u->run->e, s->batch, u->stmt->bound.plan->user->id, &u->erasure);
     kl__erasure_job_id(&u->erasure, id);
     snprintf(u->message, sizeof(u->message), "User '%.*s' dropped, all its data is being erased. Job ID: %s",
         KL_FMT(u->erasure.user), id);
@@ -232,7 +232,7 @@ static enum kl_rc drop_user(struct user_stmt *u, struct kl_user *old, struct kl_
     KL_TRY(save_user(u, s, old, err));
     snprintf(u->message, sizeof(u->message), "User '%.*s' dropped (soft delete)", KL_FMT(old->id));
     if (u->stmt->bound.plan->user->immediately || u->run->e->o.deletion_grace_days == 0) {
-        ask_erasure(u, s);
+        request_erasure(u, s);
     }
     return KL_OK;
 }
@@ -259,7 +259,7 @@ static enum kl_rc restore_user(struct user_stmt *u, struct kl_user *old, struct 
 }
 
 /* Returns true if the statement also applies to a user who has been dropped. */
-static bool takes_dropped(const struct kl_plan *p) {
+static bool applies_to_dropped_user(const struct kl_plan *p) {
     return p->kind == KL_PLAN_RESTORE_USER || (p->kind == KL_PLAN_DROP_USER && p->user->immediately);
 }
 
@@ -274,10 +274,10 @@ static enum kl_rc change_user(struct user_stmt *u, struct kl__writer *w, struct 
         return create_user(u, s, &w->scratch, ret_changed, &u->cmd.err);
     }
     enum kl_rc rc = kl_user_get_in_batch(s->batch, p->id, &w->scratch, &old, &u->cmd.err);
-    if (rc == KL_OK && takes_dropped(plan) && kl__is_erased(u->run->e, p->id)) {
+    if (rc == KL_OK && applies_to_dropped_user(plan) && kl__is_erased(u->run->e, p->id)) {
         return kl_fail(&u->cmd.err, KL_E_EXEC, "user \"%.*s\" is being erased", KL_FMT(p->id));
     }
-    if (rc == KL_E_NOT_FOUND || (rc == KL_OK && old.deleted_us != 0 && !takes_dropped(plan))) {
+    if (rc == KL_E_NOT_FOUND || (rc == KL_OK && old.deleted_us != 0 && !applies_to_dropped_user(plan))) {
         if (plan->kind == KL_PLAN_DROP_USER && p->if_exists) {
             snprintf(u->message, sizeof(u->message), "User '%.*s' does not exist (skipped)", KL_FMT(p->id));
             *ret_changed = false;
@@ -320,9 +320,10 @@ static struct kl_slice describe_change(const struct kl_plan *plan, struct kl_are
     if (p->set_create_role) {
         kl_buf_puts(&text, p->create_role ? ", createrole" : ", nocreaterole");
     }
-    struct kl_slice words = text.len > 0 ? kl_arena_dup(arena, kl_slice_from(kl_buf_view(&text), 2)) : KL_SLICE_NONE;
+    struct kl_slice description =
+        text.len > 0 ? kl_arena_dup(arena, kl_slice_from(kl_buf_view(&text), 2)) : KL_SLICE_NONE;
     kl_buf_deinit(&text);
-    return words;
+    return description;
 }
 
 static enum kl_rc apply_user(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
@@ -356,7 +357,7 @@ static void user_done(struct kl_task *t) {
             kl__admins_changed(r->e);
         }
         if (u->erasure.user.len > 0) {
-            kl__erasure_go(r->e, &u->erasure);
+            kl__erasure_queue_job(r->e, &u->erasure);
         }
         if (u->ends_sessions) {
             kl__open_end_user(r->e, u->stmt->bound.plan->user->id, false);
@@ -373,7 +374,7 @@ static void user_done(struct kl_task *t) {
         }
         r->x->sink->message(r->x->sink, 0, kl_slice_str(u->message));
     }
-    r->go_on(r);
+    r->resume(r);
 }
 
 /* ---- before the write: validation and password hashing ---- */
@@ -383,7 +384,7 @@ static void user_done(struct kl_task *t) {
 static enum kl_rc check_password(struct user_stmt *u, struct kl_err *err) {
     struct kl_password_policy policy = u->run->e->o.passwords;
     struct kl_slice password = u->stmt->bound.plan->user->password;
-    u->is_short = policy.takes_short && password.len > 0 && password.len < policy.min_len;
+    u->is_short = policy.allows_short && password.len > 0 && password.len < policy.min_len;
     policy.min_len = u->is_short ? 1 : policy.min_len;
     return kl_password_check(&policy, password, err);
 }
@@ -429,7 +430,7 @@ static enum kl_rc hash_password(struct user_stmt *u, struct kl_err *err) {
     return kl_password_hash(e->o.passwords.bcrypt_cost, p->password, u->hash, err);
 }
 
-static void on_turn(struct kl__hash_job *j) {
+static void run_hash_job(struct kl__hash_job *j) {
     struct user_stmt *u = KL_CONTAINER_OF(j, struct user_stmt, job);
     struct kl__run *r = u->run;
     enum kl_rc rc =
@@ -464,9 +465,9 @@ static enum kl_rc begin_user(struct kl__run *r, struct kl__stmt *s) {
         return to_writer(u);
     }
     KL_TRY(check_password(u, r->err));
-    u->job = (struct kl__hash_job){.run = on_turn,
+    u->job = (struct kl__hash_job){.run = run_hash_job,
         .cancelled = &r->x->cancelled,
-        .asker = kl_guesses_address(r->e->guesses, s->session.actor),
+        .client = kl_throttle_address_key(r->e->login_throttle, s->session.actor),
         .known = true};
     return kl__hashing_post(r->e->hashing, &u->job);
 }

@@ -24,7 +24,7 @@ enum kl_rc kl__ddl_columns(
     const struct kl_plan *p = d->stmt->bound.plan;
     struct kl_arena *arena = d->run->x->arena;
     struct kl_column_def *defs = KL_ARENA_ARRAY(arena, struct kl_column_def, n + 1);
-    size_t kept = 0;
+    size_t n_defs = 0;
     if (defs == NULL) {
         return kl_fail(err, KL_E_NOMEM, "request exceeds its memory limit");
     }
@@ -32,18 +32,18 @@ enum kl_rc kl__ddl_columns(
         if (stored && is_system(cols[i].name)) {
             continue; /* the new table has its own system columns */
         }
-        struct kl_slice name = kept < p->n_columns ? p->columns[kept] : cols[i].name;
-        struct kl_column_def *c = &defs[kept++];
+        struct kl_slice name = n_defs < p->n_columns ? p->columns[n_defs] : cols[i].name;
+        struct kl_column_def *c = &defs[n_defs++];
         *c = (struct kl_column_def){.name = kl_arena_dup(arena, name), .type = cols[i].type, .nullable = true};
         c->type.pg = KL_PG_DEFAULT; /* the catalog does not store the PostgreSQL type */
         KL_TRY(kl_table_fit_type(&c->type, stored, c->name, err));
     }
-    if (p->n_columns > kept) {
-        return kl_fail(
-            err, KL_E_INVALID_SQL, "%zu column names are specified, but the query has %zu columns", p->n_columns, kept);
+    if (p->n_columns > n_defs) {
+        return kl_fail(err, KL_E_INVALID_SQL, "%zu column names are specified, but the query has %zu columns",
+            p->n_columns, n_defs);
     }
     d->def.cols = defs;
-    d->def.n_cols = kept;
+    d->def.n_cols = n_defs;
     return KL_OK;
 }
 
@@ -90,7 +90,7 @@ enum kl_rc kl__ddl_query_columns(struct kl__ddl *d, struct kl_err *err) {
 /* ---- CREATE VIEW ---- */
 
 /* Binds a SELECT from the view against `cat` to check that the view can be read. */
-static enum kl_rc try_view(
+static enum kl_rc bind_view(
     struct kl__ddl *d, struct kl_cat *cat, struct kl_slice ns, struct kl_slice name, struct kl_err *err) {
     struct kl__run *r = d->run;
     struct kl_bound b;
@@ -115,13 +115,13 @@ static enum kl_rc create_view(struct kl__ddl *d, struct kl_err *err) {
     bool existed = kl_cat_table(kl__writer_current()->cat, d->def.ns, d->def.name) != NULL;
     enum kl_rc rc = kl_cat_create_view(d->catalog, &d->def, p->replace, kl_clock_wall_us(), &id, err);
     if (rc == KL_E_EXISTS && p->if_not_exists) {
-        kl__ddl_say(d, "View %.*s.%.*s already exists (skipped)", KL_FMT(d->def.ns), KL_FMT(d->def.name));
+        kl__ddl_set_message(d, "View %.*s.%.*s already exists (skipped)", KL_FMT(d->def.ns), KL_FMT(d->def.name));
         return KL_E_UNCHANGED;
     }
     KL_TRY(rc);
     /* the new definition may have made the view refer to itself */
-    KL_TRY(try_view(d, kl_catalog_draft(d->catalog), d->def.ns, d->def.name, err));
-    kl__ddl_say(d, "View %.*s.%.*s created successfully", KL_FMT(d->def.ns), KL_FMT(d->def.name));
+    KL_TRY(bind_view(d, kl_catalog_draft(d->catalog), d->def.ns, d->def.name, err));
+    kl__ddl_set_message(d, "View %.*s.%.*s created successfully", KL_FMT(d->def.ns), KL_FMT(d->def.name));
     return kl__ddl_audit(d, existed ? "replaced" : "");
 }
 
@@ -129,7 +129,7 @@ void kl__ddl_view_start(struct kl__ddl *d) {
     kl_err_clear(d->run->err);
     enum kl_rc rc = kl__ddl_query_columns(d, d->run->err);
     if (rc != KL_OK) {
-        kl__ddl_answer(d, rc);
+        kl__ddl_finish(d, rc);
         return;
     }
     kl__ddl_to_writer(d, create_view);
@@ -158,7 +158,7 @@ static enum kl_rc replace_text(struct kl__ddl *d, const struct kl_table *v, stru
     return kl_cat_create_view(d->catalog, &def, true, kl_clock_wall_us(), &id, err);
 }
 
-static bool may_name(const struct kl_table *v, const struct kl_table *t) {
+static bool may_reference(const struct kl_table *v, const struct kl_table *t) {
     return v->type == KL_TABLE_VIEW && v->id != t->id && strcasestr(v->view_sql, t->name) != NULL;
 }
 
@@ -168,7 +168,7 @@ enum kl_rc kl__ddl_rename_in_views(
     for (size_t i = 0; i < kl_cat_n_tables(before); i++) {
         const struct kl_table *v = kl_cat_table_at(before, i);
         struct kl_buf sql = {0};
-        enum kl_rc rc = may_name(v, t) ? kl_sql_rename_relation(before, v, t, name, &sql, err) : KL_OK;
+        enum kl_rc rc = may_reference(v, t) ? kl_sql_rename_relation(before, v, t, name, &sql, err) : KL_OK;
         if (rc == KL_OK && sql.len > 0 && !kl_slice_eq_str(kl_buf_view(&sql), v->view_sql)) {
             rc = replace_text(d, v, kl_buf_view(&sql), err);
         }
@@ -180,8 +180,8 @@ enum kl_rc kl__ddl_rename_in_views(
         const struct kl_table *v = kl_cat_table_at(before, i);
         struct kl_slice ns = kl_slice_str(v->ns), own = kl_slice_str(v->name);
         struct kl_err ignored;
-        if (may_name(v, t) && try_view(d, kl_catalog_draft(d->catalog), ns, own, &ignored) != KL_OK &&
-            try_view(d, before, ns, own, &ignored) == KL_OK) {
+        if (may_reference(v, t) && bind_view(d, kl_catalog_draft(d->catalog), ns, own, &ignored) != KL_OK &&
+            bind_view(d, before, ns, own, &ignored) == KL_OK) {
             kl_fail(err, KL_E_EXEC, "view \"%s\" cannot be updated to use the new name of \"%s\"", v->qualified.ptr,
                 t->qualified.ptr);
             kl_err_hint(err, "Give the table an alias in the view, and use the alias to qualify its columns.");
@@ -197,13 +197,13 @@ enum kl_rc kl__ddl_rename_in_views(
  * `t`, it could be bound before the change, and it cannot be bound now. */
 enum kl_rc kl__ddl_drop_dependents(struct kl__ddl *d, const struct kl_table *t, struct kl_err *err) {
     struct kl_cat *before = kl__writer_current()->cat;
-    const struct kl_table **gone =
+    const struct kl_table **dropped =
         KL_ARENA_ARRAY(d->run->x->arena, const struct kl_table *, kl_cat_n_tables(before) + 1);
     size_t n = 0;
-    if (gone == NULL) {
+    if (dropped == NULL) {
         return kl_fail(err, KL_E_NOMEM, "request exceeds its memory limit");
     }
-    gone[n++] = t;
+    dropped[n++] = t;
     for (size_t k = 0; k < n; k++) {
         for (size_t i = 0; i < kl_cat_n_tables(before); i++) {
             const struct kl_table *v = kl_cat_table_at(before, i);
@@ -211,8 +211,8 @@ enum kl_rc kl__ddl_drop_dependents(struct kl__ddl *d, const struct kl_table *t, 
             struct kl_slice ns = kl_slice_str(v->ns), name = kl_slice_str(v->name);
             struct kl_err ignored;
             if (v->type != KL_TABLE_VIEW || kl_cat_table_by_id(now, v->id) == NULL ||
-                strcasestr(v->view_sql, gone[k]->name) == NULL || try_view(d, now, ns, name, &ignored) == KL_OK ||
-                try_view(d, before, ns, name, &ignored) != KL_OK) {
+                strcasestr(v->view_sql, dropped[k]->name) == NULL || bind_view(d, now, ns, name, &ignored) == KL_OK ||
+                bind_view(d, before, ns, name, &ignored) != KL_OK) {
                 continue;
             }
             if (!kl_role_is_admin(d->stmt->session.role)) {
@@ -221,7 +221,7 @@ enum kl_rc kl__ddl_drop_dependents(struct kl__ddl *d, const struct kl_table *t, 
                     v->qualified.ptr);
             }
             KL_TRY(kl_cat_drop_table(d->catalog, ns, name, err));
-            gone[n++] = v;
+            dropped[n++] = v;
         }
     }
     return KL_OK;
@@ -230,7 +230,7 @@ enum kl_rc kl__ddl_drop_dependents(struct kl__ddl *d, const struct kl_table *t, 
 enum kl_rc kl__ddl_drop_view(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
     if (p->table == NULL) {
-        kl__ddl_say(d, "View %.*s does not exist (skipped)", KL_FMT(p->name));
+        kl__ddl_set_message(d, "View %.*s does not exist (skipped)", KL_FMT(p->name));
         return KL_E_UNCHANGED;
     }
     struct kl_table *t = kl_cat_table_by_id(kl__writer_current()->cat, p->table->id);
@@ -246,6 +246,6 @@ enum kl_rc kl__ddl_drop_view(struct kl__ddl *d, struct kl_err *err) {
     if (p->cascade) {
         KL_TRY(kl__ddl_drop_dependents(d, t, err));
     }
-    kl__ddl_say(d, "View %s dropped successfully", t->qualified.ptr);
+    kl__ddl_set_message(d, "View %s dropped successfully", t->qualified.ptr);
     return kl__ddl_audit(d, "");
 }

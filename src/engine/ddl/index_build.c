@@ -33,7 +33,7 @@ struct chunk {
     struct entry {
         int64_t seq;
         struct kl_slice key; /* encoded key of the index entry */
-        bool sole;
+        bool unique;
     } * entries;
     size_t n;
 };
@@ -45,9 +45,9 @@ struct build {
     struct kl_engine *engine;
     struct kl__ddl *ddl; /* CREATE INDEX statement that started the build, or NULL */
     /* request that waits for the build after its COMMIT, or NULL; it resumes whether or not the build succeeds */
-    struct kl__run *waits;
+    struct kl__run *waiting_run;
     uint32_t table, index;
-    bool again; /* the index stays in state BUILDING when this build ends, and the build is retried later */
+    bool retry_later; /* the index stays in state BUILDING when this build ends, and the build is retried later */
     enum kl_rc rc;
     struct kl_err err;
     struct kl_table *t; /* newest table definition as of the start of the current partition; holds a reference */
@@ -80,22 +80,22 @@ static void build_free(struct build *b) {
  * thread. */
 static void end_build(struct build *b) {
     struct kl__ddl *d = b->ddl;
-    struct kl__run *waits = b->waits;
+    struct kl__run *waiting_run = b->waiting_run;
     enum kl_rc rc = b->rc;
     if (d != NULL && rc != KL_OK) {
         *d->run->err = b->err;
     } else if (rc != KL_OK && rc != KL_E_SHUTTING_DOWN) {
-        kl_log_warn(TARGET, "an index was not built%s: %s", b->again ? " yet" : "", b->err.msg);
+        kl_log_warn(TARGET, "an index was not built%s: %s", b->retry_later ? " yet" : "", b->err.msg);
     }
-    if (b->again && waits != NULL) {
+    if (b->retry_later && waiting_run != NULL) {
         /* the request does not wait for the remaining indexes of its COMMIT either; the timer builds those too */
-        kl_catalog_forget(&waits->defined);
+        kl_catalog_state_release(&waiting_run->defined);
     }
     build_free(b);
     if (d != NULL) {
-        kl__ddl_answer(d, rc);
-    } else if (waits != NULL) {
-        kl__run_resume(waits);
+        kl__ddl_finish(d, rc);
+    } else if (waiting_run != NULL) {
+        kl__run_resume(waiting_run);
     }
 }
 
@@ -140,13 +140,13 @@ static enum kl_rc put_entry(struct build *b, struct kl__writer *w, struct kl__sh
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
     memcpy(key.data, en->key.ptr, en->key.len);
-    if (en->sole) {
+    if (en->unique) {
         rc = kl__index_owner(s->batch, &key, &w->value, &owner, &b->err);
         if (rc != KL_E_NOT_FOUND && (rc != KL_OK || owner != en->seq)) {
             return rc == KL_OK ? kl__index_fail_duplicate(b->t, b->ix, &b->err) : rc;
         }
     }
-    kl__index_put(s->batch, &key, en->sole, en->seq);
+    kl__index_put(s->batch, &key, en->unique, en->seq);
     return KL_OK;
 }
 
@@ -196,7 +196,7 @@ static enum kl_rc add_row(struct build *b, struct kl_slice bytes, int64_t seq) {
     struct kl_row_view view;
     struct kl_val *vals;
     struct kl_key key;
-    bool sole;
+    bool unique;
     if (k->entries == NULL) {
         k->entries = KL_ARENA_ARRAY(&k->arena, struct entry, CHUNK_ROWS);
     }
@@ -208,8 +208,8 @@ static enum kl_rc add_row(struct build *b, struct kl_slice bytes, int64_t seq) {
     for (size_t i = 0; i < b->ix->n_cols; i++) {
         KL_TRY(kl_table_get(b->t, &view, b->ix->cols[i], &k->arena, &vals[b->ix->cols[i]]));
     }
-    KL_TRY(kl__index_key(b->ix, k->scope, vals, seq, &b->tmp, &key, &sole, &b->err));
-    k->entries[k->n++] = (struct entry){seq, kl_arena_dup(&k->arena, kl_key_view(&key)), sole};
+    KL_TRY(kl__index_key(b->ix, k->scope, vals, seq, &b->tmp, &key, &unique, &b->err));
+    k->entries[k->n++] = (struct entry){seq, kl_arena_dup(&k->arena, kl_key_view(&key)), unique};
     if (k->entries[k->n - 1].key.ptr == NULL) {
         return kl_fail(&b->err, KL_E_NOMEM, "out of memory");
     }
@@ -218,7 +218,7 @@ static enum kl_rc add_row(struct build *b, struct kl_slice bytes, int64_t seq) {
 
 /* Fails if the statement was canceled or has timed out. Called before each chunk. */
 static enum kl_rc check_stop(struct build *b) {
-    enum kl_rc rc = kl_until_check(&b->ddl->run->ctx.until, &b->err);
+    enum kl_rc rc = kl_deadline_check(&b->ddl->run->ctx.until, &b->err);
     if (rc == KL_E_TIMEOUT) {
         kl_err_hint(&b->err, "Indexing a large table takes longer. Use SET statement_timeout in the same request; 0 "
                              "disables the timeout.");
@@ -260,7 +260,7 @@ static enum kl_rc visit_row(void *ctx, struct kl_slice bytes, int64_t seq, struc
 /* Indexes all rows of one partition from a snapshot, while preventing the table's rows from being archived. */
 static enum kl_rc build_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct build *b = ctx;
-    kl__cold_hold_still(b->engine, b->table);
+    kl__cold_lock_exclusive(b->engine, b->table);
     struct kl__partition_at at = {.scope = scope, .snap = kl_snapshot_take(b->engine->o.store)};
     /* must follow the snapshot, so that every row in it was written under this definition or an older one */
     enum kl_rc rc = refresh_table(b);
@@ -274,7 +274,7 @@ static enum kl_rc build_partition(void *ctx, const struct kl_scope *scope, struc
     }
     kl_snapshot_release(b->engine->o.store, at.snap);
     rc = rc == KL_OK ? send_chunk(b) : rc;
-    kl__cold_let_move(b->engine, b->table);
+    kl__cold_unlock(b->engine, b->table);
     if (rc != KL_OK && err != NULL) {
         *err = b->err;
     }
@@ -309,7 +309,7 @@ static void run_end(struct kl_shard_call *call) {
     kl_err_clear(&err);
     struct kl__ddl_change c = {.engine = b->engine, .op = good ? op_ready : op_remove, .ctx = b, .pause = !good};
     enum kl_rc rc = kl__ddl_change(&c, &err);
-    b->again = b->ddl == NULL && rc != KL_OK && rc != KL_E_NOT_FOUND;
+    b->retry_later = b->ddl == NULL && rc != KL_OK && rc != KL_E_NOT_FOUND;
     if (good && rc != KL_OK) {
         b->rc = rc;
         b->err = err;
@@ -323,7 +323,7 @@ static void run_end(struct kl_shard_call *call) {
 }
 
 /* Returns true if a build that failed with `rc` may succeed later, because the cause is not the index or its rows. */
-static bool can_pass(enum kl_rc rc) { return kl_rc_retryable(rc) || rc == KL_E_COMMIT_UNKNOWN; }
+static bool is_transient(enum kl_rc rc) { return kl_rc_retryable(rc) || rc == KL_E_COMMIT_UNKNOWN; }
 
 /* Runs a build on a background thread: indexes every partition, and then marks the index READY, drops it, or leaves it
  * to be retried. */
@@ -344,17 +344,17 @@ static void run_build(struct kl_task *t) {
         }
     }
     if (b->rc == KL_OK && b->n_entries >= FILE_ENTRIES) {
-        b->rc = kl_store_write_out(b->engine->o.store, KL_CF_IDX, &b->err);
+        b->rc = kl_store_flush(b->engine->o.store, KL_CF_IDX, &b->err);
     }
     kl_cat_release(cat);
-    b->again = b->ddl == NULL && b->rc != KL_E_SHUTTING_DOWN && can_pass(b->rc);
-    if (b->ix != NULL && b->rc != KL_E_SHUTTING_DOWN && !b->again) {
+    b->retry_later = b->ddl == NULL && b->rc != KL_E_SHUTTING_DOWN && is_transient(b->rc);
+    if (b->ix != NULL && b->rc != KL_E_SHUTTING_DOWN && !b->retry_later) {
         b->call = (struct kl_shard_call){.shard = KL_SHARD_META, .run = run_end};
         kl_engine_call_always(b->engine, &b->call);
         kl__wait_for(&b->writer);
     }
-    if (b->again) {
-        b->engine->has_unfilled = true;
+    if (b->retry_later) {
+        b->engine->has_unbuilt_index = true;
     }
     atomic_fetch_sub(&b->engine->n_building, 1);
     end_build(b);
@@ -386,7 +386,7 @@ void kl__index_build(struct kl__ddl *d, uint32_t table, uint32_t index) {
 }
 
 /* Returns the table's first index in state BUILDING at or after position `from`, or NULL if there is none. */
-static const struct kl_index *find_unfilled(const struct kl_table *t, size_t from) {
+static const struct kl_index *find_unbuilt(const struct kl_table *t, size_t from) {
     while (from < t->n_indexes && t->indexes[from].state != KL_INDEX_BUILDING) {
         from++;
     }
@@ -397,15 +397,16 @@ bool kl__index_build_committed(struct kl__run *r) {
     struct kl_cat *now = kl_catalog_acquire(r->e->o.catalog);
     struct build *b = NULL;
     for (struct kl_cat_diff d = {0}; b == NULL && kl_cat_diff(r->defined.base, r->defined.own, &d);) {
-        const struct kl_table *t = d.is != NULL ? kl_cat_table_by_id(now, d.is->id) : NULL;
-        const struct kl_index *ix = t != NULL ? find_unfilled(t, 0) : NULL;
-        while (ix != NULL && (kl_table_index(d.is, ix->id) == NULL || (d.was && kl_table_index(d.was, ix->id)))) {
+        const struct kl_table *t = d.new_table != NULL ? kl_cat_table_by_id(now, d.new_table->id) : NULL;
+        const struct kl_index *ix = t != NULL ? find_unbuilt(t, 0) : NULL;
+        while (ix != NULL &&
+               (kl_table_index(d.new_table, ix->id) == NULL || (d.old_table && kl_table_index(d.old_table, ix->id)))) {
             /* skip indexes that this transaction did not create */
-            ix = find_unfilled(t, (size_t)(ix - t->indexes) + 1);
+            ix = find_unbuilt(t, (size_t)(ix - t->indexes) + 1);
         }
         if (ix != NULL) {
             b = build_new(r->e);
-            b->waits = r;
+            b->waiting_run = r;
             if (!start_build(b, t->id, ix->id)) { /* the index will be built at the next startup */
                 build_free(b);
                 kl_cat_release(now);
@@ -421,8 +422,8 @@ void kl__index_resume(struct kl_engine *e) {
     struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
-        for (const struct kl_index *ix = find_unfilled(t, 0); ix != NULL;
-             ix = find_unfilled(t, (size_t)(ix - t->indexes) + 1)) {
+        for (const struct kl_index *ix = find_unbuilt(t, 0); ix != NULL;
+             ix = find_unbuilt(t, (size_t)(ix - t->indexes) + 1)) {
             struct build *b = build_new(e);
             kl_log_info(TARGET, "building index %s of table %s again", ix->name, t->qualified.ptr);
             if (!start_build(b, t->id, ix->id)) {
@@ -433,9 +434,9 @@ void kl__index_resume(struct kl_engine *e) {
     kl_cat_release(cat);
 }
 
-void kl__index_look(struct kl_engine *e) {
-    if (e->has_unfilled && e->n_building == 0 && !kl_store_failed(e->o.store)) {
-        e->has_unfilled = false;
+void kl__index_retry_builds(struct kl_engine *e) {
+    if (e->has_unbuilt_index && e->n_building == 0 && !kl_store_failed(e->o.store)) {
+        e->has_unbuilt_index = false;
         kl__index_resume(e);
     }
 }

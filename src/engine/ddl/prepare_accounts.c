@@ -16,9 +16,9 @@ struct preparation {
     struct kl_err *err;
 };
 
-static enum kl_rc fill_emails(struct kl__ddl_change *c, struct kl_err *err) {
+static enum kl_rc build_email_index(struct kl__ddl_change *c, struct kl_err *err) {
     size_t n;
-    KL_TRY(kl_emails_fill(c->engine->o.store, c->batch, &n, err));
+    KL_TRY(kl_email_index_build(c->engine->o.store, c->batch, &n, err));
     return n > 0 ? KL_OK : KL_E_UNCHANGED;
 }
 
@@ -39,7 +39,7 @@ static enum kl_rc create_topic(struct kl__ddl_change *c, struct kl_err *err) {
 }
 
 static enum kl_rc prepare_accounts(struct kl_engine *e, struct kl_err *err) {
-    KL_TRY(kl__ddl_change(&(struct kl__ddl_change){.engine = e, .op = fill_emails}, err));
+    KL_TRY(kl__ddl_change(&(struct kl__ddl_change){.engine = e, .op = build_email_index}, err));
     if (e->o.signup.allow_signup) {
         KL_TRY(kl__ddl_change(&(struct kl__ddl_change){.engine = e, .op = create_namespace}, err));
         KL_TRY(kl__ddl_change(&(struct kl__ddl_change){.engine = e, .op = create_topic}, err));

@@ -3,15 +3,15 @@
  * way. */
 #include "engine/ddl/ddl_internal.h"
 #include "engine/jobs/connections.h"
-#include "engine/shard/ask.h"
+#include "engine/shard/peer_requests.h"
 #include "engine/shard/peers.h"
 
 #include <stdlib.h>
 
-#define TABLES_MAX 100 /* maximum number of temporary tables per connection */
-#define GONE_MS 60000  /* a node that has not responded for this long is assumed to have no connections */
+#define TABLES_MAX 100        /* maximum number of temporary tables per connection */
+#define NODE_TIMEOUT_MS 60000 /* a node that has not responded for this long is assumed to have no connections */
 
-enum kl_rc kl__ddl_temporary_room(struct kl__ddl *d, struct kl_slice name, struct kl_err *err) {
+enum kl_rc kl__ddl_ensure_temporary_namespace(struct kl__ddl *d, struct kl_slice name, struct kl_err *err) {
     const struct kl_namespace *ns = kl_cat_namespace(kl__writer_current()->cat, name);
     if (ns == NULL) {
         return kl_cat_create_namespace(d->catalog, name, kl_clock_wall_us(), err);
@@ -32,36 +32,36 @@ static enum kl_rc put_number(void *out, const struct kl_activity *a) {
     return KL_OK;
 }
 
-static enum kl_rc answer_numbers(
-    void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
-    return kl_engine_each_connection(ctx, put_number, answer);
+static enum kl_rc serve_numbers(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
+    return kl_engine_each_connection(ctx, put_number, response);
 }
 
-const struct kl_peer_source kl__temporary_questions = {.kind = "temporary", .answer = answer_numbers};
+const struct kl_peer_source kl__temporary_requests = {.kind = "temporary", .handle = serve_numbers};
 
 struct owners {
     struct kl_buf numbers;
-    size_t answers;
+    size_t n_responses;
 };
 
-static bool take_numbers(void *ctx, struct kl_slice answer) {
+static bool collect_numbers(void *ctx, struct kl_slice response) {
     struct owners *o = ctx;
-    kl_buf_slice(&o->numbers, answer);
-    o->answers++;
+    kl_buf_slice(&o->numbers, response);
+    o->n_responses++;
     return true;
 }
 
 /* Collects the temporary namespace numbers in use on the other nodes. Returns false if a node that may still have
  * connections did not respond. */
-static bool ask_other_servers(struct kl_engine *e, struct owners *o) {
+static bool query_other_nodes(struct kl_engine *e, struct owners *o) {
     struct kl__peers peers;
-    size_t there = 0;
-    kl__peers_look(e, &peers);
+    size_t n_expected = 0;
+    kl__peers_status(e, &peers);
     for (const struct kl__peer *p = peers.list; p < peers.list + peers.n; p++) {
-        there += p->reachable || (p->silent_ms >= 0 && p->silent_ms < GONE_MS);
+        n_expected += p->reachable || (p->silent_ms >= 0 && p->silent_ms < NODE_TIMEOUT_MS);
     }
-    kl__ask_others(e, &kl__temporary_questions, KL_SLICE_NONE, take_numbers, o);
-    return o->answers >= there;
+    kl__request_from_peers(e, &kl__temporary_requests, KL_SLICE_NONE, collect_numbers, o);
+    return o->n_responses >= n_expected;
 }
 
 static bool has_number(const struct kl_buf *numbers, uint64_t number) {
@@ -129,7 +129,7 @@ void kl__temporary_sweep(struct kl_engine *e) {
         .change = {.engine = e, .op = drop_orphans, .pause = true},
         .cat = kl_catalog_acquire(e->o.catalog)};
     bool any = !e->follows && kl_engine_each_connection(e, put_number, &s->owners.numbers) == KL_OK && has_orphans(s);
-    any = any && (e->cluster == NULL || (ask_other_servers(e, &s->owners) && has_orphans(s)));
+    any = any && (e->cluster == NULL || (query_other_nodes(e, &s->owners) && has_orphans(s)));
     if (!any || kl_engine_call(e, &s->call) != KL_OK) {
         free_sweep(s);
     }

@@ -14,7 +14,7 @@ void kl__format_adopt(struct kl_engine *e, unsigned format) {
     if (format <= kl_format()) {
         return;
     }
-    if (kl_store_write_out(e->o.store, KL_CF_META, &err) != KL_OK) {
+    if (kl_store_flush(e->o.store, KL_CF_META, &err) != KL_OK) {
         kl_log_warn(TARGET, "could not flush the record of format %u to disk: %s", format, err.msg);
     }
     kl_format_use(format);
@@ -40,7 +40,7 @@ enum kl_rc kl__format_begin(struct kl_engine *e, struct kl_err *err) {
 }
 
 /* Appends a description of each member that prevents the upgrade, because it is offline or runs an older version. */
-static void name_obstacles(const struct kl_cluster_state *s, struct kl_buf *out) {
+static void describe_blockers(const struct kl_cluster_state *s, struct kl_buf *out) {
     unsigned newest = 0;
     for (size_t i = 0; i < s->n_members; i++) {
         newest = KL_MAX(newest, s->members[i].newest_format);
@@ -57,22 +57,23 @@ static void name_obstacles(const struct kl_cluster_state *s, struct kl_buf *out)
     }
 }
 
+/* Raises the cluster's data format. Fails on a follower, or if any node prevents the upgrade. */
 static enum kl_rc raise_format(struct kl_engine *e, struct kl_err *err) {
     struct kl_cluster_state s;
-    struct kl_buf why = {0};
+    struct kl_buf blockers = {0};
     enum kl_rc rc = KL_OK;
     if (e->follows) {
         return kl__fail_not_leader(e, err);
     }
     kl_cluster_state(e->cluster, &s);
-    name_obstacles(&s, &why);
-    if (why.len > 0) {
-        rc = kl_fail(
-            err, KL_E_EXEC, "cannot upgrade the cluster from format %u: %.*s", kl_format(), KL_FMT(kl_buf_view(&why)));
+    describe_blockers(&s, &blockers);
+    if (blockers.len > 0) {
+        rc = kl_fail(err, KL_E_EXEC, "cannot upgrade the cluster from format %u: %.*s", kl_format(),
+            KL_FMT(kl_buf_view(&blockers)));
         kl_err_hint(err, "Restart every node with the new version first. Use CLUSTER REMOVE to remove a node that is "
                          "permanently offline.");
     }
-    kl_buf_deinit(&why);
+    kl_buf_deinit(&blockers);
     return rc == KL_OK && kl_format() < kl_format_newest() ? commit_format(e, kl_format_newest(), err) : rc;
 }
 
@@ -98,10 +99,10 @@ enum kl_rc kl__format_upgrade(struct kl__ddl *d, struct kl_err *err) {
     kl__wait_deinit(&u.wait);
     KL_TRY(u.rc);
     if (kl_format() > before) {
-        kl__ddl_say(d, "The cluster was upgraded from format %u to %u: older server versions are now rejected", before,
-            kl_format());
+        kl__ddl_set_message(d, "The cluster was upgraded from format %u to %u: older server versions are now rejected",
+            before, kl_format());
     } else {
-        kl__ddl_say(d, "The cluster already uses format %u, the newest that its nodes support", before);
+        kl__ddl_set_message(d, "The cluster already uses format %u, the newest that its nodes support", before);
     }
     return KL_OK;
 }

@@ -111,8 +111,8 @@ enum kl_rc kl__fail_budget(
     unsigned long long max = writes ? agent->max_writes : agent->max_reads, used = writes ? u->writes : u->reads;
     int64_t free_us = u->since_us + KL_US_PER_HOUR;
     int64_t minutes = KL_MAX((free_us - kl_clock_wall_us() + KL_US_PER_MIN - 1) / KL_US_PER_MIN, (int64_t)1);
-    char room[2][64];
-    struct kl_buf when = kl_buf_on(room[0], sizeof(room[0])), needs = kl_buf_on(room[1], sizeof(room[1]));
+    char storage[2][64];
+    struct kl_buf when = kl_buf_on(storage[0], sizeof(storage[0])), needs = kl_buf_on(storage[1], sizeof(storage[1]));
     kl_rfc3339(&when, (free_us + KL_US_PER_SEC - 1) / KL_US_PER_SEC * KL_US_PER_SEC);
     if (wanted > 0) {
         kl_buf_printf(&needs, ", and this call needs %llu%s", (unsigned long long)wanted, writes ? " or more" : "");

@@ -8,21 +8,21 @@
  * and deletes the old version and the entries that point to it. A row has one primary key entry (this file) and one
  * entry in each secondary index (index_entries.c). */
 #include "engine/dml/foreign_keys.h"
-#include "engine/dml/length.h"
+#include "engine/dml/work_limit.h"
 #include "engine/history/history.h"
 #include "engine/quota/quota.h"
 #include "engine/scan/tiers.h"
 
-#define PK_PLACE_BYTES 9
+#define PK_VALUE_BYTES 9
 #define MAX_BATCH_BYTES ((size_t)1 << 30)
 
 static enum kl_rc count_bytes(struct kl__dml *d, size_t bytes) {
     d->bytes += bytes;
-    return kl__dml_check_length(d->w, d->t, 0, d->bytes);
+    return kl__dml_check_work_limit(d->w, d->t, 0, d->bytes);
 }
 
-enum kl_rc kl__dml_tell(struct kl__dml *d, enum kl_change_op op, int64_t seq, int64_t prev, struct kl_slice new_row,
-    struct kl_slice old_row) {
+enum kl_rc kl__dml_record_change(struct kl__dml *d, enum kl_change_op op, int64_t seq, int64_t prev,
+    struct kl_slice new_row, struct kl_slice old_row) {
     struct kl_change c = {
         .op = op,
         .table = d->t,
@@ -34,10 +34,10 @@ enum kl_rc kl__dml_tell(struct kl__dml *d, enum kl_change_op op, int64_t seq, in
         .old_row = old_row,
     };
     const struct kl_session *session = d->cmd->ctx->session;
-    if (kl__keeps_history(d->t, session) && !d->cmd->ctx->erases) {
+    if (kl__keeps_history(d->t, session) && !d->cmd->ctx->is_erasure) {
         KL_TRY(kl__journal_begin(d->w, session, d->err));
     }
-    KL_TRY(kl__quota_note_row(d->w, session, &c, d->err));
+    KL_TRY(kl__quota_count_row(d->w, session, &c, d->err));
     if (d->w->kind == KL__PRIVATE) {
         kl_publisher_load(d->w->publisher, d->w->cat, d->t);
     }
@@ -59,10 +59,10 @@ enum kl_rc kl__dml_key(struct kl__dml *d, const struct kl_val *vals, struct kl_k
 }
 
 void kl__key_put(struct kl_batch *b, struct kl_slice key, int64_t seq) {
-    char place[PK_PLACE_BYTES] = {1};
+    char value[PK_VALUE_BYTES] = {1};
     uint64_t be = __builtin_bswap64((uint64_t)seq);
-    memcpy(place + 1, &be, 8);
-    kl_batch_put_seq(b, KL_CF_PK, key, kl_slice(place, sizeof(place)), KL_SEQ_IN_VALUE);
+    memcpy(value + 1, &be, 8);
+    kl_batch_put_seq(b, KL_CF_PK, key, kl_slice(value, sizeof(value)), KL_SEQ_IN_VALUE);
 }
 
 /* Writes a primary key entry. is_new means that no row had this key before, so no cache needs to be invalidated. */
@@ -100,7 +100,7 @@ enum kl_rc kl__dml_find_key(struct kl__dml *d, const struct kl_key *key, int64_t
 
 /* ---- rows ---- */
 
-static struct kl__partition place_of(const struct kl__dml *d) {
+static struct kl__partition partition_of(const struct kl__dml *d) {
     return (struct kl__partition){.engine = d->w->engine,
         .table = d->t,
         .scope = d->scope,
@@ -128,7 +128,7 @@ static bool get_cached(struct kl__dml *d, const struct kl__partition *p, int64_t
 
 /* Reads an archived row into w->old. Returns KL_E_NOT_FOUND if it has a delete mark or does not exist. */
 static enum kl_rc get_archived(struct kl__dml *d, int64_t seq, struct kl_err *err) {
-    struct kl__partition p = place_of(d);
+    struct kl__partition p = partition_of(d);
     struct kl_block *block;
     struct kl_slice bytes;
     if (kl__cold_is_dead(&p, seq, err) != KL_E_NOT_FOUND) {
@@ -154,7 +154,7 @@ enum kl_rc kl__dml_get_hot(struct kl__dml *d, int64_t seq, struct kl_slice *ret)
 
 enum kl_rc kl__dml_get_row(struct kl__dml *d, int64_t seq, struct kl_slice *ret) {
     enum kl_rc rc = kl__dml_get_hot(d, seq, ret);
-    if (rc == KL_E_NOT_FOUND && kl__cold_any(d->w->engine, d->t->id)) {
+    if (rc == KL_E_NOT_FOUND && kl__may_have_segments(d->w->engine, d->t->id)) {
         rc = get_archived(d, seq, d->err);
     }
     *ret = kl_buf_view(&d->w->old);
@@ -162,11 +162,11 @@ enum kl_rc kl__dml_get_row(struct kl__dml *d, int64_t seq, struct kl_slice *ret)
 }
 
 enum kl_rc kl__dml_remove_version(struct kl__dml *d, int64_t seq) {
-    struct kl__partition p = place_of(d);
+    struct kl__partition p = partition_of(d);
     struct kl_key k;
     kl_key_row(&k, &d->scope, d->t->id, seq);
     kl_batch_del_seq(d->shard->batch, KL_CF_ROW, kl_key_view(&k));
-    if (!kl__cold_any(d->w->engine, d->t->id)) {
+    if (!kl__may_have_segments(d->w->engine, d->t->id)) {
         return KL_OK;
     }
     if (!d->flush_watermark_known) {
@@ -174,7 +174,7 @@ enum kl_rc kl__dml_remove_version(struct kl__dml *d, int64_t seq) {
         d->flush_watermark_known = true;
     }
     if (seq <= d->flush_watermark) {
-        kl__cold_mark(d->shard, &p, seq);
+        kl__cold_mark_dead(d->shard, &p, seq);
     }
     return KL_OK;
 }
@@ -192,17 +192,18 @@ enum kl_rc kl__dml_open_row(
     return KL_OK;
 }
 
-enum kl_rc kl__dml_check_row(struct kl__dml *d, const struct kl_guard *guard, const struct kl_val *vals) {
-    if (guard == NULL && d->cmd->bound->plan->write->n_checks == 0) {
+enum kl_rc kl__dml_check_row(
+    struct kl__dml *d, const struct kl_policy_filter *policy_filter, const struct kl_val *vals) {
+    if (policy_filter == NULL && d->cmd->bound->plan->write->n_checks == 0) {
         return KL_OK;
     }
     struct kl_eval ev = d->ev;
     ev.row = vals;
-    KL_TRY(kl_guard_check(guard, false, &ev, d->err));
+    KL_TRY(kl_policy_filter_check(policy_filter, false, &ev, d->err));
     return kl_sql_check_row(d->cmd->bound, &ev, d->err);
 }
 
-static enum kl_rc sees_row(struct kl__dml *d, size_t i, int64_t seq, bool *ret) {
+static enum kl_rc is_row_visible(struct kl__dml *d, size_t i, int64_t seq, bool *ret) {
     struct kl_val *row = KL_ARENA_ARRAY(&d->w->scratch, struct kl_val, d->t->n_cols + 1);
     struct kl_row_view view;
     struct kl_slice bytes;
@@ -214,18 +215,18 @@ static enum kl_rc sees_row(struct kl__dml *d, size_t i, int64_t seq, bool *ret) 
     }
     KL_TRY(kl__dml_get_row(d, seq, &bytes));
     KL_TRY(kl__dml_open_row(d, bytes, seq, &view, row));
-    return kl_guard_test(d->cmd->bound->plan->write->file_guard, &ev, ret, d->err);
+    return kl_policy_filter_test(d->cmd->bound->plan->write->file_policy_filter, &ev, ret, d->err);
 }
 
 enum kl_rc kl__dml_check_files(struct kl__dml *d, const struct kl_val *old_vals, struct kl_val *vals) {
     const struct kl_plan_write *p = d->cmd->bound->plan->write;
-    KL_TRY(kl__files_resolve(d, old_vals, vals, sees_row));
-    if (d->guarding == NULL || !d->t->has_files) {
+    KL_TRY(kl__files_resolve(d, old_vals, vals, is_row_visible));
+    if (d->policy_state == NULL || !d->t->has_files) {
         return KL_OK;
     }
     /* Check again, because a policy that tests a file's size or type has so far seen only the values sent by the
      * client. */
-    return kl__dml_check_row(d, old_vals != NULL ? p->update_guard : p->insert_guard, vals);
+    return kl__dml_check_row(d, old_vals != NULL ? p->update_policy_filter : p->insert_policy_filter, vals);
 }
 
 enum kl_rc kl__dml_return(struct kl__dml *d, const struct kl_val *vals) {
@@ -270,7 +271,7 @@ enum kl_rc kl__dml_put_row(
     if (d->t->n_pk > 0) {
         put_key(d, kl_key_view(key), seq, prev == 0);
     }
-    if (d->t->n_pk > 0 && d->w->row.len > KL__HERE_BYTES) {
+    if (d->t->n_pk > 0 && d->w->row.len > KL__LOOP_BYTES_MAX) {
         kl__key_mark_large(d->w->engine->key_stamps, kl_slice_hash(kl_key_view(key)));
     }
     return KL_OK;
@@ -281,7 +282,7 @@ enum kl_rc kl__dml_replace(struct kl__dml *d, struct kl_slice old_bytes, const s
     struct kl_key k;
     size_t seq_slot = d->t->n_cols;
     int64_t old_seq = old_vals[seq_slot].i;
-    KL_TRY(kl__dml_check_row(d, d->cmd->bound->plan->write->update_guard, vals));
+    KL_TRY(kl__dml_check_row(d, d->cmd->bound->plan->write->update_policy_filter, vals));
     KL_TRY(kl__dml_check_files(d, old_vals, vals));
     KL_TRY(kl__dml_remove_version(d, old_seq));
     if (d->t->n_pk > 0) {
@@ -289,7 +290,7 @@ enum kl_rc kl__dml_replace(struct kl__dml *d, struct kl_slice old_bytes, const s
     }
     KL_TRY(kl__dml_put_row(d, &k, vals, old->head.origin_seq, old_seq));
     KL_TRY(kl__index_row_changed(d, old_vals, old_seq, vals, vals[seq_slot].i));
-    KL_TRY(kl__dml_tell(d, KL_CHANGE_UPDATE, vals[seq_slot].i, old_seq, kl_buf_view(&d->w->row), old_bytes));
+    KL_TRY(kl__dml_record_change(d, KL_CHANGE_UPDATE, vals[seq_slot].i, old_seq, kl_buf_view(&d->w->row), old_bytes));
     d->cmd->affected++;
     return d->keys != NULL ? kl__keys_row(d, old_vals, vals) : KL_OK;
 }

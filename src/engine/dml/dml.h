@@ -2,7 +2,7 @@
 #ifndef KL_ENGINE_DML_DML_H
 #define KL_ENGINE_DML_DML_H
 
-#include "engine/scan/guard.h"
+#include "engine/scan/policy_state.h"
 #include "engine/shard/writer.h"
 #include "file/file.h"
 
@@ -13,28 +13,28 @@ struct kl__context {
     int64_t now_us;       /* value of now(), which is the start of the transaction */
     int64_t statement_us; /* start time of the statement */
     int64_t begun_ns;     /* when the request was dispatched from its event loop */
-    struct kl_until until;
-    bool brings_files; /* the request uploaded files, which belong to the table as it was at upload time */
+    struct kl_deadline until;
+    bool has_uploads; /* the request uploaded files, which belong to the table as it was at upload time */
     /* the statement is part of an erasure: it records no history, and its files are due for deletion immediately */
-    bool erases;
+    bool is_erasure;
     struct kl_charge *charge;     /* account charged for rows held in memory, or NULL */
     struct kl_last_ids *last_ids; /* the client's latest sequence values, or NULL */
     struct kl_steps steps;        /* step budget of the expressions being evaluated */
 };
 
 /* The input rows that an INSERT rejected as invalid and skipped, as COPY allows. */
-struct kl__refusals {
+struct kl__rejected_rows {
     /* maximum number of rows to skip; the next invalid row ends the statement, but earlier rows are kept */
-    size_t most;
+    size_t max;
     size_t n, cap;
     struct kl__rejected_row {
         size_t row; /* zero-based index among the input rows */
-        char *why;
+        char *message;
     } * all;
     bool ended; /* the last listed row exceeded the maximum and ended the statement */
 };
 /* Empties the list and frees its messages, but not the array. */
-void kl__refusals_clear(struct kl__refusals *f);
+void kl__rejected_rows_clear(struct kl__rejected_rows *f);
 
 /* When a statement's foreign keys are checked. Except with KL__KEYS_NOW, the caller must call kl__keys_check_deferred
  * later. */
@@ -50,8 +50,8 @@ struct kl__write {
     struct kl__cmd cmd;
     struct kl__context *ctx;
     const struct kl_bound *bound;
-    struct kl__rows *given;     /* input rows from the statement's query or from COPY, or NULL; owned */
-    struct kl__rows *returning; /* result rows of RETURNING, created if the statement has that clause; owned */
+    struct kl__rows *input_rows; /* input rows from the statement's query or from COPY, or NULL; owned */
+    struct kl__rows *returning;  /* result rows of RETURNING, created if the statement has that clause; owned */
     /* Rows with this _seq or higher were written by the same statement and are invisible to it. 0 if there are none. */
     int64_t unseen_seq;
     /* Results of all policy subqueries, computed in the query pool. If NULL, the writer looks them up. Owned. */
@@ -60,10 +60,10 @@ struct kl__write {
     uint64_t affected, unchanged; /* out: numbers of rows written, and of rows that an update left unchanged */
     /* the result gets a notice that other users' rows were not affected (request/migration.h) */
     bool skipped_other_users;
-    int64_t change;                /* out, set by kl__dml_apply: the change number to use with UNDO, or 0 */
-    struct kl__refusals *refusals; /* out: skipped rows; if NULL, an invalid row fails the statement */
+    int64_t change;                          /* out, set by kl__dml_apply: the change number to use with UNDO, or 0 */
+    struct kl__rejected_rows *rejected_rows; /* out: skipped rows; if NULL, an invalid row fails the statement */
     /* Optional callback that adds operations to the batch that must be committed together with the rows. */
-    enum kl_rc (*keep)(struct kl__write *x, struct kl__writer *w, struct kl__shard *s, struct kl_err *err);
+    enum kl_rc (*extend_batch)(struct kl__write *x, struct kl__writer *w, struct kl__shard *s, struct kl_err *err);
 };
 void kl__write_deinit(struct kl__write *x); /* Frees the rows and sets that the write owns. Idempotent. */
 /* Runs the statement against the store and the writer's batch. Returns KL_E_CONFLICT if a row in input_rows has since
@@ -82,10 +82,10 @@ struct kl__dml {
     struct kl_scope scope;
     struct kl_eval ev;
     struct kl_serials serials;
-    struct kl_guarding *guarding; /* NULL if the plan has no policy filter */
-    int64_t first_seq;            /* rows with this _seq or higher were written by this statement */
-    struct kl__max_key *max_key;  /* upper bound of the partition's primary keys, or NULL */
-    int64_t flush_watermark;      /* cached result of kl__flush_watermark for the partition */
+    struct kl_policy_state *policy_state; /* NULL if the plan has no policy filter */
+    int64_t first_seq;                    /* rows with this _seq or higher were written by this statement */
+    struct kl__max_key *max_key;          /* upper bound of the partition's primary keys, or NULL */
+    int64_t flush_watermark;              /* cached result of kl__flush_watermark for the partition */
     bool flush_watermark_known;
     size_t bytes;      /* total size of the rows read and written */
     size_t plan_bytes; /* size of the plan, as an estimate of the cost of evaluating its expressions per row */
@@ -115,11 +115,12 @@ enum kl_rc kl__dml_remove_version(struct kl__dml *d, int64_t seq);
 enum kl_rc kl__dml_open_row(
     struct kl__dml *d, struct kl_slice bytes, int64_t seq, struct kl_row_view *view, struct kl_val *row);
 /* Records a row change for history, quotas, topics and live queries. */
-enum kl_rc kl__dml_tell(struct kl__dml *d, enum kl_change_op op, int64_t seq, int64_t prev, struct kl_slice new_row,
-    struct kl_slice old_row);
+enum kl_rc kl__dml_record_change(struct kl__dml *d, enum kl_change_op op, int64_t seq, int64_t prev,
+    struct kl_slice new_row, struct kl_slice old_row);
 /* Checks a row to be written against the policy filter, which may be NULL, and then the CHECK constraints. vals has
  * n_cols + 1 entries. */
-enum kl_rc kl__dml_check_row(struct kl__dml *d, const struct kl_guard *guard, const struct kl_val *vals);
+enum kl_rc kl__dml_check_row(
+    struct kl__dml *d, const struct kl_policy_filter *policy_filter, const struct kl_val *vals);
 /* Resolves the row's file references and checks the policy filter again. Call after kl__dml_check_row. old_vals is the
  * previous version of the row, or NULL. */
 enum kl_rc kl__dml_check_files(struct kl__dml *d, const struct kl_val *old_vals, struct kl_val *vals);
@@ -141,7 +142,7 @@ enum kl_rc kl__dml_next_id(struct kl_serials *s, const struct kl_column *c, int6
  * added to the batch; in an optimistic transaction, they are held until the commit. */
 enum kl_rc kl__dml_end_counters(struct kl__dml *d, enum kl_rc rc);
 /* Records the latest id generated for a column, for currval() and lastval(). `last` may be NULL. */
-void kl__last_id_note(struct kl_last_ids *last, struct kl_last_id id);
+void kl__last_id_record(struct kl_last_ids *last, struct kl_last_id id);
 
 /* ---- max_key.c ---- */
 /* Returns the cached max key of a partition, or NULL. `partition` is its key prefix in the pk column family. The result
@@ -149,7 +150,7 @@ void kl__last_id_note(struct kl_last_ids *last, struct kl_last_id id);
 struct kl__max_key *kl__max_key_find(struct kl__shard *s, struct kl_slice partition);
 /* Reads a partition's max key from the store and the batch, and caches it. The cost grows with the size of the batch.
  * Returns NULL if the key cannot be read or is too long. */
-struct kl__max_key *kl__max_key_learn(const struct kl__writer *w, struct kl__shard *s, struct kl_slice partition);
+struct kl__max_key *kl__max_key_load(const struct kl__writer *w, struct kl__shard *s, struct kl_slice partition);
 /* Returns true if `key` is greater than every key in the partition. */
 bool kl__max_key_is_below(const struct kl__max_key *c, struct kl_slice key);
 /* Raises the max key to `key` if that is greater. Call when the key is added to the batch. */
@@ -183,10 +184,11 @@ enum kl_rc kl__index_row_removed(struct kl__dml *d, const struct kl_val *old_val
 /* ---- file_uses.c ---- */
 /* Sets *ret to whether the policies let the caller see the stored row `seq`. i counts the calls, for
  * kl__dml_check_stop. Returns KL_E_NOT_FOUND if the row no longer exists. */
-typedef enum kl_rc kl__sees_row(struct kl__dml *d, size_t i, int64_t seq, bool *ret);
+typedef enum kl_rc kl__row_visible_fn(struct kl__dml *d, size_t i, int64_t seq, bool *ret);
 /* Checks that each new file reference in vals refers to a file in the partition that the caller may use, and replaces
  * it with the file's canonical reference. Returns KL_E_CONSTRAINT otherwise. */
-enum kl_rc kl__files_resolve(struct kl__dml *d, const struct kl_val *old_vals, struct kl_val *vals, kl__sees_row *sees);
+enum kl_rc kl__files_resolve(
+    struct kl__dml *d, const struct kl_val *old_vals, struct kl_val *vals, kl__row_visible_fn *is_visible);
 /* Adds a use entry for each file that the row references. Called by the kl__index_row_* functions. */
 enum kl_rc kl__files_row_added(struct kl__dml *d, const struct kl_val *vals, int64_t seq);
 /* Removes the use entries of an old row version, and schedules a check for each file that the row no longer references.
@@ -221,7 +223,7 @@ enum kl_rc kl__files_forget_all(struct kl_engine *e, const struct kl_scope *scop
  * the commits are done. */
 enum kl_rc kl__files_disown(struct kl_engine *e, uint32_t table, struct kl_slice user, struct kl_err *err);
 /* Returns true if any row references the file. Also returns true if the lookup fails. */
-bool kl__file_is_named(struct kl__shard *s, const struct kl_scope *scope, uint32_t table, int64_t id);
+bool kl__file_is_referenced(struct kl__shard *s, const struct kl_scope *scope, uint32_t table, int64_t id);
 
 /* Adds the primary key entry that maps `key` to a row's _seq to the batch. */
 void kl__key_put(struct kl_batch *b, struct kl_slice key, int64_t seq);

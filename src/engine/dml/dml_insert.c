@@ -38,7 +38,7 @@ static bool is_generated(const struct kl_column *c) {
 static int generated_part(const struct inserting *in) {
     const struct kl_table *t = in->d->t;
     for (size_t i = 0; i < t->n_pk; i++) {
-        if (is_generated(&t->cols[t->pk[i]]) && kl_sql_leaves_default(in->d->cmd->bound, in->row, t->pk[i])) {
+        if (is_generated(&t->cols[t->pk[i]]) && kl_sql_uses_default(in->d->cmd->bound, in->row, t->pk[i])) {
             return t->pk[i];
         }
     }
@@ -63,7 +63,7 @@ static enum kl_rc find_key(struct inserting *in, int64_t *ret_seq) {
         rc = kl__dml_find_key(d, in->key, ret_seq);
     }
     *ret_seq = 0;
-    KL_TRY(kl__dml_check_row(d, d->cmd->bound->plan->write->insert_guard, in->vals));
+    KL_TRY(kl__dml_check_row(d, d->cmd->bound->plan->write->insert_policy_filter, in->vals));
     return rc;
 }
 
@@ -89,7 +89,7 @@ static enum kl_rc find_conflict(const struct inserting *in, int64_t by_key, int6
 }
 
 /* Executes ON CONFLICT DO UPDATE on the existing row old_seq. */
-static enum kl_rc update_instead(struct inserting *in, int64_t old_seq) {
+static enum kl_rc update_on_conflict(struct inserting *in, int64_t old_seq) {
     struct kl__dml *d = in->d;
     struct kl_row_view view;
     struct kl_slice bytes;
@@ -116,13 +116,13 @@ static enum kl_rc update_instead(struct inserting *in, int64_t old_seq) {
     struct kl_eval ev = d->ev;
     ev.row = in->wide;
     /* must pass before WHERE and SET see the row */
-    KL_TRY(kl_guard_check(d->cmd->bound->plan->guard, true, &ev, d->err));
+    KL_TRY(kl_policy_filter_check(d->cmd->bound->plan->policy_filter, true, &ev, d->err));
     KL_TRY(kl_sql_conflict_row(d->cmd->bound, &ev, in->vals, &chosen, &changed, d->err));
     if (chosen && changed) {
         KL_TRY(kl__dml_replace(d, bytes, &view, in->wide, in->vals));
     } else if (chosen) {
         d->cmd->unchanged++;
-        KL_TRY(kl_guard_check(d->cmd->bound->plan->write->update_guard, false, &ev, d->err));
+        KL_TRY(kl_policy_filter_check(d->cmd->bound->plan->write->update_policy_filter, false, &ev, d->err));
     }
     return chosen ? kl__dml_return(d, in->vals) : KL_OK;
 }
@@ -134,13 +134,13 @@ static enum kl_rc check_replaced(struct inserting *in, struct kl_slice key) {
     struct kl__dml *d = in->d;
     struct kl__stream_row old;
     struct kl_row_view view;
-    if (d->guarding == NULL || !kl__stream_find(d->shard->streams, d->t->id, d->scope.user, key, &old)) {
+    if (d->policy_state == NULL || !kl__stream_find(d->shard->streams, d->t->id, d->scope.user, key, &old)) {
         return KL_OK;
     }
     KL_TRY(kl__dml_open_row(d, old.bytes, old.seq, &view, in->wide));
     struct kl_eval ev = d->ev;
     ev.row = in->wide;
-    enum kl_rc rc = kl_guard_check(d->cmd->bound->plan->write->insert_guard, false, &ev, d->err);
+    enum kl_rc rc = kl_policy_filter_check(d->cmd->bound->plan->write->insert_policy_filter, false, &ev, d->err);
     if (rc == KL_E_PERMISSION_DENIED) {
         kl_fail(d->err, rc, "the existing row with this key violates row-level security policy for table \"%s\"",
             d->t->name);
@@ -166,8 +166,8 @@ static enum kl_rc insert_stream_row(struct inserting *in) {
     if (bytes.ptr == NULL || (d->t->n_pk > 0 && key.ptr == NULL)) {
         return kl_fail(d->err, KL_E_TOO_LARGE, "the statement inserts more data than one batch can hold");
     }
-    struct kl_slice writer = kl_table_is_shared(d->t) ? d->cmd->ctx->session->user : KL_SLICE_NONE;
-    in->stream[in->n_stream++] = (struct kl__stream_row){seq, in->deadline_ns, bytes, key, writer};
+    struct kl_slice author = kl_table_is_shared(d->t) ? d->cmd->ctx->session->user : KL_SLICE_NONE;
+    in->stream[in->n_stream++] = (struct kl__stream_row){seq, in->deadline_ns, bytes, key, author};
     in->vals[d->t->n_cols] = kl_val_i64(seq);
     d->cmd->affected++;
     return kl__dml_return(d, in->vals);
@@ -183,7 +183,7 @@ static enum kl_rc insert_stored_row(struct inserting *in) {
         return rc;
     }
     if (c != NULL && (rc = find_conflict(in, by_key, &seq)) != KL_E_NOT_FOUND) {
-        return rc == KL_OK && c->update ? update_instead(in, seq) : rc;
+        return rc == KL_OK && c->update ? update_on_conflict(in, seq) : rc;
     }
     if (by_key != 0) {
         return key_violation(d, in->vals);
@@ -195,7 +195,7 @@ static enum kl_rc insert_stored_row(struct inserting *in) {
     if (d->keys != NULL) {
         KL_TRY(kl__keys_row(d, NULL, in->vals));
     }
-    KL_TRY(kl__dml_tell(d, KL_CHANGE_INSERT, seq, 0, kl_buf_view(&d->w->row), KL_SLICE_NONE));
+    KL_TRY(kl__dml_record_change(d, KL_CHANGE_INSERT, seq, 0, kl_buf_view(&d->w->row), KL_SLICE_NONE));
     d->cmd->affected++;
     return kl__dml_return(d, in->vals);
 }
@@ -203,55 +203,55 @@ static enum kl_rc insert_stored_row(struct inserting *in) {
 static enum kl_rc insert_row(struct inserting *in, size_t r) {
     in->row = r;
     in->vals[in->d->t->n_cols] = kl_val_null(KL_T_BIGINT);
-    KL_TRY(kl__dml_check_row(in->d, in->d->cmd->bound->plan->write->insert_guard, in->vals));
+    KL_TRY(kl__dml_check_row(in->d, in->d->cmd->bound->plan->write->insert_policy_filter, in->vals));
     return in->stream != NULL ? insert_stream_row(in) : insert_stored_row(in);
 }
 
 /* ---- skipping invalid rows ---- */
 
-void kl__refusals_clear(struct kl__refusals *f) {
+void kl__rejected_rows_clear(struct kl__rejected_rows *f) {
     for (size_t i = 0; i < f->n; i++) {
-        free(f->all[i].why);
+        free(f->all[i].message);
     }
     f->n = 0;
     f->ended = false;
 }
 
 /* Returns true if the statement allows skipping rows and the error was caused by the row itself. */
-static bool may_refuse(const struct inserting *in, enum kl_rc rc) {
-    return in->d->cmd->refusals != NULL && (rc == KL_E_CONSTRAINT || rc == KL_E_TYPE || rc == KL_E_INVALID_INPUT ||
-                                               rc == KL_E_EXEC || rc == KL_E_TOO_LARGE);
+static bool may_skip(const struct inserting *in, enum kl_rc rc) {
+    return in->d->cmd->rejected_rows != NULL && (rc == KL_E_CONSTRAINT || rc == KL_E_TYPE || rc == KL_E_INVALID_INPUT ||
+                                                    rc == KL_E_EXEC || rc == KL_E_TOO_LARGE);
 }
 
 /* Records a skipped row with the current error message. Returns false if it exceeds the maximum. */
-static bool refuse_row(struct inserting *in, size_t row) {
-    struct kl__refusals *f = in->d->cmd->refusals;
+static bool skip_row(struct inserting *in, size_t row) {
+    struct kl__rejected_rows *f = in->d->cmd->rejected_rows;
     KL_GROW(f->all, f->cap, f->n + 1);
     f->all[f->n].row = row;
-    f->all[f->n++].why = kl_xstrdup(in->d->err->msg);
-    f->ended = f->n > f->most;
+    f->all[f->n++].message = kl_xstrdup(in->d->err->msg);
+    f->ended = f->n > f->max;
     kl_err_clear(in->d->err);
     return !f->ended;
 }
 
 /* Inserts one input row. If the row is invalid and may be skipped, rolls back only that row. Returns KL_E_END if too
  * many rows have been skipped. */
-static enum kl_rc try_given(struct inserting *in, const struct kl_val *given, size_t r) {
+static enum kl_rc try_input_row(struct inserting *in, const struct kl_val *input, size_t r) {
     struct kl__dml *d = in->d;
     size_t changes = d->w->n_changes, stream = in->n_stream;
     kl_batch_save_point(d->shard->batch);
     /* 0 omits the row number from errors, because the caller numbers skipped rows differently */
-    size_t number = d->cmd->refusals != NULL ? 0 : r + 1;
-    enum kl_rc rc = kl_sql_insert_given(d->cmd->bound, given, number, &d->ev, in->vals, d->err);
+    size_t number = d->cmd->rejected_rows != NULL ? 0 : r + 1;
+    enum kl_rc rc = kl_sql_insert_query_row(d->cmd->bound, input, number, &d->ev, in->vals, d->err);
     rc = rc == KL_OK ? insert_row(in, r) : rc;
-    if (!may_refuse(in, rc)) {
-        kl_batch_forget(d->shard->batch);
+    if (!may_skip(in, rc)) {
+        kl_batch_release_save_point(d->shard->batch);
         return rc;
     }
     kl_batch_rollback(d->shard->batch);
     d->w->n_changes = changes;
     in->n_stream = stream;
-    return refuse_row(in, r) ? KL_OK : KL_E_END;
+    return skip_row(in, r) ? KL_OK : KL_E_END;
 }
 
 /* ---- all rows ---- */
@@ -270,17 +270,17 @@ static enum kl_rc insert_values(struct inserting *in) {
 }
 
 /* Inserts the input rows, stopping early if too many have been skipped. */
-static enum kl_rc insert_given(struct inserting *in) {
+static enum kl_rc insert_input_rows(struct inserting *in) {
     struct kl__dml *d = in->d;
     struct kl__rows_pos pos = {0};
-    const struct kl_val *given;
-    if (d->cmd->refusals != NULL) {
-        kl__refusals_clear(d->cmd->refusals); /* may hold rows from an earlier attempt of this statement */
+    const struct kl_val *input;
+    if (d->cmd->rejected_rows != NULL) {
+        kl__rejected_rows_clear(d->cmd->rejected_rows); /* may hold rows from an earlier attempt of this statement */
     }
-    for (size_t r = 0; (given = kl__rows_next(d->cmd->given, &pos)) != NULL; r++) {
+    for (size_t r = 0; (input = kl__rows_next(d->cmd->input_rows, &pos)) != NULL; r++) {
         struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
         KL_TRY(kl__dml_check_stop(d, r));
-        enum kl_rc rc = try_given(in, given, r);
+        enum kl_rc rc = try_input_row(in, input, r);
         if (rc != KL_OK) {
             return rc == KL_E_END ? KL_OK : rc;
         }
@@ -297,15 +297,15 @@ static struct kl__max_key *max_key_of(const struct kl__dml *d, size_t rows) {
     }
     kl_key_partition(&partition, &d->scope, d->t->id);
     struct kl__max_key *c = kl__max_key_find(d->shard, kl_key_view(&partition));
-    bool learn = c == NULL && many && kl_batch_count(d->shard->batch) <= MAX_KEY_OPS * rows;
-    return learn ? kl__max_key_learn(d->w, d->shard, kl_key_view(&partition)) : c;
+    bool should_load = c == NULL && many && kl_batch_count(d->shard->batch) <= MAX_KEY_OPS * rows;
+    return should_load ? kl__max_key_load(d->w, d->shard, kl_key_view(&partition)) : c;
 }
 
 enum kl_rc kl__dml_insert(struct kl__dml *d) {
     struct kl_arena *a = &d->w->scratch;
     struct kl_key key;
     bool stream = d->t->type == KL_TABLE_STREAM;
-    size_t n = d->cmd->given != NULL ? d->cmd->given->n : d->cmd->bound->n_rows, cols = d->t->n_cols;
+    size_t n = d->cmd->input_rows != NULL ? d->cmd->input_rows->n : d->cmd->bound->n_rows, cols = d->t->n_cols;
     struct inserting in = {
         .d = d,
         .plan = d->cmd->bound->plan->insert,
@@ -318,13 +318,13 @@ enum kl_rc kl__dml_insert(struct kl__dml *d) {
     if (in.vals == NULL || in.wide == NULL || (stream && in.stream == NULL)) {
         return kl_fail(d->err, KL_E_TOO_LARGE, "the statement inserts more data than one batch can hold");
     }
-    struct kl__stream_rows rows = {d->t, d->scope, in.stream, n, d->guarding != NULL, &d->cmd->ctx->steps};
+    struct kl__stream_rows rows = {d->t, d->scope, in.stream, n, d->policy_state != NULL, &d->cmd->ctx->steps};
     if (stream) {
         KL_TRY(kl__stream_check_count(d->shard->streams, &rows, d->err));
     }
     d->max_key = max_key_of(d, n);
-    if (d->cmd->given != NULL) {
-        KL_TRY(insert_given(&in));
+    if (d->cmd->input_rows != NULL) {
+        KL_TRY(insert_input_rows(&in));
     } else {
         KL_TRY(insert_values(&in));
     }

@@ -2,7 +2,7 @@
 #include "engine/dml/allowance.h"
 #include "engine/dml/foreign_keys.h"
 #include "sql/expr/node.h"
-#include "engine/dml/length.h"
+#include "engine/dml/work_limit.h"
 #include "engine/history/history.h"
 #include "engine/quota/quota.h"
 #include "engine/scan/tiers.h"
@@ -30,14 +30,14 @@ static enum kl_rc begin_returning(struct kl__write *x, struct kl_err *err) {
 
 /* Returns true unless the plan's ON CONFLICT index has been dropped. Dropping an index does not change the table
  * version. */
-static bool conflict_target_is_there(const struct kl_plan *plan, const struct kl_table *t) {
+static bool conflict_target_exists(const struct kl_plan *plan, const struct kl_table *t) {
     const struct kl_plan_conflict *c = plan->kind == KL_PLAN_INSERT ? plan->insert->conflict : NULL;
     return c == NULL || c->index_id == 0 || kl_table_index(t, c->index_id) != NULL;
 }
 
 /* Returns true if the tables that policy subqueries read still have the versions in the plan. The subqueries read
  * through the batch using those definitions. */
-static bool subqueries_hold(const struct kl_plan *plan, const struct kl_cat *cat) {
+static bool subqueries_are_current(const struct kl_plan *plan, const struct kl_cat *cat) {
     for (size_t i = 0; i < plan->n_subqueries; i++) {
         const struct kl_table *had = plan->subqueries[i]->table, *now = kl_cat_table_by_id(cat, had->id);
         if (now == NULL || now->version != had->version) {
@@ -54,52 +54,53 @@ static enum kl_rc write_rows(struct kl__dml *d) {
 /* Writes the rows under the plan's policies, which must see the tables as they were before the statement. New rows are
  * hidden by their _seq, but replaced rows disappear from the batch. Therefore, subqueries on the same table are
  * evaluated in advance if the statement may update several rows. */
-static enum kl_rc write_guarded(struct kl__dml *d) {
+static enum kl_rc write_with_policies(struct kl__dml *d) {
     const struct kl_bound *b = d->cmd->bound;
     const struct kl_plan *p = b->plan;
-    struct kl_guarding g;
-    kl_guarding_init(&g, d->w->engine, p, &d->ev);
+    struct kl_policy_state g;
+    kl_policy_state_init(&g, d->w->engine, p, &d->ev);
     g.writer = d->w;
-    g.moment =
-        (struct kl_scan){.batch = d->shard->batch, .is_asked = d->w->kind == KL__PRIVATE, .until = &d->cmd->ctx->until};
+    g.base_scan = (struct kl_scan){
+        .batch = d->shard->batch, .plan_checked = d->w->kind == KL__PRIVATE, .until = &d->cmd->ctx->until};
     g.subqueries.unseen_seq = d->first_seq;
     g.subqueries.sets = kl_sets_ref(d->cmd->sets);
-    d->guarding = &g;
-    bool one;
-    if (d->cmd->given != NULL) {
-        one = d->cmd->given->n <= 1;
+    d->policy_state = &g;
+    bool is_single_row;
+    if (d->cmd->input_rows != NULL) {
+        is_single_row = d->cmd->input_rows->n <= 1;
     } else if (p->kind == KL_PLAN_INSERT) {
-        one = b->n_rows == 1;
+        is_single_row = b->n_rows == 1;
     } else {
-        one = p->access.pk != NULL;
+        is_single_row = p->access.pk != NULL;
     }
-    enum kl_rc rc = p->write->update_guard != NULL && !one ? kl_subqueries_read(&d->ev, d->t, d->err) : KL_OK;
+    enum kl_rc rc =
+        p->write->update_policy_filter != NULL && !is_single_row ? kl_subqueries_read(&d->ev, d->t, d->err) : KL_OK;
     rc = rc == KL_OK ? write_rows(d) : rc;
-    kl_guarding_deinit(&g);
+    kl_policy_state_deinit(&g);
     return rc;
 }
 
 enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__shard *s, struct kl_err *err) {
     const struct kl_plan *plan = x->bound->plan;
     struct kl_table *t = kl_cat_table_by_id(w->cat, plan->table->id);
-    if (t == NULL || t->version != plan->table->version || !conflict_target_is_there(plan, t) ||
-        !subqueries_hold(plan, w->cat)) {
+    if (t == NULL || t->version != plan->table->version || !conflict_target_exists(plan, t) ||
+        !subqueries_are_current(plan, w->cat)) {
         return KL_E_STALE_PLAN;
     }
-    if (kl_until_over(&x->ctx->until) == KL_E_CANCELLED) {
-        return kl_until_fail(KL_E_CANCELLED, err);
+    if (kl_deadline_status(&x->ctx->until) == KL_E_CANCELLED) {
+        return kl_deadline_fail(KL_E_CANCELLED, err);
     }
-    bool gone = (t->type != KL_TABLE_SHARED || t->options.owner_column != 0) &&
-                kl__is_erased_since(w->engine, x->ctx->session->user, x->ctx->begun_ns);
-    if (gone) {
+    bool is_erased = (t->type != KL_TABLE_SHARED || t->options.owner_column != 0) &&
+                     kl__is_erased_since(w->engine, x->ctx->session->user, x->ctx->begun_ns);
+    if (is_erased) {
         return kl_fail(err, KL_E_NOT_FOUND, "user \"%.*s\" was dropped", KL_FMT(x->ctx->session->user));
     }
     bool adds = plan->kind != KL_PLAN_DELETE && t->type != KL_TABLE_STREAM;
     if (adds) {
-        KL_TRY(kl__check_room(w->engine, err));
+        KL_TRY(kl__check_disk_space(w->engine, err));
     }
-    size_t n_given = x->given != NULL ? x->given->n : x->bound->n_rows;
-    KL_TRY(kl__dml_check_length(w, t, n_given, bytes_of_values(x->bound)));
+    size_t n_input = x->input_rows != NULL ? x->input_rows->n : x->bound->n_rows;
+    KL_TRY(kl__dml_check_work_limit(w, t, n_input, bytes_of_values(x->bound)));
     if (kl_table_is_stored(t)) {
         KL_TRY(
             kl__quota_begin(w, x->ctx->session, adds ? KL__QUOTA_ADD : KL__QUOTA_DELETE, x->ctx->until.cancelled, err));
@@ -108,10 +109,10 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
      * cascades. */
     struct kl_allowance *allowance = x->ctx->session->allowance;
     if (t->type == KL_TABLE_STREAM) {
-        KL_TRY(kl__allowance_reserve(allowance, n_given, err));
+        KL_TRY(kl__allowance_reserve(allowance, n_input, err));
     }
     KL_TRY(begin_returning(x, err));
-    x->ctx->steps = kl__writer_may_wait(w) ? kl_steps_until(x->ctx->until) : kl_steps_brief();
+    x->ctx->steps = kl__writer_may_wait(w) ? kl_steps_with_deadline(x->ctx->until) : kl_steps_brief();
     struct kl_expr_set *sets = NULL;
     struct kl__dml d = {
         .cmd = x,
@@ -137,16 +138,16 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     };
     x->affected = x->unchanged = 0;
     w->engine->writes++;
-    bool guarded = plan->guard != NULL || plan->write->insert_guard != NULL;
-    KL_ASSERT(guarded == kl_auth_is_guarded(x->ctx->session, t));
+    bool has_policy = plan->policy_filter != NULL || plan->write->insert_policy_filter != NULL;
+    KL_ASSERT(has_policy == kl_auth_has_policy_filter(x->ctx->session, t));
     kl__keys_begin(&d);
-    enum kl_rc rc = kl__keys_end(&d, guarded ? write_guarded(&d) : write_rows(&d));
+    enum kl_rc rc = kl__keys_end(&d, has_policy ? write_with_policies(&d) : write_rows(&d));
     kl_expr__sets_free(sets);
     if (rc == KL_OK && allowance != NULL && t->type != KL_TABLE_STREAM) {
         rc = kl__allowance_reserve(allowance, w->n_changes - w->earlier_changes, err);
     }
     KL_TRY(kl__dml_end_counters(&d, rc));
-    return x->keep != NULL ? x->keep(x, w, s, err) : KL_OK;
+    return x->extend_batch != NULL ? x->extend_batch(x, w, s, err) : KL_OK;
 }
 
 enum kl_rc kl__dml_apply(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
@@ -157,9 +158,9 @@ enum kl_rc kl__dml_apply(struct kl__cmd *c, struct kl__writer *w, struct kl__sha
 }
 
 void kl__write_deinit(struct kl__write *x) {
-    kl__rows_free(x->given);
+    kl__rows_free(x->input_rows);
     kl__rows_free(x->returning);
     kl_sets_unref(x->sets);
-    x->given = x->returning = NULL;
+    x->input_rows = x->returning = NULL;
     x->sets = NULL;
 }

@@ -15,37 +15,37 @@
 
 #include <stdlib.h>
 
-#define KEPT_VALUE_BYTES 256 /* longest value in a shortened tombstone */
+#define TOMBSTONE_VALUE_BYTES 256 /* longest value in a shortened tombstone */
 
 struct match {
     struct match *next;
     int64_t seq;
     struct kl_slice bytes;      /* the old row, in the scratch arena; empty if the row is deleted without being read */
-    const struct kl_val *given; /* the query's result row with the new values, or NULL */
+    const struct kl_val *input; /* the query's result row with the new values, or NULL */
 };
 struct matches {
     struct match *first, **end;
     size_t n;
 };
 
-static enum kl_rc no_room(struct kl__dml *d) {
+static enum kl_rc fail_too_large(struct kl__dml *d) {
     kl_fail(d->err, KL_E_TOO_LARGE, "the statement changes more rows than fit in memory");
     kl_err_hint(d->err, "Change fewer rows at a time.");
     return KL_E_TOO_LARGE;
 }
 
 /* Appends a row to the matches, copying its bytes to the scratch arena. */
-static enum kl_rc choose_row(
-    struct kl__dml *d, struct kl_slice bytes, int64_t seq, const struct kl_val *given, struct matches *m) {
+static enum kl_rc add_match(
+    struct kl__dml *d, struct kl_slice bytes, int64_t seq, const struct kl_val *input, struct matches *m) {
     struct match *x = KL_ARENA_NEW(&d->w->scratch, struct match);
     if (x != NULL) {
         x->bytes = kl_arena_dup(&d->w->scratch, bytes);
     }
     if (x == NULL || x->bytes.ptr == NULL) {
-        return no_room(d);
+        return fail_too_large(d);
     }
     x->seq = seq;
-    x->given = given;
+    x->input = input;
     *m->end = x;
     m->end = &x->next;
     m->n++;
@@ -55,27 +55,27 @@ static enum kl_rc choose_row(
 /* Adds a row that was not found by a scan to `m` if it passes the policies. A row that is not from a query must also
  * pass the filter. */
 static enum kl_rc consider_row(
-    struct kl__dml *d, struct kl_slice bytes, int64_t seq, const struct kl_val *given, struct matches *m) {
+    struct kl__dml *d, struct kl_slice bytes, int64_t seq, const struct kl_val *input, struct matches *m) {
     struct kl_val *row = (struct kl_val *)d->ev.row;
     struct kl_row_view view;
     bool hit;
-    if (given != NULL && d->guarding == NULL) {
-        return choose_row(d, bytes, seq, given, m);
+    if (input != NULL && d->policy_state == NULL) {
+        return add_match(d, bytes, seq, input, m);
     }
     struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
     KL_TRY(kl__dml_open_row(d, bytes, seq, &view, row));
-    KL_TRY(kl_guard_test(d->cmd->bound->plan->guard, &d->ev, &hit, d->err));
-    if (hit && given == NULL) {
+    KL_TRY(kl_policy_filter_test(d->cmd->bound->plan->policy_filter, &d->ev, &hit, d->err));
+    if (hit && input == NULL) {
         KL_TRY(kl_expr_test_row(d->cmd->bound->plan->dml->filter, &d->ev, &hit, d->err));
     }
     kl_arena_rewind(&d->w->scratch, mark);
-    return hit ? choose_row(d, bytes, seq, given, m) : KL_OK;
+    return hit ? add_match(d, bytes, seq, input, m) : KL_OK;
 }
 
 /* ---- finding rows ---- */
 
 /* Adds the _seq of each source row that passes the filter to `m`. The row bytes are loaded later. */
-static enum kl_rc chosen_seqs(struct kl__dml *d, struct kl_source *src, struct kl_val *row, struct matches *m) {
+static enum kl_rc collect_seqs(struct kl__dml *d, struct kl_source *src, struct kl_val *row, struct matches *m) {
     const struct kl_expr *filter = d->cmd->bound->plan->dml->filter;
     enum kl_rc rc = KL_OK;
     int64_t unseen = d->cmd->unseen_seq > 0 ? d->cmd->unseen_seq : INT64_MAX;
@@ -87,14 +87,14 @@ static enum kl_rc chosen_seqs(struct kl__dml *d, struct kl_source *src, struct k
         rc = rc == KL_OK ? kl_expr_test_row(filter, &d->ev, &hit, d->err) : rc;
         kl_arena_rewind(&d->w->scratch, mark);
         if (rc == KL_OK && hit && row[d->t->n_cols].i < unseen) {
-            rc = choose_row(d, KL_SLICE_NONE, row[d->t->n_cols].i, NULL, m);
+            rc = add_match(d, KL_SLICE_NONE, row[d->t->n_cols].i, NULL, m);
         }
     }
     return rc == KL_E_END ? KL_OK : rc;
 }
 
 /* Returns true if a topic, standing query or live query needs the partition's changes. */
-static bool is_heard(const struct kl__dml *d) {
+static bool has_listeners(const struct kl__dml *d) {
     const struct kl_engine_listener *l = &d->w->engine->o.listener;
     return kl_publisher_wants(d->w->publisher, d->t->id) ||
            d->w->engine->standing_ops->wants(d->w->engine, d->t->id, d->scope.user) ||
@@ -102,16 +102,16 @@ static bool is_heard(const struct kl__dml *d) {
 }
 
 /* Returns true if no RETURNING, index, listener, history or quota needs the values of deleted rows. */
-static bool deletes_unseen(const struct kl__dml *d) {
+static bool can_delete_unread(const struct kl__dml *d) {
     const struct kl_plan *p = d->cmd->bound->plan;
-    return d->w->kind == KL__ON_WRITER && p->kind == KL_PLAN_DELETE && p->access.key_alone &&
+    return d->w->kind == KL__ON_WRITER && p->kind == KL_PLAN_DELETE && p->access.key_only &&
            p->write->n_returning == 0 && d->t->n_indexes == 0 && !d->t->has_files && d->t->n_children == 0 &&
-           !d->w->quota.is_tracked && !is_heard(d) && !kl__keeps_history(d->t, d->cmd->ctx->session);
+           !d->w->quota.is_tracked && !has_listeners(d) && !kl__keeps_history(d->t, d->cmd->ctx->session);
 }
 
 /* Tests the filter on an archived row without reading it. `row` holds the primary key; its other columns are set to
  * NULL. */
-static enum kl_rc consider_unseen(struct kl__dml *d, int64_t seq, struct kl_val *row, struct matches *m) {
+static enum kl_rc consider_unread(struct kl__dml *d, int64_t seq, struct kl_val *row, struct matches *m) {
     bool hit;
     for (size_t i = 0; i < d->t->n_cols; i++) {
         if (d->t->cols[i].pk_pos == 0) {
@@ -119,7 +119,7 @@ static enum kl_rc consider_unseen(struct kl__dml *d, int64_t seq, struct kl_val 
         }
     }
     KL_TRY(kl_expr_test_row(d->cmd->bound->plan->dml->filter, &d->ev, &hit, d->err));
-    return hit ? choose_row(d, KL_SLICE_NONE, seq, NULL, m) : KL_OK;
+    return hit ? add_match(d, KL_SLICE_NONE, seq, NULL, m) : KL_OK;
 }
 
 /* Collects the row selected by primary key, with a single lookup. */
@@ -142,10 +142,10 @@ static enum kl_rc collect_point(struct kl__dml *d, struct kl_val *row, struct ma
         return KL_OK;
     }
     KL_TRY(rc);
-    bool unseen = kl__cold_any(d->w->engine, d->t->id) && deletes_unseen(d);
-    rc = unseen ? kl__dml_get_hot(d, seq, &bytes) : kl__dml_get_row(d, seq, &bytes);
-    if (rc == KL_E_NOT_FOUND && unseen) {
-        return consider_unseen(d, seq, row, m);
+    bool skip_read = kl__may_have_segments(d->w->engine, d->t->id) && can_delete_unread(d);
+    rc = skip_read ? kl__dml_get_hot(d, seq, &bytes) : kl__dml_get_row(d, seq, &bytes);
+    if (rc == KL_E_NOT_FOUND && skip_read) {
+        return consider_unread(d, seq, row, m);
     }
     if (rc == KL_E_NOT_FOUND) {
         return kl_fail(
@@ -163,17 +163,17 @@ static enum kl_rc collect_stored(struct kl__dml *d, struct kl_val *row, struct m
         .table = d->t,
         .user = d->scope.user,
         .batch = d->shard->batch,
-        .is_asked = d->w->kind == KL__PRIVATE,
+        .plan_checked = d->w->kind == KL__PRIVATE,
         .slots = p->dml->slots,
         .n_slots = p->dml->n_slots,
         .arena = &d->w->scratch,
         .until = &d->cmd->ctx->until,
-        .guard = p->guard,
-        .sees_all = d->guarding == NULL,
-        .guarding = d->guarding,
+        .policy_filter = p->policy_filter,
+        .bypass_policies = d->policy_state == NULL,
+        .policy_state = d->policy_state,
     };
     KL_TRY(kl__open_path(d->w->engine, &scan, &p->access, &d->ev, NULL, &src, d->err));
-    enum kl_rc rc = chosen_seqs(d, src, row, m);
+    enum kl_rc rc = collect_seqs(d, src, row, m);
     src->close(src);
     for (struct match *x = m->first; rc == KL_OK && x != NULL; x = x->next) {
         struct kl_slice bytes;
@@ -184,7 +184,7 @@ static enum kl_rc collect_stored(struct kl__dml *d, struct kl_val *row, struct m
         }
         x->bytes = rc == KL_OK ? kl_arena_dup(&d->w->scratch, bytes) : bytes;
         if (rc == KL_OK && x->bytes.ptr == NULL) {
-            return no_room(d);
+            return fail_too_large(d);
         }
     }
     return rc;
@@ -220,31 +220,31 @@ static int find_seq(const void *seq, const void *row) {
     return a < b ? -1 : a > b;
 }
 
-static enum kl_rc given_row(struct kl__dml *d, const struct kl_val *given, const struct kl__stream_row *stream,
+static enum kl_rc collect_input_row(struct kl__dml *d, const struct kl_val *input, const struct kl__stream_row *stream,
     size_t n_stream, struct matches *m) {
     struct kl_slice bytes;
     if (d->t->type == KL_TABLE_STREAM) {
-        const struct kl__stream_row *r = bsearch(&given->i, stream, n_stream, sizeof(*stream), find_seq);
+        const struct kl__stream_row *r = bsearch(&input->i, stream, n_stream, sizeof(*stream), find_seq);
         /* a row that has expired in the meantime is skipped */
-        return r != NULL ? consider_row(d, r->bytes, r->seq, given, m) : KL_OK;
+        return r != NULL ? consider_row(d, r->bytes, r->seq, input, m) : KL_OK;
     }
-    enum kl_rc rc = kl__dml_get_row(d, given->i, &bytes);
+    enum kl_rc rc = kl__dml_get_row(d, input->i, &bytes);
     if (rc == KL_E_NOT_FOUND) { /* a row that this statement has already changed is not changed again */
         return d->cmd->unseen_seq > 0 ? KL_OK : KL_E_CONFLICT;
     }
-    return rc == KL_OK ? consider_row(d, bytes, given->i, given, m) : rc;
+    return rc == KL_OK ? consider_row(d, bytes, input->i, input, m) : rc;
 }
 
 /* Collects the rows that the query selected, in _seq order. If a row was selected more than once, only its first
  * occurrence is used. */
-static enum kl_rc collect_given(struct kl__dml *d, struct matches *m) {
-    const struct kl__rows *rows = d->cmd->given;
+static enum kl_rc collect_input_rows(struct kl__dml *d, struct matches *m) {
+    const struct kl__rows *rows = d->cmd->input_rows;
     const struct kl_val **list = KL_ARENA_ARRAY(&d->w->scratch, const struct kl_val *, rows->n + 1), *vals;
     struct kl__rows_pos pos = {0};
     struct kl__stream_row *stream = NULL;
     size_t n = 0, n_stream = 0;
     if (list == NULL) {
-        return no_room(d);
+        return fail_too_large(d);
     }
     if (d->t->type == KL_TABLE_STREAM) {
         KL_TRY(stream_rows(d, &stream, &n_stream));
@@ -256,7 +256,7 @@ static enum kl_rc collect_given(struct kl__dml *d, struct matches *m) {
     for (size_t i = 0; i < n; i++) {
         KL_TRY(kl__dml_check_stop(d, i));
         if (i == 0 || list[i]->i != list[i - 1]->i) {
-            KL_TRY(given_row(d, list[i], stream, n_stream, m));
+            KL_TRY(collect_input_row(d, list[i], stream, n_stream, m));
         }
     }
     return KL_OK;
@@ -264,13 +264,14 @@ static enum kl_rc collect_given(struct kl__dml *d, struct matches *m) {
 
 /* ---- writing ---- */
 
+/* Applies the assignments to one matched row, and writes the row if it changed. */
 static enum kl_rc update_one(struct kl__dml *d, const struct match *x, struct kl_val *row, struct kl_val *vals) {
     struct kl_row_view view;
     bool changed;
     KL_TRY(kl__dml_open_row(d, x->bytes, x->seq, &view, row));
     memcpy(vals, row, (d->t->n_cols + 1) * sizeof(*vals));
-    if (x->given != NULL) {
-        KL_TRY(kl_sql_update_given(d->cmd->bound, x->given + 1, &d->ev, vals, &changed, d->err));
+    if (x->input != NULL) {
+        KL_TRY(kl_sql_update_query_row(d->cmd->bound, x->input + 1, &d->ev, vals, &changed, d->err));
     } else {
         KL_TRY(kl_sql_update_row(d->cmd->bound, &d->ev, vals, &changed, d->err));
     }
@@ -278,7 +279,7 @@ static enum kl_rc update_one(struct kl__dml *d, const struct match *x, struct kl
         KL_TRY(kl__dml_replace(d, x->bytes, &view, row, vals));
     } else {
         d->cmd->unchanged++;
-        KL_TRY(kl_guard_check(d->cmd->bound->plan->write->update_guard, false, &d->ev, d->err));
+        KL_TRY(kl_policy_filter_check(d->cmd->bound->plan->write->update_policy_filter, false, &d->ev, d->err));
     }
     return kl__dml_return(d, vals);
 }
@@ -286,19 +287,19 @@ static enum kl_rc update_one(struct kl__dml *d, const struct match *x, struct kl
 /* Re-encodes the tombstone in w->row into w->value, with NULL in place of long values. Deleted rows do not count toward
  * a quota in full, so a user could otherwise fill the disk by inserting and deleting. */
 static enum kl_rc shorten_tombstone(struct kl__dml *d, const struct kl_val *row, int64_t seq) {
-    struct kl_val *kept = KL_ARENA_ARRAY(&d->w->scratch, struct kl_val, d->t->n_cols);
+    struct kl_val *values = KL_ARENA_ARRAY(&d->w->scratch, struct kl_val, d->t->n_cols);
     struct kl_row_head head;
-    if (kept == NULL) {
-        return no_room(d);
+    if (values == NULL) {
+        return fail_too_large(d);
     }
     KL_TRY(kl_row_head(kl_buf_view(&d->w->row), seq, &head));
     head.schema_version = d->t->version;
     for (size_t i = 0; i < d->t->n_cols; i++) {
-        bool is_long = !row[i].null && row[i].len > KEPT_VALUE_BYTES && d->t->cols[i].pk_pos == 0;
-        kept[i] = is_long ? kl_val_null(d->t->cols[i].type.id) : row[i];
+        bool is_long = !row[i].null && row[i].len > TOMBSTONE_VALUE_BYTES && d->t->cols[i].pk_pos == 0;
+        values[i] = is_long ? kl_val_null(d->t->cols[i].type.id) : row[i];
     }
     kl_buf_clear(&d->w->value);
-    return kl_row_encode(d->t->layout, &head, kept, &d->w->value, d->err);
+    return kl_row_encode(d->t->layout, &head, values, &d->w->value, d->err);
 }
 
 /* Replaces a stored row by the tombstone in the writer's buffer `row`, and removes its key and index entries. */
@@ -310,7 +311,7 @@ static enum kl_rc delete_stored(struct kl__dml *d, const struct match *x, const 
         KL_TRY(shorten_tombstone(d, row, seq));
         tombstone = kl_buf_view(&d->w->value);
     }
-    KL_TRY(kl__quota_note_tombstone(d->w, d->user, d->t, tombstone, d->err));
+    KL_TRY(kl__quota_count_tombstone(d->w, d->user, d->t, tombstone, d->err));
     kl_key_row(&k, &d->scope, d->t->id, seq);
     kl_batch_put_seq(d->shard->batch, KL_CF_ROW, kl_key_view(&k), tombstone, KL_SEQ_IN_KEY | KL_SEQ_IN_ROW);
     if (d->t->n_pk > 0) {
@@ -323,7 +324,7 @@ static enum kl_rc delete_stored(struct kl__dml *d, const struct match *x, const 
 }
 
 /* Encodes the tombstone of a matched row into w->row. If the old row was read, also decodes it into `row`. */
-static enum kl_rc make_tombstone(struct kl__dml *d, const struct match *x, struct kl_val *row, int64_t seq) {
+static enum kl_rc encode_tombstone(struct kl__dml *d, const struct match *x, struct kl_val *row, int64_t seq) {
     struct kl_row_view view;
     kl_buf_clear(&d->w->row);
     if (x->bytes.len == 0) {
@@ -337,12 +338,12 @@ static enum kl_rc make_tombstone(struct kl__dml *d, const struct match *x, struc
 
 static enum kl_rc delete_one(struct kl__dml *d, const struct match *x, struct kl_val *row) {
     int64_t seq = kl__writer_seq(d->w, d->shard);
-    KL_TRY(make_tombstone(d, x, row, seq));
+    KL_TRY(encode_tombstone(d, x, row, seq));
     if (d->t->type != KL_TABLE_STREAM) {
         KL_TRY(delete_stored(d, x, row, seq));
     }
     d->cmd->affected++;
-    return kl__dml_tell(d, KL_CHANGE_DELETE, seq, x->seq, kl_buf_view(&d->w->row), x->bytes);
+    return kl__dml_record_change(d, KL_CHANGE_DELETE, seq, x->seq, kl_buf_view(&d->w->row), x->bytes);
 }
 
 enum kl_rc kl__dml_delete(struct kl__dml *d, struct kl_slice bytes, int64_t seq, struct kl_val *row) {
@@ -366,8 +367,8 @@ static enum kl_rc return_deleted(struct kl__dml *d, const struct matches *m, str
 /* Returns true if the statement deletes all rows of a STREAM partition, and nothing requires the individual rows. */
 static bool clears_stream(struct kl__dml *d) {
     const struct kl_plan *p = d->cmd->bound->plan;
-    if (d->t->type != KL_TABLE_STREAM || p->kind != KL_PLAN_DELETE || d->cmd->given != NULL || d->guarding != NULL ||
-        p->write->n_returning > 0 || d->cmd->ctx->session->allowance != NULL ||
+    if (d->t->type != KL_TABLE_STREAM || p->kind != KL_PLAN_DELETE || d->cmd->input_rows != NULL ||
+        d->policy_state != NULL || p->write->n_returning > 0 || d->cmd->ctx->session->allowance != NULL ||
         kl_publisher_wants_op(d->w->publisher, d->t->id, KL_CHANGE_DELETE)) {
         return false;
     }
@@ -393,8 +394,8 @@ enum kl_rc kl__dml_update_delete(struct kl__dml *d) {
         return kl_fail(d->err, KL_E_NOMEM, "out of memory");
     }
     d->ev.row = row;
-    if (d->cmd->given != NULL) {
-        KL_TRY(collect_given(d, &m));
+    if (d->cmd->input_rows != NULL) {
+        KL_TRY(collect_input_rows(d, &m));
     } else if (d->t->type == KL_TABLE_STREAM) {
         KL_TRY(collect_stream(d, &m));
     } else if (plan->access.pk != NULL) {
@@ -403,15 +404,15 @@ enum kl_rc kl__dml_update_delete(struct kl__dml *d) {
         KL_TRY(collect_stored(d, row, &m));
     }
     size_t i = 0;
-    bool in_stream = d->t->type == KL_TABLE_STREAM, unheard = in_stream && !is_heard(d);
+    bool in_stream = d->t->type == KL_TABLE_STREAM, no_listeners = in_stream && !has_listeners(d);
     if (in_stream) {
         KL_TRY(kl__allowance_reserve(d->cmd->ctx->session->allowance, m.n, d->err));
     }
     if (plan->kind == KL_PLAN_DELETE) {
         KL_TRY(return_deleted(d, &m, row));
     }
-    d->cmd->affected += unheard ? m.n : 0;
-    for (const struct match *x = unheard ? NULL : m.first; x != NULL; x = x->next) {
+    d->cmd->affected += no_listeners ? m.n : 0;
+    for (const struct match *x = no_listeners ? NULL : m.first; x != NULL; x = x->next) {
         struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
         KL_TRY(kl__dml_check_stop(d, i++));
         if (plan->kind == KL_PLAN_UPDATE) {

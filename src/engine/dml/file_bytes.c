@@ -19,13 +19,13 @@ static enum kl_rc read_sum(struct kl__shard *s, const struct kl_key *k, uint64_t
 }
 
 static void put_sum(struct kl__shard *s, const struct kl_key *k, uint64_t sum) {
-    char room[9];
-    struct kl_buf value = kl_buf_on(room, sizeof(room));
+    char storage[9];
+    struct kl_buf value = kl_buf_on(storage, sizeof(storage));
     kl_buf_le64(&value, sum);
     kl_batch_put(s->batch, KL_CF_IDX, kl_key_view(k), kl_buf_view(&value));
 }
 
-static uint64_t changed(uint64_t sum, uint64_t size, int sign) {
+static uint64_t adjust_sum(uint64_t sum, uint64_t size, int sign) {
     return sign > 0 ? sum + size : sum - KL_MIN(sum, size);
 }
 
@@ -37,7 +37,7 @@ static enum kl_rc count_uploaded(
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         return rc;
     }
-    sum = changed(sum, size, sign);
+    sum = adjust_sum(sum, size, sign);
     if (sum > 0) {
         put_sum(s, k, sum);
     } else {
@@ -50,13 +50,13 @@ enum kl_rc kl__files_count(struct kl__shard *s, const struct kl_scope *scope, ui
     int sign, struct kl_err *err) {
     struct kl_key k;
     uint64_t sum;
-    KL_TRY(kl__quota_note_file(kl__writer_current(), scope, table, f, sign, err));
+    KL_TRY(kl__quota_count_file(kl__writer_current(), scope, table, f, sign, err));
     kl_file_key_bytes(&k, scope, table);
     enum kl_rc rc = read_sum(s, &k, &sum, err);
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
-    put_sum(s, &k, changed(sum, f->size, sign));
+    put_sum(s, &k, adjust_sum(sum, f->size, sign));
     if (f->uploader.len == 0) {
         return KL_OK;
     }
@@ -66,7 +66,7 @@ enum kl_rc kl__files_count(struct kl__shard *s, const struct kl_scope *scope, ui
 
 /* Computes the totals of a partition and its uploaders from the file records. They are written after the scan, because
  * the batch must not change while it is being iterated. */
-static enum kl_rc make_sums(struct kl__shard *s, const struct kl_scope *scope, uint32_t table, struct kl_err *err) {
+static enum kl_rc compute_sums(struct kl__shard *s, const struct kl_scope *scope, uint32_t table, struct kl_err *err) {
     struct kl_map uploaded = {0}; /* uploader -> total bytes */
     struct kl_key k;
     uint64_t all = 0;
@@ -100,7 +100,7 @@ static enum kl_rc bytes_in(struct kl__shard *s, const struct kl_scope *scope, ui
     kl_file_key_bytes(&k, scope, table);
     enum kl_rc rc = read_sum(s, &k, ret, err);
     if (rc == KL_E_NOT_FOUND) {
-        rc = make_sums(s, scope, table, err);
+        rc = compute_sums(s, scope, table, err);
     }
     KL_TRY(rc);
     if (scope->kind == KL_SCOPE_SHARED) {

@@ -4,7 +4,7 @@
 #include "engine/history/files.h"
 #include "engine/scan/tiers.h"
 
-#define FILES_AT_ONCE 500
+#define FILES_PER_COMMIT 500
 
 static enum kl_rc read_record(struct kl__writer *w, struct kl__shard *s, const struct kl_scope *scope, uint32_t table,
     int64_t id, struct kl_file *ret, struct kl_err *err) {
@@ -32,15 +32,15 @@ static enum kl_rc is_shared(struct kl__writer *w, struct kl__shard *s, const str
     return kl_iter_end(it, rc, err);
 }
 
-bool kl__file_is_named(struct kl__shard *s, const struct kl_scope *scope, uint32_t table, int64_t id) {
+bool kl__file_is_referenced(struct kl__shard *s, const struct kl_scope *scope, uint32_t table, int64_t id) {
     struct kl_key k;
     kl_file_key_uses(&k, scope, table, id);
     struct kl_iter *it = kl_batch_iter(s->batch, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&k)});
     kl_iter_seek_first(it);
     struct kl_err ignored;
-    bool named = kl_iter_valid(it) || kl_iter_status(it, &ignored) != KL_OK;
+    bool is_referenced = kl_iter_valid(it) || kl_iter_status(it, &ignored) != KL_OK;
     kl_iter_free(it);
-    return named;
+    return is_referenced;
 }
 
 static char *text_of(struct kl__writer *w, struct kl_slice s) {
@@ -83,7 +83,7 @@ struct forget {
     uint32_t table;
     struct kl_slice uploader; /* the user being erased, or empty */
     size_t n;
-    int64_t ids[FILES_AT_ONCE];
+    int64_t ids[FILES_PER_COMMIT];
 };
 
 static enum kl_rc apply_forget(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
@@ -102,7 +102,7 @@ enum kl_rc kl__files_forget_all(struct kl_engine *e, const struct kl_scope *scop
         struct kl_iter *it =
             kl_iter_new(e->o.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&k)});
         f.n = 0;
-        for (kl_iter_seek_first(it); kl_iter_valid(it) && f.n < FILES_AT_ONCE; kl_iter_next(it)) {
+        for (kl_iter_seek_first(it); kl_iter_valid(it) && f.n < FILES_PER_COMMIT; kl_iter_next(it)) {
             f.ids[f.n++] = kl_file_key_last(kl_iter_key(it));
         }
         KL_TRY(kl_iter_end(it, KL_OK, err));
@@ -123,7 +123,7 @@ static enum kl_rc disown_file(
     struct kl_key k;
     kl_file_key_due(&k, x->scope, x->table, KL__FILE_DUE_ERASED, id);
     kl_batch_del(s->batch, KL_CF_IDX, kl_key_view(&k));
-    if (!kl__file_is_named(s, x->scope, x->table, id)) {
+    if (!kl__file_is_referenced(s, x->scope, x->table, id)) {
         return kl__file_forget(w, s, x->scope, x->table, id, false, err);
     }
     enum kl_rc rc = read_record(w, s, x->scope, x->table, id, &f, err);
@@ -166,7 +166,7 @@ static enum kl_rc disown_below(
         rc = records ? kl_file_decode(kl_iter_value(it), f.id, &f, err) : KL_OK;
         if (rc == KL_OK && kl_slice_eq(f.uploader, x->uploader)) {
             x->ids[x->n++] = f.id;
-            rc = x->n == FILES_AT_ONCE ? commit_disown(e, x, err) : KL_OK;
+            rc = x->n == FILES_PER_COMMIT ? commit_disown(e, x, err) : KL_OK;
         }
     }
     KL_TRY(kl_iter_end(it, rc, err));

@@ -19,7 +19,7 @@ static enum kl_rc find_file(struct kl__dml *d, int64_t id, struct kl_file *ret) 
     enum kl_rc rc = kl_batch_get(d->shard->batch, KL_CF_IDX, kl_key_view(&k), &d->w->idx, d->err);
     if (rc == KL_OK || rc == KL_E_NOT_FOUND) {
         /* add it to the read set, because an unreferenced file may be deleted at any time */
-        KL_TRY(kl__writer_read(
+        KL_TRY(kl__writer_track_read(
             d->w, d->shard, KL_CF_IDX, kl_key_view(&k), rc == KL_OK ? kl_buf_view(&d->w->idx) : KL_SLICE_NONE, d->err));
     }
     KL_TRY(rc);
@@ -32,7 +32,7 @@ static enum kl_rc find_file(struct kl__dml *d, int64_t id, struct kl_file *ret) 
 
 /* ---- validating references ---- */
 
-static enum kl_rc refuse(struct kl__dml *d, const struct kl_column *c, bool is_reference) {
+static enum kl_rc reject_value(struct kl__dml *d, const struct kl_column *c, bool is_reference) {
     kl_fail(d->err, KL_E_CONSTRAINT,
         is_reference ? "column \"%s\": there is no such file in table \"%s\""
                      : "column \"%s\" of table \"%s\" accepts only files",
@@ -61,14 +61,15 @@ static enum kl_rc next_use(struct kl__dml *d, int64_t id, struct kl_key *after) 
 }
 
 /* Returns KL_OK if the caller may reference the file, and KL_E_NOT_FOUND otherwise. */
-static enum kl_rc may_name(struct kl__dml *d, const struct kl_file *f, kl__sees_row *sees) {
+static enum kl_rc check_file_access(struct kl__dml *d, const struct kl_file *f, kl__row_visible_fn *is_visible) {
     struct kl_key use;
-    bool seen = d->guarding == NULL || (f->uploader.len > 0 && kl_slice_eq(f->uploader, d->cmd->ctx->session->user));
+    bool seen =
+        d->policy_state == NULL || (f->uploader.len > 0 && kl_slice_eq(f->uploader, d->cmd->ctx->session->user));
     kl_file_key_uses(&use, &d->scope, d->t->id, f->id);
     for (size_t i = 1; !seen; i++) {
         struct kl_arena_mark mark = kl_arena_mark(&d->w->scratch);
         KL_TRY(next_use(d, f->id, &use));
-        enum kl_rc rc = sees(d, i, kl_file_key_last(kl_key_view(&use)), &seen);
+        enum kl_rc rc = is_visible(d, i, kl_file_key_last(kl_key_view(&use)), &seen);
         if (rc != KL_OK && rc != KL_E_NOT_FOUND) { /* the use entry of a dropped column can outlive its row */
             return rc;
         }
@@ -78,36 +79,37 @@ static enum kl_rc may_name(struct kl__dml *d, const struct kl_file *f, kl__sees_
 }
 
 /* Validates one file reference, and replaces it with the canonical reference built from the file's record. */
-static enum kl_rc resolve_value(struct kl__dml *d, const struct kl_column *c, struct kl_val *v, kl__sees_row *sees) {
+static enum kl_rc resolve_value(
+    struct kl__dml *d, const struct kl_column *c, struct kl_val *v, kl__row_visible_fn *is_visible) {
     struct kl_file f;
     int64_t id;
     if (!kl_file_reference_id(kl_val_slice(v), &id)) {
-        return refuse(d, c, false);
+        return reject_value(d, c, false);
     }
     enum kl_rc rc = find_file(d, id, &f);
-    rc = rc == KL_OK ? may_name(d, &f, sees) : rc;
+    rc = rc == KL_OK ? check_file_access(d, &f, is_visible) : rc;
     if (rc == KL_E_NOT_FOUND) {
         /* If the request uploaded files, a missing file means that the table was replaced since the upload. That is not
          * a restored row, so it is rejected. */
-        bool may = d->cmd->ctx->session->actor_role >= KL_ROLE_SERVICE && !d->cmd->ctx->brings_files;
-        return may && d->guarding == NULL ? KL_OK : refuse(d, c, true);
+        bool may = d->cmd->ctx->session->actor_role >= KL_ROLE_SERVICE && !d->cmd->ctx->has_uploads;
+        return may && d->policy_state == NULL ? KL_OK : reject_value(d, c, true);
     }
     KL_TRY(rc);
     struct kl_buf text = {0};
     kl_file_put_reference(&f, &text);
-    struct kl_slice kept = text.failed ? KL_SLICE_NONE : kl_arena_dup(&d->w->scratch, kl_buf_view(&text));
+    struct kl_slice copy = text.failed ? KL_SLICE_NONE : kl_arena_dup(&d->w->scratch, kl_buf_view(&text));
     kl_buf_deinit(&text);
-    *v = kl_val_str(KL_T_FILE, kept);
-    return kept.ptr != NULL ? KL_OK : kl_fail(d->err, KL_E_NOMEM, "out of memory");
+    *v = kl_val_str(KL_T_FILE, copy);
+    return copy.ptr != NULL ? KL_OK : kl_fail(d->err, KL_E_NOMEM, "out of memory");
 }
 
 enum kl_rc kl__files_resolve(
-    struct kl__dml *d, const struct kl_val *old_vals, struct kl_val *vals, kl__sees_row *sees) {
+    struct kl__dml *d, const struct kl_val *old_vals, struct kl_val *vals, kl__row_visible_fn *is_visible) {
     for (size_t i = 0; d->t->has_files && i < d->t->n_cols; i++) {
         bool same = old_vals != NULL && !old_vals[i].null && !vals[i].null && d->t->cols[i].type.id == KL_T_FILE &&
                     kl_slice_eq(kl_val_slice(&old_vals[i]), kl_val_slice(&vals[i]));
         if (d->t->cols[i].type.id == KL_T_FILE && !vals[i].null && !same) {
-            KL_TRY(resolve_value(d, &d->t->cols[i], &vals[i], sees));
+            KL_TRY(resolve_value(d, &d->t->cols[i], &vals[i], is_visible));
         }
     }
     return KL_OK;
@@ -142,7 +144,7 @@ static enum kl_rc share_content(struct kl__dml *d, struct kl_file *f) {
 }
 
 /* Completes a new file when the first row references it, so that the next startup does not delete it. */
-static enum kl_rc settle(struct kl__dml *d, struct kl_file *f) {
+static enum kl_rc mark_referenced(struct kl__dml *d, struct kl_file *f) {
     struct kl_key k;
     struct kl_buf record;
     if (f->uploader.len == 0) {
@@ -159,7 +161,7 @@ static enum kl_rc settle(struct kl__dml *d, struct kl_file *f) {
     return KL_OK;
 }
 
-static bool names_file(const struct kl__dml *d, size_t col, const struct kl_val *vals, int64_t *ret_id) {
+static bool references_file(const struct kl__dml *d, size_t col, const struct kl_val *vals, int64_t *ret_id) {
     return d->t->cols[col].type.id == KL_T_FILE && !vals[col].null &&
            kl_file_reference_id(kl_val_slice(&vals[col]), ret_id);
 }
@@ -169,14 +171,14 @@ enum kl_rc kl__files_row_added(struct kl__dml *d, const struct kl_val *vals, int
     struct kl_key k;
     int64_t id;
     for (size_t i = 0; d->t->has_files && i < d->t->n_cols; i++) {
-        if (!names_file(d, i, vals, &id)) {
+        if (!references_file(d, i, vals, &id)) {
             continue;
         }
         enum kl_rc rc = find_file(d, id, &f);
         if (rc == KL_OK) {
             kl_file_key_use(&k, &d->scope, d->t->id, id, d->t->cols[i].id, seq);
             kl_batch_put_seq(d->shard->batch, KL_CF_IDX, kl_key_view(&k), KL_SLICE_NONE, KL_SEQ_IN_KEY);
-            rc = f.is_new ? settle(d, &f) : KL_OK;
+            rc = f.is_new ? mark_referenced(d, &f) : KL_OK;
         }
         if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
             return rc;
@@ -190,14 +192,14 @@ void kl__files_row_removed(
     struct kl_key k;
     int64_t id;
     for (size_t i = 0; d->t->has_files && i < d->t->n_cols; i++) {
-        if (!names_file(d, i, old_vals, &id)) {
+        if (!references_file(d, i, old_vals, &id)) {
             continue;
         }
         kl_file_key_use(&k, &d->scope, d->t->id, id, d->t->cols[i].id, old_seq);
         kl_batch_del_seq(d->shard->batch, KL_CF_IDX, kl_key_view(&k));
         if (vals == NULL || vals[i].null || !kl_slice_eq(kl_val_slice(&vals[i]), kl_val_slice(&old_vals[i]))) {
             int64_t due_ms =
-                d->cmd->ctx->erases ? KL__FILE_DUE_ERASED : kl_clock_wall_ms() + kl_table_retention_ms(d->t);
+                d->cmd->ctx->is_erasure ? KL__FILE_DUE_ERASED : kl_clock_wall_ms() + kl_table_retention_ms(d->t);
             kl_file_key_due(&k, &d->scope, d->t->id, due_ms, id);
             kl_batch_put(d->shard->batch, KL_CF_IDX, kl_key_view(&k), KL_SLICE_NONE);
         }

@@ -32,8 +32,8 @@ static bool encode_path(const struct path *p, const struct kl_scope *scope, cons
     struct kl_arena *arena, struct kl_key *ret) {
     const uint16_t *cols = p->index != NULL ? p->index->cols : p->table->pk;
     struct kl_val cast[KL_FOREIGN_KEY_COLS_MAX];
-    char room[2 * KL_PK_MAX];
-    struct kl_buf bytes = kl_buf_on(room, sizeof(room));
+    char storage[2 * KL_PK_MAX];
+    struct kl_buf bytes = kl_buf_on(storage, sizeof(storage));
     for (size_t i = 0; i < p->n; i++) {
         const struct kl_val *v = &vals[p->order[i]];
         if (kl_val_cast(v, p->table->cols[cols[i]].type, KL_CAST_EXPLICIT, arena, &cast[i], NULL) != KL_OK ||
@@ -85,8 +85,8 @@ enum kl_rc kl__parent_entry_of_row(const struct kl_reference *r, const struct kl
 enum kl_rc kl__parent_find(struct kl_store *store, struct kl_batch *batch, struct kl_snapshot *snap,
     const struct kl__parent_entry *entry, struct kl_err *err) {
     struct kl_pinned found;
-    char room[32];
-    struct kl_buf value = kl_buf_on(room, sizeof(room));
+    char storage[32];
+    struct kl_buf value = kl_buf_on(storage, sizeof(storage));
     if (batch != NULL) {
         return kl_batch_get(batch, entry->cf, kl_key_view(&entry->key), &value, err);
     }
@@ -142,7 +142,7 @@ enum kl_rc kl__fail_has_children(const struct kl_reference *r, const struct kl_v
     return KL_E_CONSTRAINT;
 }
 
-enum kl_rc kl__check_parents_stayed(const struct kl_reference *r, const struct kl__watched *w, struct kl_err *err) {
+enum kl_rc kl__check_parents_unchanged(const struct kl_reference *r, const struct kl__watched *w, struct kl_err *err) {
     if (!w->any_deleted && !(w->any_updated && r->index != NULL)) {
         return KL_OK;
     }
@@ -201,17 +201,17 @@ static struct kl_iter *open_entries(struct kl__dml *d, const struct path *p, str
 static enum kl_rc visit_entries(struct kl__dml *d, const struct kl__children *c, const struct kl__key_value *value,
     struct kl_iter *it, struct kl_slice prefix) {
     for (kl_iter_seek(it, prefix); kl_iter_valid(it); kl_iter_next(it)) {
-        struct kl_slice key = kl_iter_key(it), place = kl_iter_value(it);
+        struct kl_slice key = kl_iter_key(it), entry = kl_iter_value(it);
         if (!kl_slice_eq(kl_slice_head(key, prefix.len), prefix)) {
             break;
         }
-        if (place.len > 0 && place.len < sizeof(int64_t)) {
+        if (entry.len > 0 && entry.len < sizeof(int64_t)) {
             return kl_fail(
                 d->err, KL_E_CORRUPT, "an index entry of table \"%s\" is corrupt", c->reference->child->name);
         }
         KL_TRY(kl__dml_check_stop(d, ++*c->rows));
         /* the value, or the key if the value is empty, ends with the _seq */
-        KL_TRY(c->visit(c->ctx, value, kl_key_row_seq(place.len > 0 ? place : key)));
+        KL_TRY(c->visit(c->ctx, value, kl_key_row_seq(entry.len > 0 ? entry : key)));
         if (c->one_each) {
             break;
         }
@@ -293,12 +293,12 @@ static enum kl_rc each_by_scan(struct kl__dml *d, const struct kl__children *c) 
     const struct kl_scan scan = {.table = r->child,
         .user = d->scope.user,
         .batch = d->shard->batch,
-        .is_asked = d->w->kind == KL__PRIVATE,
+        .plan_checked = d->w->kind == KL__PRIVATE,
         .slots = slots,
         .n_slots = r->key->n_cols + 1,
         .arena = &d->w->scratch,
         .until = &d->cmd->ctx->until,
-        .sees_all = true};
+        .bypass_policies = true};
     KL_TRY(kl_engine_scan(d->w->engine, &scan, &rows, d->err));
     kl_map_init(&wanted);
     for (const struct kl__key_value *v = c->values; v != NULL && !c->all; v = v->next) {

@@ -17,7 +17,7 @@ struct values {
 struct link {
     struct link *next;
     struct kl_reference r;
-    struct values lost; /* values removed from parents since the last round of actions */
+    struct values removed; /* values removed from parents since the last round of actions */
     /* removed values under RESTRICT, which no child may have even if a parent gets them back */
     struct values restricts;
     struct values unchecked;
@@ -39,7 +39,7 @@ struct kl__keys {
     size_t rows; /* number of rows examined or written */
 };
 
-static enum kl_rc no_room(struct kl__dml *d) {
+static enum kl_rc fail_too_large(struct kl__dml *d) {
     kl_fail(d->err, KL_E_TOO_LARGE, "the statement reaches more rows through foreign keys than fit in memory");
     kl_err_hint(d->err, "Change fewer rows at a time.");
     return KL_E_TOO_LARGE;
@@ -62,24 +62,25 @@ static struct kl_val *copy_values(struct kl_arena *arena, const struct kl_val *v
 /* Returns true if errors must not reveal the table's values to the caller. */
 static bool is_hidden(const struct kl__dml *d, const struct kl_table *t) {
     const struct kl_session *s = d->cmd->ctx->session;
-    return kl_auth_is_guarded(s, t) || kl_auth_may_read(kl_auth_role_at(s, t), t, NULL) != KL_OK;
+    return kl_auth_has_policy_filter(s, t) || kl_auth_may_read(kl_auth_role_for_table(s, t), t, NULL) != KL_OK;
 }
 
-static enum kl_rc fail_broken(
+static enum kl_rc fail_violation(
     const struct kl_reference *r, const struct kl__key_value *v, bool hidden, struct kl_err *err) {
     const struct kl_val *vals = hidden ? NULL : v->vals;
-    if (v->of_child) {
+    if (v->from_child) {
         return kl__fail_no_parent(r, vals, err);
     }
     return kl__fail_has_children(r, vals, err);
 }
 
 static bool hides_value(const struct kl__dml *d, const struct kl_reference *r, const struct kl__key_value *v) {
-    return is_hidden(d, v->of_child ? r->child : r->parent);
+    return is_hidden(d, v->from_child ? r->child : r->parent);
 }
 
 /* ---- the foreign keys of a table ---- */
 
+/* Returns the link for a foreign key of `child` in *ret, and creates it on first use. */
 static enum kl_rc find_link(
     struct kl__dml *d, struct kl_table *child, const struct kl_foreign_key *key, struct link **ret) {
     struct kl__keys *k = d->keys;
@@ -90,7 +91,7 @@ static enum kl_rc find_link(
     }
     struct link *l = *ret = KL_ARENA_NEW(&k->arena, struct link);
     if (l == NULL) {
-        return no_room(d);
+        return fail_too_large(d);
     }
     KL_TRY(kl_cat_reference(d->w->cat, child, key, &l->r, d->err));
     *(k->last_link != NULL ? &k->last_link->next : &k->links) = l;
@@ -113,7 +114,7 @@ static enum kl_rc find_links(struct kl__dml *d, struct kl_table *table, struct t
     struct table_links *t = *ret = KL_ARENA_NEW(&k->arena, struct table_links);
     struct link **all = KL_ARENA_ARRAY(&k->arena, struct link *, table->n_foreign_keys + n + 1);
     if (t == NULL || all == NULL) {
-        return no_room(d);
+        return fail_too_large(d);
     }
     *t = (struct table_links){k->tables, table, all, all + table->n_foreign_keys, 0};
     for (size_t i = 0; i < table->n_foreign_keys; i++) {
@@ -130,8 +131,8 @@ static enum kl_rc find_links(struct kl__dml *d, struct kl_table *table, struct t
 
 /* Under optimistic execution, makes the commit validate concurrent writes to the table. entry identifies a parent that
  * must still exist, or is NULL. */
-static enum kl_rc relate(struct kl__dml *d, struct kl_table *t, const struct kl__parent_entry *entry) {
-    return d->w->kind == KL__PRIVATE ? d->w->relates(d->w, t, d->user, entry, d->err) : KL_OK;
+static enum kl_rc track_read(struct kl__dml *d, struct kl_table *t, const struct kl__parent_entry *entry) {
+    return d->w->kind == KL__PRIVATE ? d->w->record_foreign_key_read(d->w, t, d->user, entry, d->err) : KL_OK;
 }
 
 /* Returns KL_OK if a parent with these values exists, or KL_E_NOT_FOUND. */
@@ -144,13 +145,13 @@ static enum kl_rc find_parent(struct kl__dml *d, const struct kl_reference *r, c
         return KL_E_NOT_FOUND;
     }
     KL_TRY(kl__parent_find(NULL, d->shard->batch, NULL, &entry, d->err));
-    return relate(d, r->parent, &entry);
+    return track_read(d, r->parent, &entry);
 }
 
 static enum kl_rc each_child(struct kl__dml *d, struct kl__children c) {
     c.rows = &d->keys->rows;
     if (c.values != NULL) {
-        KL_TRY(relate(d, c.reference->child, NULL));
+        KL_TRY(track_read(d, c.reference->child, NULL));
     }
     return kl__each_child(d, &c);
 }
@@ -167,17 +168,18 @@ static bool key_changes(
     return false;
 }
 
-static enum kl_rc note_value(struct kl__dml *d, const struct link *l, struct kl__key_value value, struct values *list) {
+static enum kl_rc record_value(
+    struct kl__dml *d, const struct link *l, struct kl__key_value value, struct values *list) {
     struct kl_arena *arena = &d->keys->arena;
     struct kl__key_value *v = KL_ARENA_NEW(arena, struct kl__key_value);
     if (v == NULL) {
-        return no_room(d);
+        return fail_too_large(d);
     }
-    v->of_child = value.of_child;
+    v->from_child = value.from_child;
     v->vals = copy_values(arena, value.vals, l->r.key->n_cols);
     v->new_vals = value.new_vals != NULL ? copy_values(arena, value.new_vals, l->r.key->n_cols) : NULL;
     append(list, v);
-    return v->vals != NULL && (v->new_vals != NULL) == (value.new_vals != NULL) ? KL_OK : no_room(d);
+    return v->vals != NULL && (v->new_vals != NULL) == (value.new_vals != NULL) ? KL_OK : fail_too_large(d);
 }
 
 static bool is_deferred(const struct kl__writer *w, const struct kl_reference *r) {
@@ -189,7 +191,7 @@ static bool is_deferred(const struct kl__writer *w, const struct kl_reference *r
     return r->key->rules.initially_deferred;
 }
 
-static bool waits(const struct kl__dml *d, const struct kl_reference *r) {
+static bool should_defer(const struct kl__dml *d, const struct kl_reference *r) {
     return d->cmd->keys >= KL__KEYS_LATER || (d->cmd->keys == KL__KEYS_AS_DECLARED && is_deferred(d->w, r));
 }
 
@@ -197,7 +199,7 @@ static bool waits(const struct kl__dml *d, const struct kl_reference *r) {
  * ends. */
 static enum kl_rc child_written(struct kl__dml *d, struct link *l, const struct kl_val *row) {
     struct kl_val vals[KL_FOREIGN_KEY_COLS_MAX];
-    const struct kl__key_value value = {.vals = vals, .of_child = true};
+    const struct kl__key_value value = {.vals = vals, .from_child = true};
     size_t nulls = kl__key_values(&l->r, l->r.cols, row, vals);
     if (nulls > 0) {
         return l->r.key->rules.match_full && nulls < l->r.key->n_cols ? kl__fail_no_parent(&l->r, vals, d->err) : KL_OK;
@@ -206,14 +208,14 @@ static enum kl_rc child_written(struct kl__dml *d, struct link *l, const struct 
     if (rc != KL_E_NOT_FOUND) {
         return rc;
     }
-    if (d->cmd->refusals != NULL && l->r.parent != l->r.child && !waits(d, &l->r)) {
+    if (d->cmd->rejected_rows != NULL && l->r.parent != l->r.child && !should_defer(d, &l->r)) {
         /* fail now, so that COPY can report the line */
-        return fail_broken(&l->r, &value, hides_value(d, &l->r, &value), d->err);
+        return fail_violation(&l->r, &value, hides_value(d, &l->r, &value), d->err);
     }
-    return note_value(d, l, value, &l->unchecked);
+    return record_value(d, l, value, &l->unchecked);
 }
 
-static enum kl_rc parent_lost(
+static enum kl_rc parent_removed(
     struct kl__dml *d, struct link *l, const struct kl_val *old_row, const struct kl_val *row) {
     struct kl_val vals[KL_FOREIGN_KEY_COLS_MAX], new_vals[KL_FOREIGN_KEY_COLS_MAX];
     if (kl__key_values(&l->r, l->r.parent_cols, old_row, vals) > 0) {
@@ -222,7 +224,8 @@ static enum kl_rc parent_lost(
     if (row != NULL) {
         kl__key_values(&l->r, l->r.parent_cols, row, new_vals);
     }
-    return note_value(d, l, (struct kl__key_value){.vals = vals, .new_vals = row != NULL ? new_vals : NULL}, &l->lost);
+    return record_value(
+        d, l, (struct kl__key_value){.vals = vals, .new_vals = row != NULL ? new_vals : NULL}, &l->removed);
 }
 
 enum kl_rc kl__keys_row(struct kl__dml *d, const struct kl_val *old_vals, const struct kl_val *vals) {
@@ -243,7 +246,7 @@ enum kl_rc kl__keys_row(struct kl__dml *d, const struct kl_val *old_vals, const 
     for (size_t i = 0; old_vals != NULL && i < t->n_children; i++) {
         struct link *l = t->children[i];
         if (vals == NULL || key_changes(&l->r, l->r.parent_cols, old_vals, vals)) {
-            KL_TRY(parent_lost(d, l, old_vals, vals));
+            KL_TRY(parent_removed(d, l, old_vals, vals));
         }
     }
     return KL_OK;
@@ -264,7 +267,7 @@ static bool may_be_null(const struct kl_reference *r) {
 static enum kl_key_action action_of(
     const struct kl__dml *d, const struct kl_reference *r, const struct kl__key_value *v) {
     enum kl_key_action a = v->new_vals != NULL ? r->key->rules.on_update : r->key->rules.on_delete;
-    if (d->cmd->ctx->erases && (a != KL_KEY_CASCADE || v->new_vals != NULL)) {
+    if (d->cmd->ctx->is_erasure && (a != KL_KEY_CASCADE || v->new_vals != NULL)) {
         return may_be_null(r) ? KL_KEY_SET_NULL : KL_KEY_CASCADE;
     }
     return d->cmd->keys == KL__KEYS_NO_ACTIONS || d->cmd->bound->plan->truncate ? KL_KEY_NO_ACTION : a;
@@ -290,11 +293,11 @@ struct acting {
     bool is_bound;
 };
 
-static enum kl_rc note_child(void *ctx, const struct kl__key_value *value, int64_t seq) {
+static enum kl_rc record_child(void *ctx, const struct kl__key_value *value, int64_t seq) {
     struct acting *a = ctx;
     struct child_row *row = KL_ARENA_NEW(&a->d->keys->arena, struct child_row);
     if (row == NULL) {
-        return no_room(a->d);
+        return fail_too_large(a->d);
     }
     *row = (struct child_row){.value = value, .seq = seq};
     *a->end = row;
@@ -309,7 +312,7 @@ static enum kl_rc bind_expressions(struct acting *a) {
     struct kl_expr *e = NULL;
     a->checks.checks = KL_ARENA_ARRAY(arena, const struct kl_expr *, t->n_checks + 1);
     if (a->checks.checks == NULL) {
-        return no_room(a->d);
+        return fail_too_large(a->d);
     }
     for (size_t i = 0; i < t->n_checks; i++) {
         KL_TRY(kl_sql_bind_check(t, kl_slice_str(t->checks[i].expr), arena, &e, a->d->err));
@@ -363,9 +366,9 @@ static enum kl_rc write_child(struct acting *a, const struct child_row *x) {
     KL_TRY(rc);
     bytes = kl_arena_dup(&d->w->scratch, bytes);
     if (row == NULL || bytes.ptr == NULL) {
-        return no_room(d);
+        return fail_too_large(d);
     }
-    if (action == KL_KEY_CASCADE && (x->value->new_vals == NULL || d->cmd->ctx->erases)) {
+    if (action == KL_KEY_CASCADE && (x->value->new_vals == NULL || d->cmd->ctx->is_erasure)) {
         return kl__dml_delete(d, bytes, x->seq, row);
     }
     if (!a->is_bound) {
@@ -382,7 +385,7 @@ static enum kl_rc write_children(struct kl__dml *d, const struct kl_reference *r
     struct acting a = {.d = d, .r = r, .end = &a.first};
     KL_TRY(each_child(
         d, (struct kl__children){
-               .reference = r, .values = values, .all = values == &every_row, .visit = note_child, .ctx = &a}));
+               .reference = r, .values = values, .all = values == &every_row, .visit = record_child, .ctx = &a}));
     if (a.first != NULL && d->w->kind == KL__ON_WRITER && kl__scope_is_closed(d->w->engine, &d->scope, r->child->id)) {
         return KL_E_COSTLY; /* retry with optimistic execution, which can wait for the partition */
     }
@@ -413,16 +416,17 @@ static enum kl_rc write_children(struct kl__dml *d, const struct kl_reference *r
     return KL_OK;
 }
 
-static enum kl_rc act_on_lost(struct kl__dml *d, struct link *l) {
+/* Runs the referential action for each removed key value, or queues the value for a later check. */
+static enum kl_rc act_on_removed(struct kl__dml *d, struct link *l) {
     struct values acted = {0};
-    struct kl__key_value *v = l->lost.first;
-    l->lost = (struct values){0};
+    struct kl__key_value *v = l->removed.first;
+    l->removed = (struct values){0};
     for (struct kl__key_value *next; v != NULL; v = next) {
         enum kl_key_action action = action_of(d, &l->r, v);
         next = v->next;
         /* The default may be the removed value itself, so that value must still be checked. */
         if (action == KL_KEY_SET_DEFAULT) {
-            KL_TRY(note_value(d, l, *v, &l->unchecked));
+            KL_TRY(record_value(d, l, *v, &l->unchecked));
         }
         if (action == KL_KEY_NO_ACTION) {
             append(&l->unchecked, v);
@@ -451,8 +455,8 @@ static enum kl_rc empty_children(struct kl__dml *d) {
             if (l->emptied || !reached) {
                 continue;
             }
-            if (kl_auth_is_guarded(s, l->r.child) ||
-                kl_auth_may_write(kl_auth_role_at(s, l->r.child), l->r.child, NULL) != KL_OK) {
+            if (kl_auth_has_policy_filter(s, l->r.child) ||
+                kl_auth_may_write(kl_auth_role_for_table(s, l->r.child), l->r.child, NULL) != KL_OK) {
                 return kl_fail(d->err, KL_E_PERMISSION_DENIED, "permission denied to truncate table \"%s\"",
                     l->r.child->qualified.ptr);
             }
@@ -464,6 +468,7 @@ static enum kl_rc empty_children(struct kl__dml *d) {
     return KL_OK;
 }
 
+/* Runs referential actions until they remove no further key values. Also handles TRUNCATE CASCADE. */
 static enum kl_rc run_actions(struct kl__dml *d) {
     const struct kl_plan *p = d->cmd->bound != NULL ? d->cmd->bound->plan : NULL;
     if (p != NULL && p->truncate && p->cascade) {
@@ -472,9 +477,9 @@ static enum kl_rc run_actions(struct kl__dml *d) {
     for (bool more = true; more;) {
         more = false;
         for (struct link *l = d->keys->links; l != NULL; l = l->next) {
-            if (l->lost.first != NULL) {
+            if (l->removed.first != NULL) {
                 more = true;
-                KL_TRY(act_on_lost(d, l));
+                KL_TRY(act_on_removed(d, l));
             }
         }
     }
@@ -486,7 +491,7 @@ static enum kl_rc run_actions(struct kl__dml *d) {
 struct checking {
     struct kl__dml *d;
     const struct kl_reference *r;
-    bool may_wait;
+    bool may_defer;
 };
 
 /* Defers the check of a value until the commit. Returns KL_E_COSTLY on a writer thread, because only an optimistic
@@ -498,18 +503,18 @@ static enum kl_rc defer_check(struct kl__dml *d, const struct kl_reference *r, c
     }
     struct kl__deferred_check *c = KL_ARENA_NEW(&w->drain, struct kl__deferred_check);
     if (c == NULL) {
-        return no_room(d);
+        return fail_too_large(d);
     }
     *c = (struct kl__deferred_check){.next = w->deferred.checks,
         .child = r->child->id,
         .key = kl_arena_dup(&w->drain, kl_slice_str(r->key->name)).ptr,
         .user = kl_arena_dup(&w->drain, d->user),
-        .value = {.vals = copy_values(&w->drain, v->vals, r->key->n_cols), .of_child = v->of_child},
+        .value = {.vals = copy_values(&w->drain, v->vals, r->key->n_cols), .from_child = v->from_child},
         .n_vals = r->key->n_cols,
         .is_shared = r->child->type == KL_TABLE_SHARED,
         .hidden = hides_value(d, r, v)};
     if (c->key == NULL || c->user.ptr == NULL || c->value.vals == NULL) {
-        return no_room(d);
+        return fail_too_large(d);
     }
     w->deferred.checks = c;
     return KL_OK;
@@ -518,13 +523,13 @@ static enum kl_rc defer_check(struct kl__dml *d, const struct kl_reference *r, c
 static enum kl_rc found_orphan(void *ctx, const struct kl__key_value *v, int64_t seq) {
     const struct checking *c = ctx;
     (void)seq;
-    return c->may_wait ? defer_check(c->d, c->r, v)
-                       : fail_broken(c->r, v, c->d->hides_values || hides_value(c->d, c->r, v), c->d->err);
+    return c->may_defer ? defer_check(c->d, c->r, v)
+                        : fail_violation(c->r, v, c->d->hides_values || hides_value(c->d, c->r, v), c->d->err);
 }
 
 static enum kl_rc find_orphans(
-    struct kl__dml *d, const struct kl_reference *r, const struct values *list, bool may_wait) {
-    struct checking c = {d, r, may_wait};
+    struct kl__dml *d, const struct kl_reference *r, const struct values *list, bool may_defer) {
+    struct checking c = {d, r, may_defer};
     return each_child(
         d, (struct kl__children){
                .reference = r, .values = list->first, .one_each = true, .visit = found_orphan, .ctx = &c});
@@ -534,7 +539,7 @@ static enum kl_rc find_orphans(
  * searching for that child. */
 static enum kl_rc check_link(struct kl__dml *d, struct link *l) {
     struct values missing = {0};
-    bool may_wait = waits(d, &l->r);
+    bool may_defer = should_defer(d, &l->r);
     KL_TRY(find_orphans(d, &l->r, &l->restricts, false));
     for (struct kl__key_value *v = l->unchecked.first, *next; v != NULL; v = next) {
         next = v->next;
@@ -542,17 +547,17 @@ static enum kl_rc check_link(struct kl__dml *d, struct link *l) {
         enum kl_rc rc = find_parent(d, &l->r, v->vals);
         if (rc != KL_E_NOT_FOUND) {
             KL_TRY(rc);
-        } else if (v->of_child && may_wait) {
+        } else if (v->from_child && may_defer) {
             KL_TRY(defer_check(d, &l->r, v));
-        } else if (v->of_child && d->cmd->bound != NULL && d->cmd->bound->plan->kind == KL_PLAN_INSERT &&
+        } else if (v->from_child && d->cmd->bound != NULL && d->cmd->bound->plan->kind == KL_PLAN_INSERT &&
                    d->cmd->bound->plan->insert->conflict == NULL) {
             /* a plain INSERT removes no rows, so the child still exists */
-            return fail_broken(&l->r, v, hides_value(d, &l->r, v), d->err);
+            return fail_violation(&l->r, v, hides_value(d, &l->r, v), d->err);
         } else {
             append(&missing, v);
         }
     }
-    return find_orphans(d, &l->r, &missing, may_wait);
+    return find_orphans(d, &l->r, &missing, may_defer);
 }
 
 /* ---- statements ---- */
@@ -591,7 +596,7 @@ static bool same_scope(const struct kl__deferred_check *a, const struct kl__defe
 
 /* Queues a deferred check to be run. Ignores it if its foreign key has been dropped, or if the key is still deferred
  * and `all` is false. */
-static enum kl_rc note_deferred(struct kl__dml *d, const struct kl__deferred_check *c, bool all) {
+static enum kl_rc queue_deferred(struct kl__dml *d, const struct kl__deferred_check *c, bool all) {
     struct kl_table *child = kl_cat_table_by_id(d->w->cat, c->child);
     const struct kl_foreign_key *key = child != NULL ? kl_table_foreign_key(child, kl_slice_str(c->key)) : NULL;
     struct link *l;
@@ -606,7 +611,7 @@ static enum kl_rc note_deferred(struct kl__dml *d, const struct kl__deferred_che
         return KL_OK;
     }
     struct values one = {0};
-    KL_TRY(note_value(d, l, c->value, &one));
+    KL_TRY(record_value(d, l, c->value, &one));
     one.first->next = l->unchecked.first; /* prepend, so that the oldest value is checked first */
     l->unchecked.first = one.first;
     return KL_OK;
@@ -622,7 +627,7 @@ enum kl_rc kl__keys_check_deferred(struct kl__writer *w, struct kl__context *ctx
         enum kl_rc rc = KL_OK;
         begin_keys(&d);
         for (c = first; rc == KL_OK && c != NULL && same_scope(c, first); c = c->next) {
-            rc = note_deferred(&d, c, all);
+            rc = queue_deferred(&d, c, all);
         }
         KL_TRY(kl__keys_end(&d, rc));
     }

@@ -43,7 +43,7 @@ enum kl_rc kl__fail_has_children(const struct kl_reference *r, const struct kl_v
 
 /* Checks the concurrent writes `w` to the parent table, after the child rows were validated for a new foreign key.
  * Returns KL_E_CONFLICT if those writes may have removed a parent. */
-enum kl_rc kl__check_parents_stayed(const struct kl_reference *r, const struct kl__watched *w, struct kl_err *err);
+enum kl_rc kl__check_parents_unchanged(const struct kl_reference *r, const struct kl__watched *w, struct kl_err *err);
 
 /* ---- children (foreign_key_lookup.c) ---- */
 /* A foreign key value that the statement must act on or check later. */
@@ -51,7 +51,7 @@ struct kl__key_value {
     struct kl__key_value *next;
     struct kl_val *vals;
     struct kl_val *new_vals; /* the new values if a parent was updated; otherwise NULL */
-    bool of_child; /* true if a child has this value and no parent was found; false if it was removed from a parent */
+    bool from_child; /* true if a child has this value and no parent was found; false if it was removed from a parent */
 };
 /* Callback of kl__each_child. Receives the _seq of a child row and the value that it matches. Must not write rows. */
 typedef enum kl_rc kl__visit_child(void *ctx, const struct kl__key_value *value, int64_t seq);

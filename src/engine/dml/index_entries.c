@@ -46,7 +46,7 @@ enum kl_rc kl__index_owner(
 enum kl_rc kl__dml_fail_unique(
     struct kl__dml *d, const char *constraint, const uint16_t *cols, size_t n, const struct kl_val *vals) {
     struct kl_buf names, values;
-    if (d->guarding != NULL || d->hides_values) {
+    if (d->policy_state != NULL || d->hides_values) {
         /* an UPDATE may affect rows whose values the caller is not allowed to read */
         return kl_fail(d->err, KL_E_CONSTRAINT, "duplicate key value violates unique constraint \"%s\"", constraint);
     }
@@ -78,7 +78,7 @@ enum kl_rc kl__index_find(struct kl__dml *d, const struct kl_index *ix, const st
 static enum kl_rc find_owner(struct kl__dml *d, const struct kl_index *ix, const struct kl_key *k, int64_t *ret_owner) {
     enum kl_rc rc = kl__index_owner(d->shard->batch, k, &d->w->value, ret_owner, d->err);
     if (ix->state == KL_INDEX_BUILDING && (rc == KL_OK || rc == KL_E_NOT_FOUND)) {
-        KL_TRY(kl__writer_read(d->w, d->shard, KL_CF_IDX, kl_key_view(k),
+        KL_TRY(kl__writer_track_read(d->w, d->shard, KL_CF_IDX, kl_key_view(k),
             rc == KL_OK ? kl_buf_view(&d->w->value) : KL_SLICE_NONE, d->err));
     }
     return rc;

@@ -2,7 +2,7 @@
 #include "engine/dml/dml.h"
 #include "engine/shard/sequence.h"
 
-void kl__last_id_note(struct kl_last_ids *last, struct kl_last_id id) {
+void kl__last_id_record(struct kl_last_ids *last, struct kl_last_id id) {
     size_t at = 0;
     if (last == NULL) {
         return;
@@ -19,7 +19,7 @@ enum kl_rc kl__dml_next_id(struct kl_serials *s, const struct kl_column *c, int6
     const struct kl__counter_ref ref = {d->t, c, d->scope};
     struct kl_batch *own = d->w->kind == KL__PRIVATE ? d->shard->batch : NULL;
     KL_TRY(kl__counter_next(d->w->engine, &ref, own, &d->w->counters, ret, err));
-    kl__last_id_note(d->cmd->ctx->last_ids, (struct kl_last_id){d->t->id, c->id, *ret});
+    kl__last_id_record(d->cmd->ctx->last_ids, (struct kl_last_id){d->t->id, c->id, *ret});
     return KL_OK;
 }
 

@@ -59,7 +59,7 @@ static enum kl_rc check_text(
     if (!is_utf8) {
         return kl_fail(err, KL_E_DECLINED, "invalid UTF-8 for column \"%s\"", c->name);
     }
-    const struct kl_slice completed = kl_buf_view(text), given = kl_slice_head(completed, len);
+    const struct kl_slice completed = kl_buf_view(text), original = kl_slice_head(completed, len);
     const struct kl_slice whole = kl_utf8_cut(completed, len);
     struct kl_buf context = kl_buf_on(p->context, sizeof(p->context));
     if (c->type.id == KL_T_JSON) {
@@ -68,12 +68,12 @@ static enum kl_rc check_text(
         }
         kl_json_shorten_prefix(whole, &context);
     } else if (c->declared.enum_type != NULL) {
-        if (!begins_label(c->declared.enum_type, given)) {
+        if (!begins_label(c->declared.enum_type, original)) {
             return kl_fail(err, KL_E_DECLINED, "the stream would not be a label of enum column \"%s\"", c->name);
         }
         kl_buf_slice(&context, whole);
     }
-    kl_buf_slice(&context, kl_slice_from(given, whole.len));
+    kl_buf_slice(&context, kl_slice_from(original, whole.len));
     kl_buf_putc(&context, '\0');
     if (context.failed) {
         *p = (struct kl_durable_progress){.type = KL_T_NULL};

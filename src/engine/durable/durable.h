@@ -1,5 +1,6 @@
 /* Durable streams: named sequences of appends that belong to one user and can be read from any offset
- * (docs/streams.md). This module implements the rules of the protocol, and net/ implements its HTTP syntax.
+ * (docs/guides/durable-streams.md). This module implements the rules of the protocol, and net/ implements its HTTP
+ * syntax.
  *
  * A write is a command on the user's shard, so it is acknowledged, replicated and erased like a row. A read uses this
  * node's store. A reader that waits at the tail holds only an offset, and is woken after the next commit to the
@@ -41,9 +42,9 @@ struct kl_durable_progress {
 struct kl_durable_stream {
     uint64_t id; /* random ID, which distinguishes streams that use the same path at different times */
     int64_t created_us, used_us;
-    int64_t ttl_s;      /* the stream expires this many seconds after used_us; -1 if it has no time to live */
-    int64_t expires_us; /* fixed expiration time, or 0 if there is none */
-    bool ttl_given;     /* the creator specified the time to live; otherwise ttl_s is set by the server */
+    int64_t ttl_s;        /* the stream expires this many seconds after used_us; -1 if it has no time to live */
+    int64_t expires_us;   /* fixed expiration time, or 0 if there is none */
+    bool ttl_is_explicit; /* the creator specified the time to live; otherwise ttl_s is set by the server */
     bool closed;
     bool deleted; /* the stream was deleted, and its record is kept only because it has forks */
     struct kl_durable_offset tail;
@@ -120,7 +121,8 @@ struct kl_durable_write {
     bool repeated; /* the write is a duplicate of an earlier one and changed nothing */
     /* state of the stream after the write; also set if the refusal is KL_DURABLE_CLOSED */
     struct kl_durable_stream stream;
-    struct kl_durable_producer known; /* the producer's current epoch and the sequence number that it must send next */
+    struct kl_durable_producer
+        producer_state; /* the producer's current epoch and the sequence number that it must send next */
 };
 /* Sets x->messages from x->body. Takes time proportional to the size of the body, and may be called from any thread.
  * Returns false if the arena is full. */
@@ -136,8 +138,8 @@ struct kl_durable_read {
     const char *path;
     uint64_t id; /* ID of the expected stream, or 0 for whichever stream is at the path */
     struct kl_durable_offset from;
-    bool from_tail; /* start at the tail and ignore `from` */
-    bool is_use;    /* the read restarts the stream's time to live */
+    bool from_tail;     /* start at the tail and ignore `from` */
+    bool refreshes_ttl; /* the read restarts the stream's time to live */
     /* for text streams, hold back an append that ends inside a UTF-8 character until a later append completes it */
     bool whole_characters;
     size_t page_bytes;     /* no more appends are read once the page has this many bytes */

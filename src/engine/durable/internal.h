@@ -4,7 +4,7 @@
 #define KL_ENGINE_DURABLE_INTERNAL_H
 
 #include "engine/durable/durable.h"
-#include "engine/shard/ask.h"
+#include "engine/shard/peer_requests.h"
 
 #define KL__DURABLE_DEPTH_MAX 32 /* maximum length of a chain of forks */
 
@@ -80,7 +80,7 @@ enum kl_rc kl__durable_each_append(const struct kl__durable_scope *in, const str
 /* Returns the time at which the stream expires, in microseconds, or 0 if it never does. */
 int64_t kl__durable_end_us(const struct kl_durable_stream *s);
 /* Returns true if the stream is deleted or has expired. */
-bool kl__durable_is_over(const struct kl_durable_stream *s, int64_t now_us);
+bool kl__durable_has_ended(const struct kl_durable_stream *s, int64_t now_us);
 /* Looks up a stream on behalf of a client. Unlike kl__durable_get, returns KL_E_DECLINED and sets *ret_refusal if the
  * stream is missing, deleted or expired. */
 enum kl_rc kl__durable_find(const struct kl__durable_scope *in, const char *path, struct kl_durable_stream *ret,
@@ -91,9 +91,9 @@ enum kl_rc kl__durable_remove(
     const struct kl__durable_scope *in, const char *path, const struct kl_durable_stream *s, struct kl_err *err);
 /* Records that a stream was read, which restarts its time to live. Does not wait for the commit, and may be called from
  * any thread. */
-void kl__durable_note_use(const struct kl__durable_scope *in, const char *path, const struct kl_durable_stream *s);
+void kl__durable_record_use(const struct kl__durable_scope *in, const char *path, const struct kl_durable_stream *s);
 /* handler for the notifications by which other nodes report reads to the leader */
-extern const struct kl_peer_source kl__durable_notes;
+extern const struct kl_peer_source kl__durable_notifications;
 void kl__durable_sweep(struct kl_engine *e); /* Removes expired streams. Runs on the background thread. */
 
 /* ---- readers.c ---- */
@@ -132,6 +132,6 @@ enum kl_rc kl__durable_apply(
 /* ---- check.c ---- */
 /* Checks the consistency of all durable streams for `--check`, and calls `report` for each problem. */
 enum kl_rc kl__durable_check(
-    struct kl_engine *e, void (*say)(void *ctx, const char *problem), void *ctx, struct kl_err *err);
+    struct kl_engine *e, void (*report)(void *ctx, const char *problem), void *ctx, struct kl_err *err);
 
 #endif

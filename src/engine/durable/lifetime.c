@@ -14,7 +14,7 @@
 #include <stdlib.h>
 
 #define SLACK_MAX_US (3600 * KL_US_PER_SEC)
-#define SWEEP_AT_ONCE 16 /* maximum number of streams removed per command, to avoid blocking the writer thread */
+#define SWEEP_BATCH 16 /* maximum number of streams removed per command, to avoid blocking the writer thread */
 
 static int64_t slack_us(const struct kl_durable_stream *s) {
     return KL_MIN(s->ttl_s * KL_US_PER_SEC / 16, SLACK_MAX_US);
@@ -24,7 +24,7 @@ int64_t kl__durable_end_us(const struct kl_durable_stream *s) {
     return s->ttl_s >= 0 ? s->used_us + s->ttl_s * KL_US_PER_SEC + slack_us(s) : s->expires_us;
 }
 
-bool kl__durable_is_over(const struct kl_durable_stream *s, int64_t now_us) {
+bool kl__durable_has_ended(const struct kl_durable_stream *s, int64_t now_us) {
     int64_t end_us = kl__durable_end_us(s);
     return s->deleted || (end_us != 0 && now_us >= end_us);
 }
@@ -32,7 +32,7 @@ bool kl__durable_is_over(const struct kl_durable_stream *s, int64_t now_us) {
 enum kl_rc kl__durable_find(const struct kl__durable_scope *in, const char *path, struct kl_durable_stream *ret,
     enum kl_durable_refusal *ret_refusal, struct kl_err *err) {
     enum kl_rc rc = kl__durable_get(in, path, ret, err);
-    if (rc != KL_E_NOT_FOUND && (rc != KL_OK || !kl__durable_is_over(ret, kl_clock_wall_us()))) {
+    if (rc != KL_E_NOT_FOUND && (rc != KL_OK || !kl__durable_has_ended(ret, kl_clock_wall_us()))) {
         return rc;
     }
     if (rc == KL_OK && ret->forks > 0) {
@@ -46,23 +46,23 @@ enum kl_rc kl__durable_find(const struct kl__durable_scope *in, const char *path
 
 enum kl_rc kl__durable_remove(
     const struct kl__durable_scope *in, const char *path, const struct kl_durable_stream *s, struct kl_err *err) {
-    struct kl_durable_stream going = *s, fork;
+    struct kl_durable_stream current = *s, fork;
     struct kl__durable_usage usage;
     KL_TRY(kl__durable_get_usage(in, &usage, err));
-    going.deleted = true;
-    while (path != NULL && going.forks == 0 && kl__durable_is_over(&going, kl_clock_wall_us())) {
-        KL_TRY(kl__durable_erase(in, path, &going, err));
+    current.deleted = true;
+    while (path != NULL && current.forks == 0 && kl__durable_has_ended(&current, kl_clock_wall_us())) {
+        KL_TRY(kl__durable_erase(in, path, &current, err));
         usage.streams -= KL_MIN(usage.streams, 1);
-        usage.bytes -= KL_MIN(usage.bytes, going.cost);
-        fork = going;
+        usage.bytes -= KL_MIN(usage.bytes, current.cost);
+        fork = current;
         path = fork.depth > 0 ? fork.source : NULL;
         if (path != NULL) {
-            KL_TRY(kl__durable_get(in, path, &going, err));
-            going.forks -= KL_MIN(going.forks, 1);
+            KL_TRY(kl__durable_get(in, path, &current, err));
+            current.forks -= KL_MIN(current.forks, 1);
         }
     }
     if (path != NULL) {
-        kl__durable_put(in, path, &going);
+        kl__durable_put(in, path, &current);
     }
     kl__durable_put_usage(in, usage);
     return KL_OK;
@@ -76,7 +76,7 @@ struct use {
 };
 
 static bool is_use_due(const struct kl_durable_stream *s, int64_t now_us) {
-    return s->ttl_s > 0 && now_us - s->used_us > slack_us(s) && !kl__durable_is_over(s, now_us);
+    return s->ttl_s > 0 && now_us - s->used_us > slack_us(s) && !kl__durable_has_ended(s, now_us);
 }
 
 static enum kl_rc apply_use(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *shard) {
@@ -108,26 +108,26 @@ static void post_use(struct kl_engine *e, struct kl_slice user, struct kl_slice 
     }
 }
 
-static enum kl_rc take_use(
-    void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
+static enum kl_rc serve_use_notification(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
     struct kl_engine *e = ctx;
     struct kl_reader r;
-    (void)from, (void)rest, (void)answer;
+    (void)from, (void)rest, (void)response;
     if (e->follows) {
         return kl__fail_not_leader(e, err);
     }
-    kl_reader_init(&r, question);
+    kl_reader_init(&r, request);
     const struct kl_slice user = kl_read_lstr(&r), path = kl_read_lstr(&r);
     KL_TRY(kl__check_read(&r, err));
     post_use(e, user, path);
     return KL_OK;
 }
 
-const struct kl_peer_source kl__durable_notes = {.kind = "stream-use", .answer = take_use};
+const struct kl_peer_source kl__durable_notifications = {.kind = "stream-use", .handle = serve_use_notification};
 
-void kl__durable_note_use(const struct kl__durable_scope *in, const char *path, const struct kl_durable_stream *s) {
+void kl__durable_record_use(const struct kl__durable_scope *in, const char *path, const struct kl_durable_stream *s) {
     struct kl_engine *e = in->engine;
-    struct kl_buf note = {0};
+    struct kl_buf notification = {0};
     if (!is_use_due(s, kl_clock_wall_us())) {
         return;
     }
@@ -135,10 +135,10 @@ void kl__durable_note_use(const struct kl__durable_scope *in, const char *path, 
         post_use(e, in->scope.user, kl_slice_str(path));
         return;
     }
-    kl_buf_lstr(&note, in->scope.user);
-    kl_buf_lstr(&note, kl_slice_str(path));
-    kl__note_leader(e, &kl__durable_notes, kl_buf_view(&note), NULL);
-    kl_buf_deinit(&note);
+    kl_buf_lstr(&notification, in->scope.user);
+    kl_buf_lstr(&notification, kl_slice_str(path));
+    kl__notify_leader(e, &kl__durable_notifications, kl_buf_view(&notification), NULL);
+    kl_buf_deinit(&notification);
 }
 
 /* ---- the sweep ---- */
@@ -146,7 +146,7 @@ void kl__durable_note_use(const struct kl__durable_scope *in, const char *path, 
 struct sweep {
     struct kl__awaited awaited;
     struct kl__durable_scope in;
-    char paths[SWEEP_AT_ONCE][KL_DURABLE_PATH_MAX + 1];
+    char paths[SWEEP_BATCH][KL_DURABLE_PATH_MAX + 1];
     size_t n;
 };
 
@@ -162,7 +162,7 @@ static enum kl_rc remove_expired(struct kl__cmd *c, struct kl__writer *w, struct
         if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
             return rc;
         }
-        if (rc == KL_OK && kl__durable_is_over(&s, kl_clock_wall_us())) {
+        if (rc == KL_OK && kl__durable_has_ended(&s, kl_clock_wall_us())) {
             KL_TRY(kl__durable_remove(&in, x->paths[i], &s, &c->err));
         }
     }
@@ -177,19 +177,19 @@ static enum kl_rc commit_expired(struct sweep *x, struct kl_err *err) {
 }
 
 /* Collects a stream for removal if it has ended and has no forks. A source is removed together with its last fork. */
-static enum kl_rc note_expired(void *ctx, const char *path, const struct kl_durable_stream *s, struct kl_err *err) {
+static enum kl_rc collect_expired(void *ctx, const char *path, const struct kl_durable_stream *s, struct kl_err *err) {
     struct sweep *x = ctx;
-    if (s->forks == 0 && kl__durable_is_over(s, kl_clock_wall_us())) {
+    if (s->forks == 0 && kl__durable_has_ended(s, kl_clock_wall_us())) {
         snprintf(x->paths[x->n++], sizeof(x->paths[0]), "%s", path);
     }
-    return x->n == SWEEP_AT_ONCE ? commit_expired(x, err) : KL_OK;
+    return x->n == SWEEP_BATCH ? commit_expired(x, err) : KL_OK;
 }
 
 static enum kl_rc sweep_user(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct sweep *x = ctx;
     x->in.scope = *scope;
     x->n = 0; /* discard paths left over from a previous scope that was corrupt */
-    KL_TRY(kl__durable_each(&x->in, note_expired, x, err));
+    KL_TRY(kl__durable_each(&x->in, collect_expired, x, err));
     return x->n > 0 ? commit_expired(x, err) : KL_OK;
 }
 

@@ -82,8 +82,8 @@ static enum kl_rc read_page(const struct kl__durable_scope *in, struct kl_durabl
     KL_TRY(kl__durable_each_append(in, s, x->from, add_to_page, &p, err));
     out->len = p.whole;
     kl_buf_puts(out, p.is_json ? "]" : "");
-    if (x->is_use) {
-        kl__durable_note_use(in, x->path, s);
+    if (x->refreshes_ttl) {
+        kl__durable_record_use(in, x->path, s);
     }
     return out->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
 }

@@ -29,7 +29,7 @@
  * all later reads */
 #define ERASED_BY_KEY 256
 
-enum { CLOSED = 1, DELETED = 2, TTL_GIVEN = 4 };
+enum { CLOSED = 1, DELETED = 2, TTL_EXPLICIT = 4 };
 
 /* ---- offsets and types ---- */
 
@@ -90,7 +90,7 @@ void kl__durable_encode(const struct kl_durable_stream *s, struct kl_buf *out) {
         s->forks, s->producers, s->cost};
     const char *const texts[] = {s->content_type, s->source, s->last_seq, s->agent};
     kl_buf_u8(out, VERSION);
-    kl_buf_u8(out, (s->closed ? CLOSED : 0) | (s->deleted ? DELETED : 0) | (s->ttl_given ? TTL_GIVEN : 0));
+    kl_buf_u8(out, (s->closed ? CLOSED : 0) | (s->deleted ? DELETED : 0) | (s->ttl_is_explicit ? TTL_EXPLICIT : 0));
     for (size_t i = 0; i < KL_LEN(fixed); i++) {
         kl_buf_le64(out, (uint64_t)fixed[i]);
     }
@@ -107,8 +107,8 @@ void kl__durable_encode(const struct kl_durable_stream *s, struct kl_buf *out) {
     }
 }
 
-static bool copy_text(struct kl_slice text, char *ret, size_t room) {
-    if (text.len >= room || (text.len > 0 && memchr(text.ptr, '\0', text.len) != NULL)) {
+static bool copy_text(struct kl_slice text, char *ret, size_t size) {
+    if (text.len >= size || (text.len > 0 && memchr(text.ptr, '\0', text.len) != NULL)) {
         return false;
     }
     memcpy(ret, text.len > 0 ? text.ptr : "", text.len);
@@ -135,7 +135,7 @@ bool kl__durable_decode(struct kl_slice record, struct kl_durable_stream *ret) {
     uint8_t version = kl_read_u8(&r), flags = kl_read_u8(&r);
     ret->closed = flags & CLOSED;
     ret->deleted = flags & DELETED;
-    ret->ttl_given = flags & TTL_GIVEN;
+    ret->ttl_is_explicit = flags & TTL_EXPLICIT;
     ret->id = kl_read_le64(&r);
     for (size_t i = 0; i < KL_LEN(times); i++) {
         *times[i] = (int64_t)kl_read_le64(&r);
@@ -154,7 +154,7 @@ bool kl__durable_decode(struct kl_slice record, struct kl_durable_stream *ret) {
 
 /* ---- single records ---- */
 
-static enum kl_rc fail_damaged(struct kl_err *err) {
+static enum kl_rc fail_corrupt(struct kl_err *err) {
     return kl_fail(err, KL_E_CORRUPT, "a record of a durable stream is corrupt or missing");
 }
 
@@ -172,17 +172,17 @@ static enum kl_rc get_record(
 
 enum kl_rc kl__durable_get(
     const struct kl__durable_scope *in, const char *path, struct kl_durable_stream *ret, struct kl_err *err) {
-    char room[RECORD_MAX];
-    struct kl_buf record = kl_buf_on(room, sizeof(room));
+    char buffer[RECORD_MAX];
+    struct kl_buf record = kl_buf_on(buffer, sizeof(buffer));
     struct kl_key key;
     kl__durable_stream_key(&in->scope, kl_slice_str(path), &key);
     KL_TRY(get_record(in, &key, &record, err));
-    return kl__durable_decode(kl_buf_view(&record), ret) ? KL_OK : fail_damaged(err);
+    return kl__durable_decode(kl_buf_view(&record), ret) ? KL_OK : fail_corrupt(err);
 }
 
 void kl__durable_put(const struct kl__durable_scope *in, const char *path, const struct kl_durable_stream *s) {
-    char room[RECORD_MAX];
-    struct kl_buf record = kl_buf_on(room, sizeof(room));
+    char buffer[RECORD_MAX];
+    struct kl_buf record = kl_buf_on(buffer, sizeof(buffer));
     struct kl_key key;
     kl__durable_stream_key(&in->scope, kl_slice_str(path), &key);
     kl__durable_encode(s, &record);
@@ -192,19 +192,19 @@ void kl__durable_put(const struct kl__durable_scope *in, const char *path, const
 
 static enum kl_rc get_pair(const struct kl__durable_scope *in, const struct kl_key *key, uint64_t *ret_first,
     uint64_t *ret_second, struct kl_err *err) {
-    char room[32];
-    struct kl_buf record = kl_buf_on(room, sizeof(room));
+    char buffer[32];
+    struct kl_buf record = kl_buf_on(buffer, sizeof(buffer));
     struct kl_reader r;
     KL_TRY(get_record(in, key, &record, err));
     kl_reader_init(&r, kl_buf_view(&record));
     *ret_first = kl_read_varint(&r);
     *ret_second = kl_read_varint(&r);
-    return r.failed ? fail_damaged(err) : KL_OK;
+    return r.failed ? fail_corrupt(err) : KL_OK;
 }
 
 static void put_pair(const struct kl__durable_scope *in, const struct kl_key *key, uint64_t first, uint64_t second) {
-    char room[32];
-    struct kl_buf record = kl_buf_on(room, sizeof(room));
+    char buffer[32];
+    struct kl_buf record = kl_buf_on(buffer, sizeof(buffer));
     kl_buf_varint(&record, first);
     kl_buf_varint(&record, second);
     kl_batch_put(in->batch, KL_CF_DEAD, kl_key_view(key), kl_buf_view(&record));
@@ -332,7 +332,7 @@ enum kl_rc kl__durable_restore(
     struct kl_key key;
     if (kl__durable_is_stream_key(record->key)) {
         if (!copy_text(kl_slice_from(record->key, 1), path, sizeof(path)) || !kl__durable_decode(record->value, &s)) {
-            return fail_damaged(err);
+            return fail_corrupt(err);
         }
         s.id ^= salt;
         kl__durable_put(in, path, &s);
@@ -344,7 +344,7 @@ enum kl_rc kl__durable_restore(
     } else if (kl_slice_eq(record->key, KL_S("u"))) {
         kl_key_pk(&key, &in->scope, KL_STREAMS_ID, record->key);
     } else {
-        return fail_damaged(err);
+        return fail_corrupt(err);
     }
     kl_batch_put(in->batch, KL_CF_DEAD, kl_key_view(&key), record->value);
     return KL_OK;
@@ -361,7 +361,7 @@ enum kl_rc kl__durable_each(
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         bool readable = copy_text(kl_slice_from(kl_iter_key(it), prefix.len), path, sizeof(path)) &&
                         kl__durable_decode(kl_iter_value(it), &s);
-        rc = readable ? visit(ctx, path, &s, err) : fail_damaged(err);
+        rc = readable ? visit(ctx, path, &s, err) : fail_corrupt(err);
     }
     return kl_iter_end(it, rc == KL_E_END ? KL_OK : rc, err);
 }
@@ -377,7 +377,7 @@ static enum kl_rc find_owner(const struct kl__durable_scope *in, const struct kl
         *ret_end = KL_MIN(*ret_end, fork.base.appends);
         enum kl_rc rc = kl__durable_get(in, fork.source, &owner, err);
         if (rc == KL_E_NOT_FOUND || (rc == KL_OK && owner.depth >= fork.depth)) {
-            return fail_damaged(err);
+            return fail_corrupt(err);
         }
         KL_TRY(rc);
     }
@@ -407,7 +407,7 @@ enum kl_rc kl__durable_each_append(const struct kl__durable_scope *in, const str
             struct kl_reader r;
             if (!kl_iter_valid(it) || (uint64_t)kl_key_row_seq(kl_iter_key(it)) != at.appends) {
                 rc = kl_iter_status(it, err);
-                rc = rc == KL_OK ? fail_damaged(err) : rc;
+                rc = rc == KL_OK ? fail_corrupt(err) : rc;
                 break;
             }
             kl_reader_init(&r, kl_iter_value(it));
@@ -415,18 +415,18 @@ enum kl_rc kl__durable_each_append(const struct kl__durable_scope *in, const str
             const struct kl_slice bytes = kl_slice(r.ptr, (size_t)(r.end - r.ptr));
             size_t min_len = kl_durable_is_json(s->content_type) ? 3 : 1;
             if (r.failed || bytes.len < min_len) {
-                rc = fail_damaged(err);
+                rc = fail_corrupt(err);
             } else if (before == at.bytes) {
                 rc = visit(ctx, bytes, err);
             } else {
-                rc = at.appends == from.appends ? fail_offset(err) : fail_damaged(err);
+                rc = at.appends == from.appends ? fail_offset(err) : fail_corrupt(err);
             }
             at = (struct kl_durable_offset){at.appends + 1, at.bytes + bytes.len};
         }
         rc = kl_iter_end(it, rc, err);
     }
     if (rc == KL_OK && at.bytes != s->tail.bytes) {
-        return fail_damaged(err);
+        return fail_corrupt(err);
     }
     return rc == KL_E_END ? KL_OK : rc;
 }

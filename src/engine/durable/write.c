@@ -17,7 +17,7 @@
 #define PART_MAX ((size_t)256 << 10)
 #define LINGER_S 3600 /* time to live of a stream that has become a row, so that late readers can still finish */
 
-struct writing {
+struct write_state {
     struct kl_durable_write *x;
     struct kl_durable_stream *s; /* points to x->stream */
     struct kl__durable_scope in;
@@ -50,17 +50,17 @@ static bool is_same_type(const char *a, const char *b) {
 /* ---- helpers for creating and appending ---- */
 
 /* Stores an append if it is within the size limit and, for a stream under into/, valid for the column. */
-static enum kl_rc add_append(struct writing *w, struct kl_slice bytes) {
+static enum kl_rc add_append(struct write_state *w, struct kl_slice bytes) {
     bool into = kl_durable_is_into(w->x->path);
-    uint64_t of_row = w->in.engine->o.max_param_bytes, most = w->limits->max_stream_bytes;
-    if (w->s->tail.bytes + bytes.len > (into ? KL_MIN(most, of_row) : most)) {
-        if (into && of_row < most) {
+    uint64_t max_row_bytes = w->in.engine->o.max_param_bytes, max_bytes = w->limits->max_stream_bytes;
+    if (w->s->tail.bytes + bytes.len > (into ? KL_MIN(max_bytes, max_row_bytes) : max_bytes)) {
+        if (into && max_row_bytes < max_bytes) {
             return REFUSE(w, TOO_LARGE,
                 "a stream that becomes a row is limited to %llu bytes (execution.max_parameter_size_bytes)",
-                (unsigned long long)of_row);
+                (unsigned long long)max_row_bytes);
         }
         return REFUSE(w, TOO_LARGE, "a stream is limited to %llu bytes (durable_streams.max_stream_bytes)",
-            (unsigned long long)most);
+            (unsigned long long)max_bytes);
     }
     if (w->x->column != NULL) {
         w->x->refusal = KL_DURABLE_INVALID;
@@ -70,7 +70,7 @@ static enum kl_rc add_append(struct writing *w, struct kl_slice bytes) {
     return kl__durable_put_append(&w->in, w->s, bytes, w->err);
 }
 
-static enum kl_rc add_body(struct writing *w) {
+static enum kl_rc add_body(struct write_state *w) {
     const struct kl_durable_write *x = w->x;
     if (x->body.len == 0 || !kl_durable_is_json(w->s->content_type)) {
         return x->body.len > 0 ? add_append(w, x->body) : KL_OK;
@@ -86,25 +86,25 @@ static enum kl_rc add_body(struct writing *w) {
 
 /* Checks the user's limits, closes the stream if requested, and writes the stream's record and the user's usage.
  * `old_cost` is the stream's cost before this write, or 0 for a new stream. */
-static enum kl_rc store_stream(struct writing *w, uint64_t paid) {
+static enum kl_rc store_stream(struct write_state *w, uint64_t old_cost) {
     struct kl_durable_stream *s = w->s;
     struct kl__durable_usage usage;
     KL_TRY(kl__durable_get_usage(&w->in, &usage, w->err));
-    usage.streams += paid == 0;
-    usage.bytes += s->cost - paid;
-    if (paid == 0 && usage.streams > w->limits->max_user_streams) {
+    usage.streams += old_cost == 0;
+    usage.bytes += s->cost - old_cost;
+    if (old_cost == 0 && usage.streams > w->limits->max_user_streams) {
         return REFUSE(w, QUOTA,
             "a user can have at most %u streams (durable_streams.max_user_streams); delete some streams",
             w->limits->max_user_streams);
     }
-    if (usage.bytes > w->limits->max_user_bytes && (paid == 0 || w->x->body.len > 0)) {
+    if (usage.bytes > w->limits->max_user_bytes && (old_cost == 0 || w->x->body.len > 0)) {
         /* closing a stream is allowed even over the limit */
         return REFUSE(w, QUOTA,
             "a user's streams are limited to %llu bytes in total (durable_streams.max_user_bytes); delete some streams",
             (unsigned long long)w->limits->max_user_bytes);
     }
-    if (paid == 0 || w->x->body.len > 0) {
-        enum kl_rc rc = kl__quota_check(kl__writer_current(), w->in.scope.user, s->cost - paid, w->err);
+    if (old_cost == 0 || w->x->body.len > 0) {
+        enum kl_rc rc = kl__quota_check(kl__writer_current(), w->in.scope.user, s->cost - old_cost, w->err);
         if (rc == KL_E_QUOTA) {
             w->x->refusal = KL_DURABLE_QUOTA;
             return w->err->rc = KL_E_DECLINED;
@@ -115,14 +115,14 @@ static enum kl_rc store_stream(struct writing *w, uint64_t paid) {
         if (w->in_row == NULL) {
             return REFUSE(w, NEEDS_ROW, "this stream can only be closed together with the commit of its row");
         }
-        if (!s->ttl_given && s->expires_us == 0 && (s->ttl_s < 0 || s->ttl_s > LINGER_S)) {
+        if (!s->ttl_is_explicit && s->expires_us == 0 && (s->ttl_s < 0 || s->ttl_s > LINGER_S)) {
             s->ttl_s = LINGER_S;
         }
     }
     s->closed = w->x->close;
     s->used_us = w->now_us;
     kl__durable_put(&w->in, w->x->path, s);
-    if (s->cost != paid) {
+    if (s->cost != old_cost) {
         kl__durable_put_usage(&w->in, usage);
     }
     return KL_OK;
@@ -131,15 +131,15 @@ static enum kl_rc store_stream(struct writing *w, uint64_t paid) {
 /* ---- forks ---- */
 
 struct first_append {
-    struct writing *writing;
+    struct write_state *state;
     struct kl_slice part; /* the append's prefix up to the sub-offset, or empty if the append is shorter than that */
 };
 
 /* Copies the first x->sub_offset bytes or JSON messages of an append into f->part. Returns KL_E_END, because only one
  * append is needed. */
-static enum kl_rc take_part(void *ctx, struct kl_slice bytes, struct kl_err *err) {
+static enum kl_rc copy_fork_prefix(void *ctx, struct kl_slice bytes, struct kl_err *err) {
     struct first_append *f = ctx;
-    const struct writing *w = f->writing;
+    const struct write_state *w = f->state;
     uint64_t n = w->x->sub_offset;
     bool is_json = kl_durable_is_json(w->s->content_type);
     bytes = kl_slice_head(bytes, PART_MAX);
@@ -163,10 +163,10 @@ static enum kl_rc take_part(void *ctx, struct kl_slice bytes, struct kl_err *err
 
 /* Initializes the new stream as a fork of x->source: validates the fork offset, inherits the content type and lifetime,
  * increments the source's fork count, and copies the partial append if there is a sub-offset. */
-static enum kl_rc begin_fork(struct writing *w) {
+static enum kl_rc begin_fork(struct write_state *w) {
     struct kl_durable_write *x = w->x;
     struct kl_durable_stream *s = w->s, source;
-    struct first_append first = {.writing = w};
+    struct first_append first = {.state = w};
     enum kl_rc rc = kl__durable_find(&w->in, x->source, &source, &x->refusal, w->err);
     x->refusal = x->refusal == KL_DURABLE_GONE ? KL_DURABLE_CONFLICT : x->refusal;
     KL_TRY(rc);
@@ -181,7 +181,7 @@ static enum kl_rc begin_fork(struct writing *w) {
     }
     if (x->ttl_s < 0 && x->expires_us == 0) {
         s->ttl_s = source.ttl_s;
-        s->ttl_given = source.ttl_given;
+        s->ttl_is_explicit = source.ttl_is_explicit;
         s->expires_us = source.expires_us;
     }
     snprintf(s->source, sizeof(s->source), "%s", x->source);
@@ -189,7 +189,7 @@ static enum kl_rc begin_fork(struct writing *w) {
     s->sub_offset = x->sub_offset;
     s->depth = source.depth + 1;
     x->refusal = KL_DURABLE_INVALID;
-    KL_TRY(kl__durable_each_append(&w->in, &source, s->base, take_part, &first, w->err));
+    KL_TRY(kl__durable_each_append(&w->in, &source, s->base, copy_fork_prefix, &first, w->err));
     if (x->sub_offset > 0 && first.part.len == 0) {
         return REFUSE(w, INVALID,
             "Stream-Fork-Sub-Offset is beyond the end of the append that follows Stream-Fork-Offset, or beyond its "
@@ -220,7 +220,7 @@ static const char *find_difference(const struct kl_durable_write *x, const struc
         return "a different Content-Type";
     }
     if (!(is_fork && x->ttl_s < 0 && x->expires_us == 0) &&
-        (x->ttl_s != (s->ttl_given ? s->ttl_s : -1) || x->expires_us != s->expires_us)) {
+        (x->ttl_s != (s->ttl_is_explicit ? s->ttl_s : -1) || x->expires_us != s->expires_us)) {
         return "a different lifetime";
     }
     if (x->close != s->closed) {
@@ -231,14 +231,14 @@ static const char *find_difference(const struct kl_durable_write *x, const struc
 
 /* Creates the stream, replacing an ended one at the same path if that has no forks. Succeeds without a change if a
  * matching stream already exists. */
-static enum kl_rc create_stream(struct writing *w) {
+static enum kl_rc create_stream(struct write_state *w) {
     struct kl_durable_write *x = w->x;
     struct kl_durable_stream *s = w->s;
     enum kl_rc rc = kl__durable_get(&w->in, x->path, s, w->err);
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         return rc;
     }
-    if (rc == KL_OK && !kl__durable_is_over(s, w->now_us)) {
+    if (rc == KL_OK && !kl__durable_has_ended(s, w->now_us)) {
         const char *difference = find_difference(x, s);
         x->repeated = true;
         return difference == NULL ? KL_OK
@@ -255,7 +255,7 @@ static enum kl_rc create_stream(struct writing *w) {
     *s = (struct kl_durable_stream){.id = kl_random_u64() | 1,
         .created_us = w->now_us,
         .ttl_s = by_default ? (int64_t)w->limits->default_ttl_s : x->ttl_s,
-        .ttl_given = x->ttl_s >= 0,
+        .ttl_is_explicit = x->ttl_s >= 0,
         .expires_us = x->expires_us,
         .cost = STREAM_COST + strlen(x->path)};
     snprintf(s->content_type, sizeof(s->content_type), "%s", type_of_new(x));
@@ -271,40 +271,41 @@ static enum kl_rc create_stream(struct writing *w) {
 
 /* Loads the producer's state into x->producer_state and rejects a stale epoch. Sets x->repeated if the sequence number
  * was already accepted. */
-static enum kl_rc check_producer(struct writing *w, bool *ret_is_new) {
+static enum kl_rc check_producer(struct write_state *w, bool *ret_is_new) {
     struct kl_durable_write *x = w->x;
     const struct kl_durable_producer *p = &x->producer;
-    x->known = (struct kl_durable_producer){.id = p->id, .epoch = p->epoch};
-    enum kl_rc rc = kl__durable_get_producer(&w->in, w->s->id, &x->known, w->err);
+    x->producer_state = (struct kl_durable_producer){.id = p->id, .epoch = p->epoch};
+    enum kl_rc rc = kl__durable_get_producer(&w->in, w->s->id, &x->producer_state, w->err);
     *ret_is_new = rc == KL_E_NOT_FOUND;
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         return rc;
     }
-    if (p->epoch < x->known.epoch) {
+    if (p->epoch < x->producer_state.epoch) {
         return REFUSE(w, STALE_EPOCH, "stale Producer-Epoch: the producer's current epoch is %llu",
-            (unsigned long long)x->known.epoch);
+            (unsigned long long)x->producer_state.epoch);
     }
-    x->repeated = p->epoch == x->known.epoch && p->seq < x->known.seq;
+    x->repeated = p->epoch == x->producer_state.epoch && p->seq < x->producer_state.seq;
     return KL_OK;
 }
 
 /* Checks that the write has the producer's next sequence number, or starts a new epoch at 0, and stores the producer's
  * new state. */
-static enum kl_rc advance_producer(struct writing *w, bool is_new) {
+static enum kl_rc advance_producer(struct write_state *w, bool is_new) {
     struct kl_durable_write *x = w->x;
     const struct kl_durable_producer *p = &x->producer;
-    if (p->epoch > x->known.epoch && p->seq != 0) {
+    if (p->epoch > x->producer_state.epoch && p->seq != 0) {
         return REFUSE(w, INVALID, "a new Producer-Epoch must start with Producer-Seq 0");
     }
-    if (p->epoch == x->known.epoch && p->seq != x->known.seq) {
-        return REFUSE(w, SEQ_GAP, "the producer's next Producer-Seq must be %llu", (unsigned long long)x->known.seq);
+    if (p->epoch == x->producer_state.epoch && p->seq != x->producer_state.seq) {
+        return REFUSE(
+            w, SEQ_GAP, "the producer's next Producer-Seq must be %llu", (unsigned long long)x->producer_state.seq);
     }
     if (is_new && w->s->producers++ >= PRODUCERS_MAX) {
         return REFUSE(w, QUOTA, "a stream can have at most %d producers; reuse an existing Producer-Id", PRODUCERS_MAX);
     }
     w->s->cost += is_new ? APPEND_COST + p->id.len : 0;
-    x->known = (struct kl_durable_producer){p->id, p->epoch, p->seq + 1};
-    kl__durable_put_producer(&w->in, w->s->id, &x->known);
+    x->producer_state = (struct kl_durable_producer){p->id, p->epoch, p->seq + 1};
+    kl__durable_put_producer(&w->in, w->s->id, &x->producer_state);
     return KL_OK;
 }
 
@@ -314,12 +315,12 @@ static bool is_own(const struct kl_session *session, const struct kl_durable_str
 
 /* Appends the body to a stream and closes the stream if requested. A duplicate write, or closing a closed stream,
  * succeeds without a change and sets x->repeated. */
-static enum kl_rc append_to_stream(struct writing *w) {
+static enum kl_rc append_to_stream(struct write_state *w) {
     struct kl_durable_write *x = w->x;
     struct kl_durable_stream *s = w->s;
     bool has_producer = x->producer.id.len > 0, is_new = false;
     KL_TRY(kl__durable_find(&w->in, x->path, s, &x->refusal, w->err));
-    uint64_t paid = s->cost;
+    uint64_t old_cost = s->cost;
     if (w->in_row != NULL && (w->in_row->id != s->id || !kl_durable_offset_eq(w->in_row->tail, s->tail))) {
         return REFUSE(w, NEEDS_ROW, "the stream has changed since its content was read");
     }
@@ -349,14 +350,14 @@ static enum kl_rc append_to_stream(struct writing *w) {
         s->agent[0] = '\0';
     }
     KL_TRY(add_body(w));
-    return store_stream(w, paid);
+    return store_stream(w, old_cost);
 }
 
 /* ---- deleting ---- */
 
 /* Deletes a stream. This cannot be undone, so an agent may delete only a stream that it has created and written by
  * itself. */
-static enum kl_rc delete_stream(struct writing *w) {
+static enum kl_rc delete_stream(struct write_state *w) {
     struct kl_durable_write *x = w->x;
     KL_TRY(kl__durable_find(&w->in, x->path, w->s, &x->refusal, w->err));
     if (x->session->agent != NULL && !is_own(x->session, w->s)) {
@@ -371,7 +372,7 @@ static enum kl_rc delete_stream(struct writing *w) {
 enum kl_rc kl__durable_apply(
     struct kl_durable_write *x, struct kl__writer *w, const struct kl_durable_stream *in_row, struct kl_err *err) {
     struct kl_engine *e = w->engine;
-    struct writing writing = {.x = x,
+    struct write_state write_state = {.x = x,
         .s = &x->stream,
         .in = kl__durable_scope(e, x->session->user),
         .limits = &e->o.durable,
@@ -379,16 +380,16 @@ enum kl_rc kl__durable_apply(
         .scratch = &w->scratch,
         .now_us = kl_clock_wall_us(),
         .err = err};
-    writing.in.batch = kl__shard(e, writing.in.scope.shard)->batch;
+    write_state.in.batch = kl__shard(e, write_state.in.scope.shard)->batch;
     x->repeated = false;
     if (kl__is_erased_since(e, x->session->user, x->begun_ns)) {
         return kl_fail(err, KL_E_INVALID_CREDENTIALS, "user \"%.*s\" was dropped", KL_FMT(x->session->user));
     }
     if (x->kind == KL_DURABLE_DELETE) {
-        return delete_stream(&writing);
+        return delete_stream(&write_state);
     }
-    KL_TRY(kl__check_room(e, err));
-    return x->kind == KL_DURABLE_CREATE ? create_stream(&writing) : append_to_stream(&writing);
+    KL_TRY(kl__check_disk_space(e, err));
+    return x->kind == KL_DURABLE_CREATE ? create_stream(&write_state) : append_to_stream(&write_state);
 }
 
 struct command {
@@ -423,8 +424,8 @@ static enum kl_rc post_command(struct kl_engine_loop *l, struct kl_durable_write
     if (c == NULL) {
         return kl_fail(&x->err, KL_E_NOMEM, "out of memory");
     }
-    KL_TRY(kl_agent_need(x->session, KL_AGENT_WRITE, "Writing to a stream", &x->err));
-    KL_TRY(kl_format_need(KL_FORMAT_AGENTS, "a durable stream", &x->err));
+    KL_TRY(kl_agent_require_scope(x->session, KL_AGENT_WRITE, "Writing to a stream", &x->err));
+    KL_TRY(kl_format_require(KL_FORMAT_AGENTS, "a durable stream", &x->err));
     *c = (struct command){.write = x,
         .hash = kl__durable_hash(scope.user, kl_slice_str(x->path)),
         .cmd = {.engine = e,

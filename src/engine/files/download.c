@@ -10,8 +10,8 @@
 
 #include <xxhash.h>
 
-#define GUARD_MS 30000
-#define TRIES 8 /* maximum number of attempts if the catalog keeps changing */
+#define POLICY_TIMEOUT_MS 30000
+#define MAX_ATTEMPTS 8 /* maximum number of attempts if the catalog keeps changing */
 
 /* ---- permissions ---- */
 
@@ -26,9 +26,9 @@ struct search {
 };
 
 static enum kl_rc may_search(const struct search *s, struct kl_err *err) {
-    return kl_auth_is_guarded(&s->session, s->table)
+    return kl_auth_has_policy_filter(&s->session, s->table)
                ? KL_OK
-               : kl_auth_may_read(kl_auth_role_at(&s->session, s->table), s->table, err);
+               : kl_auth_may_read(kl_auth_role_for_table(&s->session, s->table), s->table, err);
 }
 
 /* Resolves the table of the address, switches the session to the file's owner if that is another user, and checks read
@@ -75,7 +75,7 @@ static enum kl_rc read_record(struct kl_engine *e, const struct kl_scope *scope,
     return ret->path.ptr != NULL && ret->storage_id.ptr != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
 }
 
-static bool is_folder(struct kl_slice sub) {
+static bool is_dir_name(struct kl_slice sub) {
     bool good = sub.len >= 5 && sub.len <= 20 && sub.ptr[0] == 'f';
     for (size_t i = 1; good && i < sub.len; i++) {
         good = sub.ptr[i] >= '0' && sub.ptr[i] <= '9';
@@ -90,7 +90,7 @@ static bool has_path(struct kl_slice s) {
 
 /* Returns KL_OK if any row in the index entries with the prefix `uses` passes the scan's policy filter, and
  * KL_E_NOT_FOUND otherwise. */
-static enum kl_rc find_passing(
+static enum kl_rc find_visible_row(
     struct kl_engine *e, const struct kl_scan *scan, struct kl_slice uses, struct kl_err *err) {
     struct kl__finder *finder;
     struct kl_val none;
@@ -108,47 +108,51 @@ static enum kl_rc find_passing(
 
 /* Checks that the caller can see a row that references the file, using the policy filter of a SELECT by the caller.
  * Returns KL_E_NOT_FOUND if no such row is visible, or KL_E_STALE_PLAN if the catalog has changed. */
-static enum kl_rc find_seen(const struct search *s, int64_t id, struct kl_slice uses, struct kl_err *err) {
+static enum kl_rc check_policy_access(const struct search *s, int64_t id, struct kl_slice uses, struct kl_err *err) {
     struct kl_engine *e = s->engine;
     const struct kl_sql_ctx ctx = {.cat = s->cat, .session = &s->session};
-    const struct kl_until until = {.deadline_ns = kl__deadline_in(GUARD_MS), .cancelled = &e->stopping};
+    const struct kl_deadline until = {.deadline_ns = kl__deadline_in(POLICY_TIMEOUT_MS), .cancelled = &e->stopping};
     kl_autofree char *sql = kl_xprintf("SELECT _seq FROM \"%s\".\"%s\"", s->table->ns, s->table->name);
-    struct kl_steps steps = kl_steps_until(until);
+    struct kl_steps steps = kl_steps_with_deadline(until);
     struct kl_eval ev = {.session = &s->session, .now_us = kl_clock_wall_us(), .ids = e->o.ids, .steps = &steps};
-    struct kl_guarding g;
+    struct kl_policy_state g;
     struct kl_bound b;
     KL_TRY(kl_sql_bind(&ctx, kl_slice_str(sql), NULL, 0, s->arena, &b, err));
-    KL_ASSERT(b.plan->guard != NULL);
-    kl_guarding_init(&g, e, b.plan, &ev);
-    g.moment = (struct kl_scan){.snap = kl_snapshot_take(e->o.store), .until = &until};
+    KL_ASSERT(b.plan->policy_filter != NULL);
+    kl_policy_state_init(&g, e, b.plan, &ev);
+    g.base_scan = (struct kl_scan){.snap = kl_snapshot_take(e->o.store), .until = &until};
     const struct kl_scan scan = {.table = s->table,
-        .snap = g.moment.snap,
+        .snap = g.base_scan.snap,
         .until = &until,
         .arena = s->arena,
-        .guard = b.plan->guard,
-        .guarding = &g};
+        .policy_filter = b.plan->policy_filter,
+        .policy_state = &g};
     /* acquired after the snapshot, so it can decode every row in the snapshot */
     struct kl_cat *now = kl_catalog_acquire(e->o.catalog);
-    enum kl_rc rc = kl_cat_version(now) == kl_cat_version(s->cat) ? find_passing(e, &scan, uses, err) : KL_E_STALE_PLAN;
-    rc = rc == KL_E_NOT_FOUND && s->in_history ? kl__history_shows_file(e, &scan, id, err) : rc;
+    enum kl_rc rc =
+        kl_cat_version(now) == kl_cat_version(s->cat) ? find_visible_row(e, &scan, uses, err) : KL_E_STALE_PLAN;
+    rc = rc == KL_E_NOT_FOUND && s->in_history ? kl__history_check_file_visible(e, &scan, id, err) : rc;
     kl_cat_release(now);
-    kl_guarding_deinit(&g);
+    kl_policy_state_deinit(&g);
     kl_snapshot_release(e->o.store, scan.snap);
     kl_bound_release(&b);
     return rc;
 }
 
 /* Reads the file with this ID if a row that the caller can see references it. Returns KL_E_FILE_NOT_FOUND otherwise. */
-static enum kl_rc find_named(const struct search *s, int64_t id, struct kl_file *ret, struct kl_err *err) {
+static enum kl_rc find_referenced(const struct search *s, int64_t id, struct kl_file *ret, struct kl_err *err) {
     const struct kl_scope scope = kl_table_scope(s->table, s->session.user, s->engine->user_shards);
     struct kl_key k;
     KL_TRY(read_record(s->engine, &scope, s->table->id, id, s->arena, ret, err));
     kl_file_key_uses(&k, &scope, s->table->id, id);
     const struct kl_iter_options uses = {.cf = KL_CF_IDX, .prefix = kl_key_view(&k)};
-    const struct kl_scan all = {.table = s->table, .user = s->session.user, .arena = s->arena, .sees_all = true};
-    bool is_guarded = kl_auth_is_guarded(&s->session, s->table);
-    enum kl_rc rc = is_guarded ? find_seen(s, id, uses.prefix, err) : kl_store_has(s->engine->o.store, &uses, err);
-    rc = rc == KL_E_NOT_FOUND && s->in_history && !is_guarded ? kl__history_shows_file(s->engine, &all, id, err) : rc;
+    const struct kl_scan all = {.table = s->table, .user = s->session.user, .arena = s->arena, .bypass_policies = true};
+    bool has_policies = kl_auth_has_policy_filter(&s->session, s->table);
+    enum kl_rc rc =
+        has_policies ? check_policy_access(s, id, uses.prefix, err) : kl_store_has(s->engine->o.store, &uses, err);
+    rc = rc == KL_E_NOT_FOUND && s->in_history && !has_policies
+             ? kl__history_check_file_visible(s->engine, &all, id, err)
+             : rc;
     return rc == KL_E_NOT_FOUND ? no_file(err) : rc;
 }
 
@@ -175,7 +179,7 @@ static enum kl_rc find_linked(struct kl_engine *e, const struct kl_file_address 
     for (size_t i = 0; rc == KL_E_FILE_NOT_FOUND && i < kl_cat_n_tables(s.cat); i++) {
         s.table = kl_cat_table_at(s.cat, i);
         if (s.table->has_files && kl_table_is_stored(s.table) && may_search(&s, err) == KL_OK) {
-            rc = find_named(&s, id, ret, err);
+            rc = find_referenced(&s, id, ret, err);
         }
     }
     kl_cat_release(s.cat);
@@ -184,7 +188,7 @@ static enum kl_rc find_linked(struct kl_engine *e, const struct kl_file_address 
 
 static enum kl_rc open_content(struct kl_engine *e, struct kl_open_file *f, struct kl_err *err) {
     const struct kl__stored_file file = {f->about.storage_id.ptr, f->about.path.ptr, f->about.size, f->about.checksum};
-    enum kl_rc rc = kl__replica_need(e, &file, NULL, err);
+    enum kl_rc rc = kl__replica_ensure(e, &file, NULL, err);
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) { /* a missing file is reported when it is read */
         return rc;
     }
@@ -208,13 +212,13 @@ static enum kl_rc open_link(struct kl_engine *e, const struct kl_file_address *a
 
 /* ---- storages ---- */
 
-enum kl_rc kl__storage_trouble(const char *storage_id, enum kl_rc rc, struct kl_err *err) {
-    bool away = (rc == KL_E_IO || rc == KL_E_TIMEOUT) && strcmp(storage_id, "local") != 0;
+enum kl_rc kl__translate_storage_error(const char *storage_id, enum kl_rc rc, struct kl_err *err) {
+    bool is_unavailable = (rc == KL_E_IO || rc == KL_E_TIMEOUT) && strcmp(storage_id, "local") != 0;
     if (rc == KL_E_PERMISSION_DENIED || rc == KL_E_INVALID_CREDENTIALS) {
         /* the storage rejected the server's credentials, not the user's */
         return err->rc = KL_E_IO;
     }
-    if (!away) {
+    if (!is_unavailable) {
         return rc;
     }
     kl_log_warn("files", "%s", err->msg);
@@ -227,14 +231,14 @@ enum kl_rc kl__storage_trouble(const char *storage_id, enum kl_rc rc, struct kl_
 static enum kl_rc open_address(struct kl_engine *e, const struct kl_file_address *a, struct kl_arena *arena,
     struct kl_open_file *ret, struct kl_err *err) {
     int64_t id;
-    if (!is_folder(a->sub) || a->name.len == 0 || has_path(a->name)) {
+    if (!is_dir_name(a->sub) || a->name.len == 0 || has_path(a->name)) {
         return kl_fail(err, KL_E_INVALID_INPUT, "Invalid file path");
     }
     struct search s = {.engine = e, .session = *a->session, .cat = kl_catalog_acquire(e->o.catalog), .arena = arena};
     enum kl_rc rc = choose_table(&s, a, err);
     if (rc == KL_OK) {
         s.in_history = s.table->type == KL_TABLE_USER || s.table->options.history_seconds > 0;
-        rc = kl_file_stored_id(a->name, &id) ? find_named(&s, id, &ret->about, err) : no_file(err);
+        rc = kl_file_stored_id(a->name, &id) ? find_referenced(&s, id, &ret->about, err) : no_file(err);
     }
     kl_cat_release(s.cat);
     KL_TRY(rc);
@@ -246,7 +250,7 @@ static enum kl_rc open_address(struct kl_engine *e, const struct kl_file_address
 
 enum kl_rc kl_engine_file_open(struct kl_engine *e, const struct kl_file_address *a, struct kl_arena *arena,
     struct kl_open_file *ret, struct kl_err *err) {
-    for (int i = 0; i < TRIES; i++) {
+    for (int i = 0; i < MAX_ATTEMPTS; i++) {
         *ret = (struct kl_open_file){0};
         enum kl_rc rc = a->signature.len > 0 ? open_link(e, a, arena, ret, err) : open_address(e, a, arena, ret, err);
         if (rc != KL_E_STALE_PLAN) {
@@ -270,7 +274,7 @@ static enum kl_rc check_content(struct kl_open_file *f, uint64_t offset, struct 
 }
 
 enum kl_rc kl_engine_file_read(struct kl_open_file *f, uint64_t offset, size_t length, struct kl_buf *out,
-    const struct kl_until *until, struct kl_err *err) {
+    const struct kl_deadline *until, struct kl_err *err) {
     const struct kl_blob_range range = {offset, length};
     size_t before = out->len;
     if (length == 0) {
@@ -284,7 +288,7 @@ enum kl_rc kl_engine_file_read(struct kl_open_file *f, uint64_t offset, size_t l
             f->about.storage_id.ptr);
     }
     return rc == KL_OK ? check_content(f, offset, kl_slice(out->data + before, length), err)
-                       : kl__storage_trouble(f->about.storage_id.ptr, rc, err);
+                       : kl__translate_storage_error(f->about.storage_id.ptr, rc, err);
 }
 
 void kl_engine_file_close(struct kl_engine *e, struct kl_open_file *f) {

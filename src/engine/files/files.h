@@ -27,7 +27,7 @@ struct kl_upload {
     uint32_t table;
     struct kl_slice user;  /* user whose quota the files count toward, or empty if there is none */
     struct kl_file *files; /* the reserved files, or NULL if none have been reserved */
-    bool *known;           /* for each file, whether the partition already stores the same content */
+    bool *is_duplicate;    /* for each file, whether the partition already stores the same content */
     size_t n_files;
     int64_t begun_ns;
 };
@@ -62,7 +62,7 @@ enum kl_rc kl_engine_file_open(struct kl_engine *e, const struct kl_file_address
 /* Appends `length` bytes of the file, starting at `offset`, to `out`. Returns KL_E_CORRUPT if fewer bytes are
  * available, or if this call completes a sequential read of the whole file and the checksum does not match. */
 enum kl_rc kl_engine_file_read(struct kl_open_file *f, uint64_t offset, size_t length, struct kl_buf *out,
-    const struct kl_until *until, struct kl_err *err);
+    const struct kl_deadline *until, struct kl_err *err);
 /* Closes the file. It is safe to call this more than once. */
 void kl_engine_file_close(struct kl_engine *e, struct kl_open_file *f);
 
@@ -74,6 +74,6 @@ void kl__files_sweep(struct kl_engine *e);
 /* Translates a storage error for the client and returns the new code. An I/O error or timeout of any storage other than
  * `local` is logged in detail and becomes the retryable KL_E_OVERLOADED. Rejected storage credentials become KL_E_IO.
  * For use within this directory. */
-enum kl_rc kl__storage_trouble(const char *storage_id, enum kl_rc rc, struct kl_err *err);
+enum kl_rc kl__translate_storage_error(const char *storage_id, enum kl_rc rc, struct kl_err *err);
 
 #endif

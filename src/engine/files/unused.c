@@ -15,19 +15,19 @@
 #include <stdlib.h>
 
 #define TARGET "files"
-#define LOOKS_AT_ONCE 500
+#define BATCH_SIZE 500
 #define HELD_MS (3600 * 1000) /* delay before rechecking a file that only earlier row versions reference */
 /* how long to wait for running queries to finish; waiting is worthwhile because sweeps are infrequent */
-#define PATIENCE_MS 1000
+#define QUERY_WAIT_MS 1000
 
-struct look {
+struct due_files {
     struct kl__awaited awaited;
     const struct kl_scope *scope;
     uint32_t table;
     size_t n;
     struct {
         int64_t ms, id;
-    } due[LOOKS_AT_ONCE];
+    } due[BATCH_SIZE];
 };
 struct sweep {
     struct kl_engine *engine;
@@ -39,15 +39,15 @@ struct sweep {
 
 /* Removes each due file that is still unreferenced, or postpones it if the table's history references it, and deletes
  * its due entry. */
-static enum kl_rc apply_look(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
-    struct look *l = KL_CONTAINER_OF(c, struct look, awaited.cmd);
+static enum kl_rc apply_due_files(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    struct due_files *l = KL_CONTAINER_OF(c, struct due_files, awaited.cmd);
     struct kl_key k;
     for (size_t i = 0; i < l->n; i++) {
-        bool is_named = kl__file_is_named(s, l->scope, l->table, l->due[i].id);
-        if (!is_named && kl__history_holds_file(w, s, l->scope, l->table, l->due[i].id)) {
+        bool is_referenced = kl__file_is_referenced(s, l->scope, l->table, l->due[i].id);
+        if (!is_referenced && kl__history_holds_file(w, s, l->scope, l->table, l->due[i].id)) {
             kl_file_key_due(&k, l->scope, l->table, kl_clock_wall_ms() + HELD_MS, l->due[i].id);
             kl_batch_put(s->batch, KL_CF_IDX, kl_key_view(&k), KL_SLICE_NONE);
-        } else if (!is_named) {
+        } else if (!is_referenced) {
             KL_TRY(kl__file_forget(w, s, l->scope, l->table, l->due[i].id, false, &c->err));
         }
         kl_file_key_due(&k, l->scope, l->table, l->due[i].ms, l->due[i].id);
@@ -63,7 +63,7 @@ struct drop {
     const struct sweep *sweep;
     const struct kl_scope *scope;
     size_t n;
-    struct kl_key uses[LOOKS_AT_ONCE];
+    struct kl_key uses[BATCH_SIZE];
 };
 
 /* Deletes the collected file references of dropped columns, and schedules each file to be checked after the table's
@@ -102,7 +102,7 @@ static enum kl_rc next_dropped(struct drop *d, struct kl_err *err) {
     struct kl_iter *it =
         kl_iter_new(s->engine->o.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&k)});
     d->n = 0;
-    for (kl_iter_seek_first(it); kl_iter_valid(it) && d->n < LOOKS_AT_ONCE; kl_iter_next(it)) {
+    for (kl_iter_seek_first(it); kl_iter_valid(it) && d->n < BATCH_SIZE; kl_iter_next(it)) {
         struct kl_slice key = kl_iter_key(it);
         int64_t id;
         uint32_t column;
@@ -142,12 +142,12 @@ static bool is_due(const struct kl_engine *e, int64_t ms, int64_t id) {
 static int64_t time_of(struct kl_slice key) { return kl_file_key_last(kl_slice(key.ptr, key.len - 8)); }
 
 /* Collects up to BATCH_SIZE due files of the partition into l->due. */
-static enum kl_rc next_due(struct kl_engine *e, struct look *l, struct kl_err *err) {
+static enum kl_rc next_due(struct kl_engine *e, struct due_files *l, struct kl_err *err) {
     struct kl_key k;
     kl_file_key_due(&k, l->scope, l->table, -1, -1);
     struct kl_iter *it = kl_iter_new(e->o.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&k)});
     l->n = 0;
-    for (kl_iter_seek_first(it); kl_iter_valid(it) && l->n < LOOKS_AT_ONCE; kl_iter_next(it)) {
+    for (kl_iter_seek_first(it); kl_iter_valid(it) && l->n < BATCH_SIZE; kl_iter_next(it)) {
         int64_t ms = time_of(kl_iter_key(it)), id = kl_file_key_last(kl_iter_key(it));
         if (is_due(e, ms, id)) {
             l->due[l->n].ms = ms;
@@ -161,14 +161,14 @@ static enum kl_rc next_due(struct kl_engine *e, struct look *l, struct kl_err *e
 
 static enum kl_rc sweep_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     const struct sweep *s = ctx;
-    struct look l = {.scope = scope, .table = s->table->id};
+    struct due_files l = {.scope = scope, .table = s->table->id};
     if (s->changed) {
         KL_TRY(drop_uses(s, scope, err));
     }
     do {
         KL_TRY(next_due(s->engine, &l, err));
         if (l.n > 0) {
-            kl__awaited_init(&l.awaited, s->engine, scope->shard, apply_look);
+            kl__awaited_init(&l.awaited, s->engine, scope->shard, apply_due_files);
             KL_TRY(kl__awaited_end(&l.awaited, kl__cmd_post(&l.awaited.cmd), err));
         }
     } while (l.n > 0 && !s->engine->stopping);
@@ -192,7 +192,7 @@ static enum kl_rc sweep_table(struct kl_engine *e, const struct kl_table *t, str
     struct kl_slice key = kl_slice(&t->id, sizeof(t->id));
     void *version = (void *)(uintptr_t)t->version;
     struct sweep s = {e, t, kl_map_get(&e->files_seen, key) != version};
-    KL_TRY(kl__each_in(e, KL_CF_IDX, t->id, sweep_partition, &s, err));
+    KL_TRY(kl__each_partition_in(e, KL_CF_IDX, t->id, sweep_partition, &s, err));
     kl_map_put(&e->files_seen, key, version);
     return KL_OK;
 }
@@ -212,5 +212,5 @@ void kl__files_sweep(struct kl_engine *e) {
         kl_log_warn(TARGET, "could not remove unreferenced files; will retry later: %s", err.msg);
     }
     kl_cat_release(cat);
-    kl__garbage_sweep(e, PATIENCE_MS);
+    kl__garbage_sweep(e, QUERY_WAIT_MS);
 }

@@ -36,14 +36,14 @@ static enum kl_rc match_parts(
         }
     }
     for (size_t i = 0; i < x->n_parts; i++) {
-        bool named = false;
+        bool is_referenced = false;
         for (size_t k = 0; k < n_calls; k++) {
-            named = named || kl_slice_eq(calls[k].name, x->parts[i].key);
+            is_referenced = is_referenced || kl_slice_eq(calls[k].name, x->parts[i].key);
         }
-        if (!named || find_part(x, x->parts[i].key) != &x->parts[i]) {
+        if (!is_referenced || find_part(x, x->parts[i].key) != &x->parts[i]) {
             return kl_fail(err, KL_E_EXTRA_FILE,
-                named ? "there are two parts named file:%.*s"
-                      : "no FILE() in the statement refers to the part file:%.*s",
+                is_referenced ? "there are two parts named file:%.*s"
+                              : "no FILE() in the statement refers to the part file:%.*s",
                 KL_FMT(x->parts[i].key));
         }
     }
@@ -52,7 +52,7 @@ static enum kl_rc match_parts(
 
 /* Builds the statement text with each FILE() call replaced by the file's reference, or by an empty placeholder if the
  * files have not been reserved yet. */
-static enum kl_rc fill_in(
+static enum kl_rc substitute_references(
     struct kl_upload *x, const struct kl_file_call *calls, size_t n, struct kl_slice *ret, struct kl_err *err) {
     struct kl_buf text, reference = {0};
     size_t at = 0;
@@ -135,7 +135,7 @@ static enum kl_rc find_table(struct kl_engine *e, struct kl_upload *x, struct kl
         *ret = kl_cat_table_by_id(cat, b.plan->table->id);
         x->table = b.plan->table->id;
         x->scope = kl_table_scope(b.plan->table, session.user, e->user_shards);
-        x->user = kl_auth_is_guarded(&session, b.plan->table) ? session.user : x->scope.user;
+        x->user = kl_auth_has_policy_filter(&session, b.plan->table) ? session.user : x->scope.user;
     }
     kl_bound_release(&b);
     return rc;
@@ -147,14 +147,15 @@ struct reserve {
     struct kl__awaited awaited;
     struct kl_upload *upload;
     const char *storage_id;
-    struct kl_slice folder;
+    struct kl_slice dir;
     /* bytes used by the user's files in the other shard, read shortly before the reservation */
     uint64_t used_elsewhere;
 };
 
 /* Looks for a file in the partition with the same content and, if there is one, makes `f` share its storage and path.
  * Returns KL_E_NOT_FOUND otherwise. */
-static enum kl_rc find_same(struct kl__shard *s, const struct kl_upload *x, struct kl_file *f, struct kl_err *err) {
+static enum kl_rc reuse_same_content(
+    struct kl__shard *s, const struct kl_upload *x, struct kl_file *f, struct kl_err *err) {
     struct kl_key k;
     struct kl_buf record = {0};
     struct kl_file other;
@@ -181,7 +182,7 @@ static enum kl_rc find_same(struct kl__shard *s, const struct kl_upload *x, stru
 }
 
 /* Assigns the file to one of the directories f0001, f0002, ..., each of which holds the configured number of files. */
-static enum kl_rc choose_folder(
+static enum kl_rc choose_dir(
     const struct kl__writer *w, struct kl__shard *s, struct kl_upload *x, struct kl_file *f, struct kl_err *err) {
     struct kl_buf value = {0};
     struct kl_key k;
@@ -194,8 +195,8 @@ static enum kl_rc choose_folder(
     kl_buf_le64(&value, n + 1);
     kl_batch_put(s->batch, KL_CF_IDX, kl_key_view(&k), kl_buf_view(&value));
     kl_buf_deinit(&value);
-    f->sub =
-        kl_slice_str(kl_arena_printf(x->arena, "f%04llu", (unsigned long long)n / w->engine->o.files.folder_files + 1));
+    f->sub = kl_slice_str(
+        kl_arena_printf(x->arena, "f%04llu", (unsigned long long)n / w->engine->o.files.files_per_dir + 1));
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
@@ -205,7 +206,7 @@ static enum kl_rc choose_path(struct reserve *r, struct kl_file *f, struct kl_er
     struct kl_upload *x = r->upload;
     struct kl_buf path;
     kl_buf_init(&path, KL_BLOB_PATH_MAX);
-    kl_buf_slice(&path, r->folder);
+    kl_buf_slice(&path, r->dir);
     kl_buf_slice(&path, f->sub);
     kl_buf_putc(&path, '/');
     kl_file_put_stored_name(f, &path);
@@ -220,19 +221,19 @@ static enum kl_rc choose_path(struct reserve *r, struct kl_file *f, struct kl_er
 
 /* Reads the size of the user's files in the other shard. A user's own partitions are in one shard and SHARED tables are
  * in another, and the quota covers both. */
-static enum kl_rc apply_ask(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+static enum kl_rc apply_read_usage(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct reserve *r = KL_CONTAINER_OF(c, struct reserve, awaited.cmd);
     return kl__files_bytes(w, s, r->upload->user, &r->used_elsewhere, &c->err);
 }
 
-static enum kl_rc ask_other_shard(
+static enum kl_rc read_other_shard_usage(
     struct kl_engine *e, struct reserve *r, const struct kl_cat *cat, struct kl_err *err) {
     const struct kl_upload *x = r->upload;
     for (size_t i = 0; e->o.files.user_bytes > 0 && x->user.len > 0 && i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
         uint16_t shard = kl__files_may_count(t) ? kl_table_scope(t, x->user, e->user_shards).shard : x->scope.shard;
         if (shard != x->scope.shard) {
-            kl__awaited_init(&r->awaited, e, shard, apply_ask);
+            kl__awaited_init(&r->awaited, e, shard, apply_read_usage);
             return kl__awaited_end(&r->awaited, kl__cmd_post(&r->awaited.cmd), err);
         }
     }
@@ -242,22 +243,22 @@ static enum kl_rc ask_other_shard(
 /* Returns KL_E_FILE_QUOTA if the new files would make the user exceed files.user_bytes. */
 static enum kl_rc check_quota(const struct reserve *r, struct kl__writer *w, struct kl__shard *s, struct kl_err *err) {
     const struct kl_upload *x = r->upload;
-    uint64_t most = w->engine->o.files.user_bytes, used, more = 0;
-    if (most == 0 || x->user.len == 0) {
+    uint64_t max_bytes = w->engine->o.files.user_bytes, used, new_bytes = 0;
+    if (max_bytes == 0 || x->user.len == 0) {
         return KL_OK;
     }
     KL_TRY(kl__files_bytes(w, s, x->user, &used, err));
     used += r->used_elsewhere;
     for (size_t i = 0; i < x->n_files; i++) {
-        more += x->files[i].size;
+        new_bytes += x->files[i].size;
     }
-    if (more <= most && used <= most - more) {
+    if (new_bytes <= max_bytes && used <= max_bytes - new_bytes) {
         return KL_OK;
     }
     kl_fail(err, KL_E_FILE_QUOTA,
         "the files of user \"%.*s\" are limited to %llu bytes in total (files.user_bytes): %llu bytes are in use, and "
         "%llu more do not fit",
-        KL_FMT(x->user), (unsigned long long)most, (unsigned long long)used, (unsigned long long)more);
+        KL_FMT(x->user), (unsigned long long)max_bytes, (unsigned long long)used, (unsigned long long)new_bytes);
     kl_err_hint(
         err, "Deleted files count toward the limit until the DELETED_RETENTION_HOURS of their table have passed.");
     return KL_E_FILE_QUOTA;
@@ -271,11 +272,11 @@ static enum kl_rc reserve_file(struct reserve *r, struct kl__writer *w, struct k
     struct kl_err *err = &r->awaited.cmd.err;
     struct kl_buf record = {0};
     struct kl_key k;
-    f->id = kl_snowflake_more(w->engine->o.ids);
-    KL_TRY(choose_folder(w, s, x, f, err));
+    f->id = kl_snowflake_next_no_clock(w->engine->o.ids);
+    KL_TRY(choose_dir(w, s, x, f, err));
     f->uploader = x->scope.kind == KL_SCOPE_SHARED ? x->user : KL_SLICE_NONE;
-    enum kl_rc rc = f->uploader.len == 0 ? find_same(s, x, f, err) : KL_E_NOT_FOUND;
-    x->known[i] = rc == KL_OK;
+    enum kl_rc rc = f->uploader.len == 0 ? reuse_same_content(s, x, f, err) : KL_E_NOT_FOUND;
+    x->is_duplicate[i] = rc == KL_OK;
     if (rc == KL_E_NOT_FOUND) {
         rc = choose_path(r, f, err);
     }
@@ -310,15 +311,15 @@ static enum kl_rc apply_reserve(struct kl__cmd *c, struct kl__writer *w, struct 
 static enum kl_rc reserve_files(
     struct kl_engine *e, struct kl_upload *x, const struct kl_cat *cat, const struct kl_table *t, struct kl_err *err) {
     struct reserve r = {.upload = x};
-    struct kl_buf folder;
+    struct kl_buf dir;
     KL_TRY(kl__archive_storage(e, t, x->scope.user, x->arena, &r.storage_id, err));
     const struct kl_storage *s = kl_cat_storage(cat, kl_slice_str(r.storage_id));
     if (s == NULL) {
         return kl_fail(err, KL_E_NOT_FOUND, "Storage '%s' does not exist", r.storage_id);
     }
     struct kl_file *files = KL_ARENA_ARRAY(x->arena, struct kl_file, x->n_parts);
-    x->known = KL_ARENA_ARRAY(x->arena, bool, x->n_parts);
-    if (files == NULL || x->known == NULL) {
+    x->is_duplicate = KL_ARENA_ARRAY(x->arena, bool, x->n_parts);
+    if (files == NULL || x->is_duplicate == NULL) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
     for (size_t i = 0; i < x->n_parts; i++) {
@@ -327,17 +328,17 @@ static enum kl_rc reserve_files(
     if (x->user.len > 0) {
         KL_TRY(kl__quota_prepare(e, x->user, x->cancelled, err));
     }
-    KL_TRY(ask_other_shard(e, &r, cat, err));
-    kl_buf_init(&folder, KL_BLOB_PATH_MAX);
-    enum kl_rc rc = kl__archive_folder(s, t, &x->scope, &folder, err);
+    KL_TRY(read_other_shard_usage(e, &r, cat, err));
+    kl_buf_init(&dir, KL_BLOB_PATH_MAX);
+    enum kl_rc rc = kl__archive_partition_dir(s, t, &x->scope, &dir, err);
     if (rc == KL_OK) {
-        r.folder = kl_buf_view(&folder);
+        r.dir = kl_buf_view(&dir);
         x->files = files;
         x->n_files = x->n_parts;
         kl__awaited_init(&r.awaited, e, x->scope.shard, apply_reserve);
         rc = kl__awaited_end(&r.awaited, kl__cmd_post(&r.awaited.cmd), err);
     }
-    kl_buf_deinit(&folder);
+    kl_buf_deinit(&dir);
     x->files = rc == KL_OK ? files : NULL;
     return rc;
 }
@@ -361,14 +362,14 @@ static enum kl_rc check_record(struct kl_engine *e, const struct kl_upload *x, i
  * here. */
 static enum kl_rc put_content(
     struct kl_engine *e, const struct kl_upload *x, const struct kl_file *f, const char *from, struct kl_err *err) {
-    const struct kl_until until = {.cancelled = x->cancelled};
+    const struct kl_deadline until = {.cancelled = x->cancelled};
     struct kl__open_storage *o;
     struct kl_err ignored;
     KL_TRY(check_record(e, x, f->id, err));
     KL_TRY(kl__archive_open(e, f->storage_id.ptr, &o, err));
     enum kl_rc rc = kl_blob_move_file(kl__archive_blob(o), f->path.ptr, from, &until, err);
-    rc = kl__storage_trouble(f->storage_id.ptr, rc, err);
-    rc = rc == KL_OK ? kl__replicas_make(e, o, f->path.ptr, x->cancelled, err) : rc;
+    rc = kl__translate_storage_error(f->storage_id.ptr, rc, err);
+    rc = rc == KL_OK ? kl__replicate_file(e, o, f->path.ptr, x->cancelled, err) : rc;
     if (rc == KL_OK && x->user.len > 0 && kl__is_erased_since(e, x->user, x->begun_ns)) {
         kl_blob_delete(kl__archive_blob(o), f->path.ptr, NULL, &ignored);
         rc = kl_fail(err, KL_E_NOT_FOUND, "user \"%.*s\" was dropped", KL_FMT(x->user));
@@ -382,7 +383,7 @@ static enum kl_rc put_files(struct kl_engine *e, struct kl_upload *x, struct kl_
     kl_pool_wait_begin();
     for (size_t i = 0; rc == KL_OK && i < x->n_files; i++) {
         const struct kl_file *f = &x->files[i];
-        if (!x->known[i]) {
+        if (!x->is_duplicate[i]) {
             kl__archive_claim(e, f->storage_id.ptr, f->path.ptr, true);
             rc = put_content(e, x, f, kl_staged_path(x->parts[i].content), err);
             kl__archive_release(e, f->storage_id.ptr, f->path.ptr);
@@ -406,7 +407,7 @@ enum kl_rc kl_engine_upload(struct kl_engine *e, struct kl_upload *x, struct kl_
         return KL_OK;
     }
     KL_TRY(check_single(x, err));
-    KL_TRY(fill_in(x, calls, n, &text, err));
+    KL_TRY(substitute_references(x, calls, n, &text, err));
     struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
     struct kl_table *t;
     enum kl_rc rc = find_table(e, x, text, cat, &t, err);
@@ -414,7 +415,7 @@ enum kl_rc kl_engine_upload(struct kl_engine *e, struct kl_upload *x, struct kl_
     kl_cat_release(cat);
     KL_TRY(rc);
     KL_TRY(put_files(e, x, err));
-    return fill_in(x, calls, n, &x->text, err);
+    return substitute_references(x, calls, n, &x->text, err);
 }
 
 /* ---- removing unreferenced files ---- */
@@ -434,8 +435,8 @@ static enum kl_rc apply_forget(struct kl__cmd *c, struct kl__writer *w, struct k
 
 /* Reads a file's record after the statement, to find out whether a row references the file and whether its path has
  * changed. Returns KL_E_NOT_FOUND if the record no longer exists. */
-static enum kl_rc read_fate(
-    struct kl_engine *e, const struct kl_upload *x, const struct kl_file *f, bool *ret_named, bool *ret_moved) {
+static enum kl_rc read_file_state(
+    struct kl_engine *e, const struct kl_upload *x, const struct kl_file *f, bool *ret_referenced, bool *ret_moved) {
     struct kl_pinned record;
     struct kl_key k;
     struct kl_file now;
@@ -443,7 +444,7 @@ static enum kl_rc read_fate(
     kl_file_key(&k, &x->scope, x->table, f->id);
     KL_TRY(kl_store_get(e->o.store, NULL, KL_CF_IDX, kl_key_view(&k), &record, &ignored));
     enum kl_rc rc = kl_file_decode(record.value, f->id, &now, &ignored);
-    *ret_named = rc == KL_OK && !now.is_new;
+    *ret_referenced = rc == KL_OK && !now.is_new;
     /* the path changes if another upload had the same content */
     *ret_moved = rc == KL_OK && !kl_slice_eq(now.path, f->path);
     kl_pinned_release(&record);
@@ -451,16 +452,16 @@ static enum kl_rc read_fate(
 }
 
 void kl_engine_upload_end(struct kl_engine *e, struct kl_upload *x) {
-    bool unnamed = false, garbage = false;
+    bool any_unreferenced = false, garbage = false;
     struct kl_err err;
     for (size_t i = 0; x->files != NULL && i < x->n_files; i++) {
-        bool named, moved;
-        if (read_fate(e, x, &x->files[i], &named, &moved) == KL_OK) {
-            unnamed = unnamed || !named;
+        bool is_referenced, moved;
+        if (read_file_state(e, x, &x->files[i], &is_referenced, &moved) == KL_OK) {
+            any_unreferenced = any_unreferenced || !is_referenced;
             garbage = garbage || moved;
         }
     }
-    if (unnamed) {
+    if (any_unreferenced) {
         struct forget f = {.upload = x};
         kl__awaited_init(&f.awaited, e, x->scope.shard, apply_forget);
         if (kl__awaited_end(&f.awaited, kl__cmd_post(&f.awaited.cmd), &err) != KL_OK) {
@@ -468,7 +469,7 @@ void kl_engine_upload_end(struct kl_engine *e, struct kl_upload *x) {
                 "could not remove the files of a failed statement; they remain until the next startup: %s", err.msg);
         }
     }
-    if (unnamed || garbage) {
-        kl__timer_hurry(e, kl__garbage_look);
+    if (any_unreferenced || garbage) {
+        kl__timer_run_now(e, kl__garbage_tick);
     }
 }

@@ -19,13 +19,13 @@
 /* A statement reads on behalf of one user, so it needs a boundary for at most two scopes. */
 struct kl__as_of {
     struct kl_engine *engine;
-    int64_t moment_us;
+    int64_t timestamp_us;
     int64_t upto[KL_SCOPE_SHARED + 1]; /* boundary _seq, indexed by scope kind; 0 if not looked up yet */
 };
 
-struct kl__as_of *kl__as_of_new(struct kl_engine *e, int64_t moment_us) {
+struct kl__as_of *kl__as_of_new(struct kl_engine *e, int64_t timestamp_us) {
     struct kl__as_of *a = kl_xcalloc(1, sizeof(*a));
-    *a = (struct kl__as_of){.engine = e, .moment_us = moment_us};
+    *a = (struct kl__as_of){.engine = e, .timestamp_us = timestamp_us};
     return a;
 }
 
@@ -43,18 +43,18 @@ static enum kl_rc fail_no_history(const struct kl_table *t, struct kl_err *err) 
 
 enum kl_rc kl__as_of_check(
     struct kl__as_of *a, const struct kl_table *t, struct kl_snapshot *snap, struct kl_err *err) {
-    int64_t start_us, kept_from_us = kl_clock_wall_us() - kl__history_keep_us(t, false);
+    int64_t start_us, retained_from_us = kl_clock_wall_us() - kl__history_keep_us(t, false);
     enum kl_rc rc =
         t->options.history_seconds > 0 ? kl__history_start(a->engine, snap, t->id, &start_us, err) : KL_E_NOT_FOUND;
     if (rc == KL_E_NOT_FOUND) {
         return fail_no_history(t, err);
     }
     KL_TRY(rc);
-    if (a->moment_us >= start_us && a->moment_us >= kept_from_us - SLACK_US) {
+    if (a->timestamp_us >= start_us && a->timestamp_us >= retained_from_us - SLACK_US) {
         return KL_OK;
     }
     struct kl_buf start = {0};
-    kl_rfc3339(&start, KL_MAX(start_us, kept_from_us));
+    kl_rfc3339(&start, KL_MAX(start_us, retained_from_us));
     kl_fail(err, KL_E_EXEC, "snapshot too old: the history of table %s begins at %.*s", t->qualified.ptr,
         KL_FMT(kl_buf_view(&start)));
     kl_buf_deinit(&start);
@@ -68,7 +68,7 @@ struct past_rows {
     struct kl_scan scan;        /* scan of the live rows, which reads the caller's slots followed by _seq */
     struct kl_eval ev;          /* evaluation context whose budget is charged for skipped rows */
     int64_t upto;
-    uint64_t passed;
+    uint64_t n_skipped;
     struct kl_source *live; /* source of the live rows; NULL once it is exhausted */
     struct kl_val *live_row;
     struct kl_iter *entries;
@@ -84,7 +84,7 @@ static enum kl_rc next_live(struct past_rows *s, struct kl_val *row, struct kl_e
         if (s->live_row[n].i <= s->upto) {
             break;
         }
-        KL_TRY(kl__scan_passed_over(&s->scan, &s->ev, ++s->passed, err));
+        KL_TRY(kl__scan_charge_discarded(&s->scan, &s->ev, ++s->n_skipped, err));
     }
     for (size_t i = 0; i < n; i++) {
         row[i] = s->live_row[i];
@@ -108,13 +108,13 @@ static enum kl_rc next_replaced(struct past_rows *s, struct kl_val *row, struct 
             return KL_E_END;
         }
         KL_TRY(kl__entry_decode(kl_iter_value(s->entries), kl_key_row_seq(kl_iter_key(s->entries)), &x, err));
-        bool lived_then = x.before_seq != 0 && x.before_seq <= s->upto;
+        bool was_current = x.before_seq != 0 && x.before_seq <= s->upto;
         enum kl_rc rc =
-            lived_then ? kl__row_source_take(&s->base, x.before, x.before_seq, false, row, err) : KL_E_DECLINED;
+            was_current ? kl__row_source_decode(&s->base, x.before, x.before_seq, false, row, err) : KL_E_DECLINED;
         if (rc != KL_E_DECLINED) {
             return rc;
         }
-        KL_TRY(kl__scan_passed_over(&s->scan, &s->ev, ++s->passed, err));
+        KL_TRY(kl__scan_charge_discarded(&s->scan, &s->ev, ++s->n_skipped, err));
     }
 }
 
@@ -141,11 +141,11 @@ static void past_close(struct kl_source *source) {
     free(s);
 }
 
-static enum kl_rc find_upto(
+static enum kl_rc find_boundary(
     struct kl__as_of *a, const struct kl_scope *scope, struct kl_snapshot *snap, struct kl_err *err) {
     struct kl__history_reader h = {.engine = a->engine, .scope = *scope, .snap = snap};
     int64_t upto;
-    enum kl_rc rc = kl__changes_until(&h, a->moment_us, &upto, err);
+    enum kl_rc rc = kl__changes_until(&h, a->timestamp_us, &upto, err);
     kl__history_reader_deinit(&h);
     a->upto[scope->kind] = rc == KL_OK ? upto : 0;
     return rc;
@@ -157,7 +157,7 @@ enum kl_rc kl__as_of_open(struct kl__as_of *a, const struct kl_scan *scan, const
     struct kl_key prefix;
     KL_ASSERT(scan->snap != NULL && !scan->tombstones && path->n_ends == 0);
     if (a->upto[scope.kind] == 0) {
-        KL_TRY(find_upto(a, &scope, scan->snap, err));
+        KL_TRY(find_boundary(a, &scope, scan->snap, err));
     }
     if (a->upto[scope.kind] == INT64_MAX) {
         return kl__open_path(a->engine, scan, path, ev, NULL, ret, err);

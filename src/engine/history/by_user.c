@@ -87,7 +87,7 @@ static enum kl_rc collect_keys(struct kl_batch *b, int64_t *from, struct kl_batc
 }
 
 /* Indexes the next batch of older records on the writer thread. Returns KL_E_END if there are none. */
-static enum kl_rc apply_fill(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+static enum kl_rc apply_backfill(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct kl_key key;
     int64_t before = INT64_MAX;
     kl__indexed_key(&key);
@@ -102,14 +102,14 @@ static enum kl_rc apply_fill(struct kl__cmd *c, struct kl__writer *w, struct kl_
     int64_t from = before;
     rc = collect_keys(s->batch, &from, keys, &c->err);
     if (rc == KL_OK && from < before) {
-        kl_batch_take(s->batch, keys, NULL);
+        kl_batch_append(s->batch, keys, NULL);
         put_indexed_from(s->batch, from);
     }
     kl_batch_free(keys);
     return rc == KL_OK && from == before ? KL_E_END : rc;
 }
 
-enum kl_rc kl__by_user_fill(struct kl_engine *e, struct kl_err *err) {
+enum kl_rc kl__by_user_backfill(struct kl_engine *e, struct kl_err *err) {
     struct kl__history_reader h = {.engine = e, .scope = KL__SHARED_SCOPE};
     int64_t from, oldest = 0;
     KL_TRY(kl__indexed_from(e, NULL, &from, err));
@@ -117,7 +117,7 @@ enum kl_rc kl__by_user_fill(struct kl_engine *e, struct kl_err *err) {
     kl__history_reader_deinit(&h);
     while (rc == KL_OK && oldest < from && kl_format() >= KL_FORMAT_LIMITS && !e->stopping) {
         struct kl__awaited step;
-        kl__awaited_init(&step, e, KL_SHARD_SHARED, apply_fill);
+        kl__awaited_init(&step, e, KL_SHARD_SHARED, apply_backfill);
         rc = kl__awaited_end(&step, kl__cmd_post(&step.cmd), err);
     }
     return rc == KL_E_END || rc == KL_E_NOT_FOUND ? KL_OK : rc;

@@ -5,7 +5,7 @@
 #include "engine/history/internal.h"
 #include "engine/scan/scan_internal.h"
 
-static bool names_file(
+static bool references_file(
     const struct kl_table *t, const struct kl_row_view *row, unsigned col, struct kl_arena *arena, int64_t *ret_id) {
     struct kl_val v;
     return t->cols[col].type.id == KL_T_FILE && kl_table_get(t, row, col, arena, &v) == KL_OK && !v.null &&
@@ -22,7 +22,7 @@ void kl__history_hold_files(struct kl_batch *b, const struct kl_scope *scope, co
     int64_t id;
     bool opened = kl_table_open_row(t, before->old_row, before->prev_seq, &row) == KL_OK;
     for (unsigned i = 0; opened && i < t->n_cols; i++) {
-        if (names_file(t, &row, i, scratch, &id)) {
+        if (references_file(t, &row, i, scratch, &id)) {
             kl__hold_key(&key, scope, t->id, id);
             kl_batch_put_seq(b, KL_CF_DEAD, kl_key_view(&key), kl_slice(&entry, sizeof(entry)), KL_SEQ_IN_VALUE);
         }
@@ -39,7 +39,7 @@ void kl__history_forget_file(struct kl_batch *b, const struct kl_scope *scope, u
 }
 
 /* Context for looking up the history entry that holds a file. */
-struct holding {
+struct hold_lookup {
     struct kl_batch *batch;
     const struct kl_table *table;
     const struct kl_scope *scope;
@@ -49,10 +49,11 @@ struct holding {
 
 /* Reads the history entry that holds the file `id`. Returns KL_E_NOT_FOUND if there is no hold, if the entry was swept
  * or erased, or if the referencing column was dropped. */
-static enum kl_rc find_holder(const struct holding *h, int64_t id, struct kl__history_entry *ret, struct kl_err *err) {
+static enum kl_rc find_holder(
+    const struct hold_lookup *h, int64_t id, struct kl__history_entry *ret, struct kl_err *err) {
     struct kl_key key;
     struct kl_row_view row;
-    int64_t named;
+    int64_t referenced_id;
     kl__hold_key(&key, h->scope, h->table->id, id);
     KL_TRY(kl_batch_get(h->batch, KL_CF_DEAD, kl_key_view(&key), h->value, err));
     if (h->value->len != sizeof(id)) {
@@ -69,7 +70,7 @@ static enum kl_rc find_holder(const struct holding *h, int64_t id, struct kl__hi
         return kl__scan_corrupt(h->table, ret->before_seq, err);
     }
     for (unsigned i = 0; i < h->table->n_cols; i++) {
-        if (names_file(h->table, &row, i, h->arena, &named) && named == id) {
+        if (references_file(h->table, &row, i, h->arena, &referenced_id) && referenced_id == id) {
             return KL_OK;
         }
     }
@@ -78,24 +79,25 @@ static enum kl_rc find_holder(const struct holding *h, int64_t id, struct kl__hi
 
 bool kl__history_holds_file(
     struct kl__writer *w, struct kl__shard *s, const struct kl_scope *scope, uint32_t table, int64_t id) {
-    const struct holding h = {s->batch, kl_cat_table_by_id(w->cat, table), scope, &w->scratch, &w->old};
+    const struct hold_lookup h = {s->batch, kl_cat_table_by_id(w->cat, table), scope, &w->scratch, &w->old};
     struct kl__history_entry holder;
     struct kl_err ignored = {0};
     return h.table != NULL && find_holder(&h, id, &holder, &ignored) != KL_E_NOT_FOUND;
 }
 
-enum kl_rc kl__history_shows_file(struct kl_engine *e, const struct kl_scan *scan, int64_t id, struct kl_err *err) {
+enum kl_rc kl__history_check_file_visible(
+    struct kl_engine *e, const struct kl_scan *scan, int64_t id, struct kl_err *err) {
     const struct kl_scope scope = kl_table_scope(scan->table, scan->user, e->user_shards);
     struct kl_buf value = {0};
-    const struct holding h = {kl_batch_new(e->o.store), scan->table, &scope, scan->arena, &value};
+    const struct hold_lookup h = {kl_batch_new(e->o.store), scan->table, &scope, scan->arena, &value};
     struct kl__history_entry holder;
     struct kl__row_source rows = {0};
     struct kl_val none;
     int16_t no_slots;
-    kl_batch_over(h.batch, scan->snap);
+    kl_batch_set_snapshot(h.batch, scan->snap);
     kl__row_source_init(&rows, scan, scan->table, &no_slots);
     enum kl_rc rc = find_holder(&h, id, &holder, err);
-    rc = rc == KL_OK ? kl__row_source_take(&rows, holder.before, holder.before_seq, false, &none, err) : rc;
+    rc = rc == KL_OK ? kl__row_source_decode(&rows, holder.before, holder.before_seq, false, &none, err) : rc;
     kl_batch_free(h.batch);
     kl_buf_deinit(&value);
     return rc == KL_E_DECLINED ? KL_E_NOT_FOUND : rc;

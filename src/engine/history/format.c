@@ -31,7 +31,7 @@ bool kl__is_record_key(struct kl_slice key, const struct kl_scope *scope) {
 }
 
 void kl__entries_key(struct kl_key *k, const struct kl_scope *scope, uint32_t table) {
-    kl_key_partition(k, scope, KL_PAST_ID);
+    kl_key_partition(k, scope, KL_HISTORY_ID);
     kl_key_append_be32(k, table);
 }
 
@@ -48,7 +48,7 @@ void kl__hold_key(struct kl_key *k, const struct kl_scope *scope, uint32_t table
 enum kl_rc kl__entry_key_table(struct kl_slice key, const struct kl_scope *scope, uint32_t *ret, struct kl_err *err) {
     struct kl_key prefix;
     struct kl_reader r;
-    kl_key_partition(&prefix, scope, KL_PAST_ID);
+    kl_key_partition(&prefix, scope, KL_HISTORY_ID);
     kl_reader_init(&r, kl_slice_from(key, prefix.len));
     *ret = kl_read_be32(&r);
     return r.failed ? kl_fail(err, KL_E_CORRUPT, "a history key is corrupt") : KL_OK;
@@ -65,7 +65,7 @@ uint32_t kl__past_key_table(struct kl_slice rest, bool *ret_is_time) {
 }
 
 void kl__start_key(struct kl_key *k, uint32_t table) {
-    kl_key_row(k, &(struct kl_scope){.shard = KL_SHARD_META, .kind = KL_SCOPE_SHARED}, KL_PAST_ID, table);
+    kl_key_row(k, &(struct kl_scope){.shard = KL_SHARD_META, .kind = KL_SCOPE_SHARED}, KL_HISTORY_ID, table);
 }
 
 void kl__rewrite_key(struct kl_key *k, uint32_t table) {
@@ -88,7 +88,7 @@ void kl__record_encode(const struct kl__change_record *c, struct kl_buf *out) {
     kl_buf_u8(out, RECORD_FORMAT);
     kl_buf_varint(out, (uint64_t)(c->last_seq - c->id));
     kl_buf_le64(out, (uint64_t)c->at_us);
-    kl_buf_u8(out, (c->of_all_tables ? RECORD_OF_ALL_TABLES : 0) | (c->is_undo ? RECORD_UNDO : 0));
+    kl_buf_u8(out, (c->covers_all_tables ? RECORD_OF_ALL_TABLES : 0) | (c->is_undo ? RECORD_UNDO : 0));
     kl_buf_lstr(out, c->user);
     kl_buf_lstr(out, c->actor);
     kl_buf_lstr(out, c->token_id);
@@ -112,8 +112,8 @@ void kl__change_record_put(
     kl_batch_put(b, KL_CF_DEAD, kl_key_view(&key), kl_buf_view(scratch));
 }
 
-static enum kl_rc fail_damaged(const char *what, int64_t number, struct kl_err *err) {
-    return kl_fail(err, KL_E_CORRUPT, "the history of %s %lld is corrupt", what, (long long)number);
+static enum kl_rc fail_corrupt(const char *object, int64_t number, struct kl_err *err) {
+    return kl_fail(err, KL_E_CORRUPT, "the history of %s %lld is corrupt", object, (long long)number);
 }
 
 enum kl_rc kl__record_decode(
@@ -124,7 +124,7 @@ enum kl_rc kl__record_decode(
     uint64_t span = kl_read_varint(&r);
     struct kl__change_record c = {.id = id, .at_us = (int64_t)kl_read_le64(&r)};
     uint8_t flags = kl_read_u8(&r);
-    c.of_all_tables = flags & RECORD_OF_ALL_TABLES;
+    c.covers_all_tables = flags & RECORD_OF_ALL_TABLES;
     c.is_undo = flags & RECORD_UNDO;
     c.user = kl_read_lstr(&r);
     c.actor = kl_read_lstr(&r);
@@ -135,7 +135,7 @@ enum kl_rc kl__record_decode(
     if (r.failed || format != RECORD_FORMAT || id <= 0 || span >= (uint64_t)(INT64_MAX - id) || c.at_us < 0 ||
         (flags & ~(RECORD_OF_ALL_TABLES | RECORD_UNDO)) || n > value.len / TABLE_MIN_BYTES ||
         c.user.len > KL_USER_ID_MAX || c.actor.len > KL_USER_ID_MAX) {
-        return fail_damaged("change", id, err);
+        return fail_corrupt("change", id, err);
     }
     c.last_seq = id + (int64_t)span;
     if (arena != NULL && (c.tables = KL_ARENA_ARRAY(arena, struct kl__change_table, n + 1)) == NULL) {
@@ -149,7 +149,7 @@ enum kl_rc kl__record_decode(
         t->deleted = kl_read_varint(&r);
     }
     *ret = c;
-    return r.failed ? fail_damaged("change", id, err) : KL_OK;
+    return r.failed ? fail_corrupt("change", id, err) : KL_OK;
 }
 
 /* ---- entries ---- */
@@ -179,11 +179,11 @@ void kl__entry_encode(
         return;
     }
     struct kl_slice old = body_of(before, before_seq, &head), new = body_of(after, after_seq, &head);
-    size_t most = KL_MIN(old.len, new.len), start = 0, end = 0;
-    while (start < most && old.ptr[start] == new.ptr[start]) {
+    size_t max_common = KL_MIN(old.len, new.len), start = 0, end = 0;
+    while (start < max_common && old.ptr[start] == new.ptr[start]) {
         start++;
     }
-    while (start + end + 8 <= most && memcmp(old.ptr + old.len - end - 8, new.ptr + new.len - end - 8, 8) == 0) {
+    while (start + end + 8 <= max_common && memcmp(old.ptr + old.len - end - 8, new.ptr + new.len - end - 8, 8) == 0) {
         end += 8;
     }
     kl_buf_varint(out, head.schema_version);
@@ -217,18 +217,18 @@ enum kl_rc kl__entry_decode(struct kl_slice value, int64_t seq, struct kl__histo
         flags = head.origin_seq > 0 && head.origin_seq <= seq ? ENTRY_AFTER : 0;
     }
     struct kl__history_entry x = {.seq = seq, .is_erased = flags & ENTRY_ERASED, .has_after = flags & ENTRY_AFTER};
-    bool sound = seq > 0 && flags != 0 && flags <= (ENTRY_ERASED | ENTRY_BEFORE);
-    if (sound && (flags & ENTRY_BEFORE)) {
+    bool valid = seq > 0 && flags != 0 && flags <= (ENTRY_ERASED | ENTRY_BEFORE);
+    if (valid && (flags & ENTRY_BEFORE)) {
         x.before_seq = (int64_t)kl_read_varint(&r);
         x.before = kl_read_lstr(&r);
-        sound = !r.failed && x.before_seq > 0 && x.before_seq < seq &&
+        valid = !r.failed && x.before_seq > 0 && x.before_seq < seq &&
                 kl_row_split(x.before, x.before_seq, &head, &old) == KL_OK && !head.tombstone;
     }
-    if (sound && x.has_after) {
+    if (valid && x.has_after) {
         x.after_version = (uint32_t)kl_read_varint(&r);
         uint64_t start = kl_read_varint(&r), end = kl_read_varint(&r);
-        sound = !r.failed && start <= old.len && end <= old.len - start;
-        if (sound) {
+        valid = !r.failed && start <= old.len && end <= old.len - start;
+        if (valid) {
             x.after_parts[0] = kl_slice(old.ptr, start);
             x.after_parts[1] = kl_slice(r.ptr, (size_t)(r.end - r.ptr));
             x.after_parts[2] = kl_slice_from(old, old.len - end);
@@ -236,20 +236,20 @@ enum kl_rc kl__entry_decode(struct kl_slice value, int64_t seq, struct kl__histo
     }
     x.origin_seq = head.origin_seq;
     *ret = x;
-    return sound ? KL_OK : fail_damaged("row", seq, err);
+    return valid ? KL_OK : fail_corrupt("row", seq, err);
 }
 
 enum kl_rc kl__entry_after(
-    const struct kl__history_entry *x, struct kl_buf *room, struct kl_slice *ret, struct kl_err *err) {
+    const struct kl__history_entry *x, struct kl_buf *buf, struct kl_slice *ret, struct kl_err *err) {
     const struct kl_row_head head = {
         .schema_version = x->after_version, .seq = x->seq, .origin_seq = x->origin_seq, .prev_seq = x->before_seq};
-    kl_buf_clear(room);
+    kl_buf_clear(buf);
     if (x->has_after) {
-        kl_row_put_head(&head, room);
+        kl_row_put_head(&head, buf);
         for (size_t i = 0; i < KL_LEN(x->after_parts); i++) {
-            kl_buf_slice(room, x->after_parts[i]);
+            kl_buf_slice(buf, x->after_parts[i]);
         }
     }
-    *ret = x->has_after ? kl_buf_view(room) : KL_SLICE_NONE;
-    return room->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+    *ret = x->has_after ? kl_buf_view(buf) : KL_SLICE_NONE;
+    return buf->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
 }

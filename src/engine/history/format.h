@@ -17,10 +17,10 @@ void kl__entries_key(struct kl_key *k, const struct kl_scope *scope, uint32_t ta
 void kl__entry_key(struct kl_key *k, const struct kl_scope *scope, uint32_t table, int64_t seq);
 /* Builds the key of the hold that retains a file (see files.h). */
 void kl__hold_key(struct kl_key *k, const struct kl_scope *scope, uint32_t table, int64_t file);
-/* Extracts the table id from a key under KL_PAST_ID. Returns KL_E_CORRUPT if the key is too short. */
+/* Extracts the table id from a key under KL_HISTORY_ID. Returns KL_E_CORRUPT if the key is too short. */
 enum kl_rc kl__entry_key_table(struct kl_slice key, const struct kl_scope *scope, uint32_t *ret, struct kl_err *err);
-/* Returns the table id from the key suffix after KL_PAST_ID, or 0 if the suffix is too short. Sets *ret_is_time to true
- * for start and rewrite keys. */
+/* Returns the table id from the key suffix after KL_HISTORY_ID, or 0 if the suffix is too short. Sets *ret_is_time to
+ * true for start and rewrite keys. */
 uint32_t kl__past_key_table(struct kl_slice rest, bool *ret_is_time);
 /* Builds the key that stores the time from which a table's history is complete. */
 void kl__start_key(struct kl_key *k, uint32_t table);
@@ -68,12 +68,12 @@ enum kl_rc kl__entry_decode(struct kl_slice value, int64_t seq, struct kl__histo
 /* Reconstructs an entry's new row in `buf`, which is cleared first. Sets *ret to the row, or to an empty slice if the
  * entry has none. */
 enum kl_rc kl__entry_after(
-    const struct kl__history_entry *x, struct kl_buf *room, struct kl_slice *ret, struct kl_err *err);
+    const struct kl__history_entry *x, struct kl_buf *buf, struct kl_slice *ret, struct kl_err *err);
 
 /* Returns how long a change's entries for this table are retained, in microseconds. `covers_all_tables` is the flag of
  * the change record. */
-static inline int64_t kl__history_keep_us(const struct kl_table *t, bool of_all_tables) {
-    return (int64_t)KL_MAX(t->options.history_seconds, of_all_tables ? KL__AGENT_HISTORY_SECONDS : 0u) * 1000000;
+static inline int64_t kl__history_keep_us(const struct kl_table *t, bool covers_all_tables) {
+    return (int64_t)KL_MAX(t->options.history_seconds, covers_all_tables ? KL__AGENT_HISTORY_SECONDS : 0u) * 1000000;
 }
 
 #endif

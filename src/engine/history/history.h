@@ -10,12 +10,12 @@
  *            -> u8 1 | v last _seq - id | i64 le time | u8 flags (1 all tables, 2 undo) | s user | s actor
  *               | s token id | s token name | s reason | v tables, each: v id | v inserted | v updated | v deleted
  *   marker   scope | KL_CHANGES_ID u32 | id i64 | 'u'            -> id i64 be of the change that undid this one
- *   entry    scope | KL_PAST_ID u32 | table u32 | _seq i64       of the version or tombstone that the commit wrote
+ *   entry    scope | KL_HISTORY_ID u32 | table u32 | _seq i64       of the version or tombstone that the commit wrote
  *            -> u8 flags (1 old row, 2 new row, 4 erased, 8 origin) | [v old _seq | s old row]
  *               | [v new schema version | v common prefix length | v common suffix length | differing body bytes]
  *               | [origin_seq i64 be, for a row that was inserted into a table without a primary key]
  *   hold     retains a file that an old row references; see files.h
- *   start    shard 0, shared | KL_PAST_ID u32 | table i64        -> i64 le time from which the history is complete
+ *   start    shard 0, shared | KL_HISTORY_ID u32 | table i64        -> i64 le time from which the history is complete
  *   rewrite  start key | 'r'                                     -> i64 le time at which all rows were rewritten
  *   by user  shared | KL_CHANGES_BY_USER_ID u32 | length u8 | user | id i64   -> empty; for a record's user and actor
  *   indexed  shared | KL_CHANGES_BY_USER_ID u32 | 0 u8           -> id i64 be from which all records are indexed
@@ -52,7 +52,7 @@ struct kl__change_record {
     int64_t id, last_seq;
     int64_t at_us;
     /* true for agent changes and undos; otherwise the change omits the rows of tables without HISTORY */
-    bool of_all_tables;
+    bool covers_all_tables;
     bool is_undo;
     /* id of the undo that reverted this change; 0 if there is none, or if that undo was itself reverted */
     int64_t undone_by;
@@ -83,7 +83,7 @@ struct kl__history_reader {
     const struct kl_cat *cat; /* the catalog, which must be acquired after the snapshot was taken */
     struct kl_scope scope;
     struct kl_snapshot *snap;
-    const struct kl_session *shown_to; /* if not NULL, kl__change_next may skip changes that this session cannot see */
+    const struct kl_session *viewer; /* if not NULL, kl__change_next may skip changes that this session cannot see */
     /* The remaining fields are internal, and must be zero initially. */
     struct kl_iter *records, *entries, *by_user;
     int64_t indexed_from;
@@ -103,7 +103,7 @@ enum kl_rc kl__change_next(struct kl__history_reader *h, int64_t after, struct k
     struct kl__change_record *ret, struct kl_err *err);
 /* Finds the _seq that divides the scope's changes at a timestamp. Changes up to that time are at or below *ret_seq, and
  * later ones are above it. Sets *ret_seq to INT64_MAX if there is no later change. */
-enum kl_rc kl__changes_until(struct kl__history_reader *h, int64_t moment_us, int64_t *ret_seq, struct kl_err *err);
+enum kl_rc kl__changes_until(struct kl__history_reader *h, int64_t timestamp_us, int64_t *ret_seq, struct kl_err *err);
 
 /* Callback that receives one row of a change. The row's bytes are valid only during the call. The callback may use the
  * same reader to look up records, but not to read other rows. */
@@ -115,7 +115,7 @@ enum kl_rc kl__change_rows(struct kl__history_reader *h, const struct kl__change
 
 /* Returns true if the session may see the change. A change in the shared scope is visible only to its user, its actor
  * and administrators. */
-static inline bool kl__change_is_shown(
+static inline bool kl__change_is_visible(
     const struct kl_session *s, const struct kl_scope *scope, const struct kl__change_record *c) {
     return scope->kind != KL_SCOPE_SHARED || kl_role_is_admin(s->role) || kl_slice_eq(c->user, s->user) ||
            kl_slice_eq(c->actor, s->user);
@@ -131,11 +131,12 @@ static inline bool kl__keeps_history(const struct kl_table *t, const struct kl_s
 enum kl_rc kl__journal_begin(struct kl__writer *w, const struct kl_session *s, struct kl_err *err);
 /* Marks the workspace's commit as this session's undo of the change `id` in the scope. Call once for each reverted
  * change, when no savepoint is open. The change gets its undo marker only if the commit writes rows in that scope. */
-enum kl_rc kl__journal_undoes(
+enum kl_rc kl__journal_mark_undo(
     struct kl__writer *w, const struct kl_session *s, const struct kl_scope *scope, int64_t id, struct kl_err *err);
 /* Records that the workspace rewrites all rows of the table. No history is recorded for those rows, and the table's
  * history restarts at this commit. */
-enum kl_rc kl__journal_rewrites(struct kl__writer *w, const struct kl_session *s, uint32_t table, struct kl_err *err);
+enum kl_rc kl__journal_mark_rewrite(
+    struct kl__writer *w, const struct kl_session *s, uint32_t table, struct kl_err *err);
 /* Adds the commit's history entries to the batches of `w`. Call after the last statement, if w->journal is set. Returns
  * KL_E_TOO_LARGE if an agent's commit exceeds its limits or memory runs out. */
 enum kl_rc kl__journal_put_entries(struct kl__writer *w, struct kl_err *err);
@@ -157,13 +158,13 @@ enum kl_rc kl__history_rewritten_at(
 void kl__history_restore_times(struct kl_batch *b, uint32_t table, int64_t start_us, int64_t rewritten_us);
 /* Starts, restarts or ends the history of the tables that differ between two catalogs. Call on writer thread 0, in the
  * commit of the catalog change. */
-void kl__history_follow_catalog(struct kl_engine *e, const struct kl_cat *before, const struct kl_cat *after);
+void kl__history_on_catalog_change(struct kl_engine *e, const struct kl_cat *before, const struct kl_cat *after);
 
 /* ---- SELECT .. AS OF (as_of.c); call in the query pool ---- */
 /* The state of one statement that reads tables as of an earlier timestamp. */
 struct kl__as_of;
 /* Creates the state for reading as of the timestamp. The caller frees it with kl__as_of_free. */
-struct kl__as_of *kl__as_of_new(struct kl_engine *e, int64_t moment_us);
+struct kl__as_of *kl__as_of_new(struct kl_engine *e, int64_t timestamp_us);
 void kl__as_of_free(struct kl__as_of *a); /* Frees the state. Its sources must have been closed. Accepts NULL. */
 /* Checks that the table's history covers the timestamp. Call after taking the snapshot. Returns KL_E_EXEC if the table
  * has no history, or if its history starts later. */

@@ -20,7 +20,7 @@ void kl__by_user_add(struct kl__writer *w, struct kl_batch *b, const struct kl__
  * complete. */
 enum kl_rc kl__indexed_from(struct kl_engine *e, struct kl_snapshot *snap, int64_t *ret_id, struct kl_err *err);
 /* Adds the older records that the per-user index lacks, in short commits. Waits for the writer thread. */
-enum kl_rc kl__by_user_fill(struct kl_engine *e, struct kl_err *err);
+enum kl_rc kl__by_user_backfill(struct kl_engine *e, struct kl_err *err);
 
 /* ---- start.c ---- */
 /* Returns the timestamp for a commit that changes the shard: the current time, raised if necessary to exceed all

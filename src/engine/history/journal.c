@@ -33,29 +33,30 @@ struct kl__journal {
     struct rewritten_table *rewritten;
 };
 
-static enum kl_rc fail_no_room(struct kl_err *err) {
+static enum kl_rc fail_out_of_memory(struct kl_err *err) {
     return kl_fail(err, KL_E_TOO_LARGE, "the history of this commit does not fit in memory; change fewer rows");
 }
 
 /* ---- the user, actor and reason of a change ---- */
 
-static enum kl_rc keep_text(struct kl__writer *w, struct kl_slice text, struct kl_slice *ret, struct kl_err *err) {
+static enum kl_rc copy_text(struct kl__writer *w, struct kl_slice text, struct kl_slice *ret, struct kl_err *err) {
     *ret = text.len > 0 ? kl_arena_dup(&w->drain, text) : KL_S("");
-    return ret->ptr != NULL ? KL_OK : fail_no_room(err);
+    return ret->ptr != NULL ? KL_OK : fail_out_of_memory(err);
 }
 
+/* Creates the journal of the current change, with the session's user, actor and agent token. */
 static enum kl_rc new_journal(struct kl__writer *w, const struct kl_session *s, struct kl_err *err) {
     struct kl__journal *j = KL_ARENA_NEW(&w->drain, struct kl__journal);
     if (j == NULL) {
-        return fail_no_room(err);
+        return fail_out_of_memory(err);
     }
     j->first = w->kind == KL__PRIVATE ? 0 : w->n_changes;
-    KL_TRY(keep_text(w, s->user, &j->record.user, err));
-    KL_TRY(keep_text(w, s->actor.len > 0 ? s->actor : s->user, &j->record.actor, err));
+    KL_TRY(copy_text(w, s->user, &j->record.user, err));
+    KL_TRY(copy_text(w, s->actor.len > 0 ? s->actor : s->user, &j->record.actor, err));
     if (s->agent != NULL) {
-        j->record.of_all_tables = true;
-        KL_TRY(keep_text(w, kl_slice_str(s->agent->id), &j->record.token_id, err));
-        KL_TRY(keep_text(w, kl_slice_str(s->agent->name), &j->record.token_name, err));
+        j->record.covers_all_tables = true;
+        KL_TRY(copy_text(w, kl_slice_str(s->agent->id), &j->record.token_id, err));
+        KL_TRY(copy_text(w, kl_slice_str(s->agent->name), &j->record.token_name, err));
     }
     w->journal = j;
     return KL_OK;
@@ -66,7 +67,7 @@ static enum kl_rc new_journal(struct kl__writer *w, const struct kl_session *s, 
 static enum kl_rc copy_journal(struct kl__writer *w, struct kl_err *err) {
     struct kl__journal *copy = KL_ARENA_NEW(&w->drain, struct kl__journal);
     if (copy == NULL) {
-        return fail_no_room(err);
+        return fail_out_of_memory(err);
     }
     *copy = *w->journal;
     w->journal = copy;
@@ -88,32 +89,33 @@ enum kl_rc kl__journal_begin(struct kl__writer *w, const struct kl_session *s, s
     if (has_other_user) {
         w->journal->record.user = KL_S("");
     }
-    return has_other_reason ? keep_text(w, s->reason, &w->journal->record.reason, err) : KL_OK;
+    return has_other_reason ? copy_text(w, s->reason, &w->journal->record.reason, err) : KL_OK;
 }
 
-enum kl_rc kl__journal_undoes(
+enum kl_rc kl__journal_mark_undo(
     struct kl__writer *w, const struct kl_session *s, const struct kl_scope *scope, int64_t id, struct kl_err *err) {
     KL_ASSERT(w->kind == KL__PRIVATE);
     KL_TRY(kl__journal_begin(w, s, err));
     struct kl__journal *j = w->journal;
     struct undone_change *u = KL_ARENA_NEW(&w->drain, struct undone_change);
     if (u == NULL) {
-        return fail_no_room(err);
+        return fail_out_of_memory(err);
     }
     *u = (struct undone_change){j->undone, *scope, id};
-    KL_TRY(keep_text(w, scope->user, &u->scope.user, err));
+    KL_TRY(copy_text(w, scope->user, &u->scope.user, err));
     j->undone = u;
-    j->record.is_undo = j->record.of_all_tables = true;
+    j->record.is_undo = j->record.covers_all_tables = true;
     return KL_OK;
 }
 
-enum kl_rc kl__journal_rewrites(struct kl__writer *w, const struct kl_session *s, uint32_t table, struct kl_err *err) {
+enum kl_rc kl__journal_mark_rewrite(
+    struct kl__writer *w, const struct kl_session *s, uint32_t table, struct kl_err *err) {
     KL_ASSERT(w->kind == KL__PRIVATE);
     KL_TRY(kl__journal_begin(w, s, err));
     KL_TRY(copy_journal(w, err));
     struct rewritten_table *t = KL_ARENA_NEW(&w->drain, struct rewritten_table);
     if (t == NULL) {
-        return fail_no_room(err);
+        return fail_out_of_memory(err);
     }
     *t = (struct rewritten_table){w->journal->rewritten, table};
     w->journal->rewritten = t;
@@ -122,12 +124,13 @@ enum kl_rc kl__journal_rewrites(struct kl__writer *w, const struct kl_session *s
 
 /* ---- entries ---- */
 
-static bool is_kept(const struct kl__journal *j, const struct kl_table *t) {
+static bool needs_history(const struct kl__journal *j, const struct kl_table *t) {
     const struct rewritten_table *rewritten = j->rewritten;
     while (rewritten != NULL && rewritten->id != t->id) {
         rewritten = rewritten->next;
     }
-    return rewritten == NULL && kl_table_is_stored(t) && (j->record.of_all_tables || t->options.history_seconds > 0);
+    return rewritten == NULL && kl_table_is_stored(t) &&
+           (j->record.covers_all_tables || t->options.history_seconds > 0);
 }
 
 static struct journal_scope *find_scope(const struct kl__journal *j, const struct kl_scope *scope) {
@@ -171,25 +174,25 @@ static enum kl_rc put_entry(struct kl__writer *w, const struct kl_change *first,
     struct kl_buf *value, struct kl_err *err) {
     const struct kl_scope scope = {
         last->shard, last->table->type == KL_TABLE_SHARED ? KL_SCOPE_SHARED : KL_SCOPE_USER, last->user};
-    bool was = first->op != KL_CHANGE_INSERT, is = last->op != KL_CHANGE_DELETE;
+    bool existed_before = first->op != KL_CHANGE_INSERT, exists_after = last->op != KL_CHANGE_DELETE;
     struct kl_key key;
-    if (!was && !is) {
+    if (!existed_before && !exists_after) {
         return KL_OK;
     }
-    KL_ASSERT(was == (first->old_row.len > 0) && first->prev_seq < KL_OWN_SEQ);
+    KL_ASSERT(existed_before == (first->old_row.len > 0) && first->prev_seq < KL_PROVISIONAL_SEQ);
     struct kl__change_table *counts = counts_of(w, &scope, last->table->id);
     kl_buf_clear(value);
-    kl__entry_encode(first->old_row, first->prev_seq, is ? last->new_row : KL_SLICE_NONE, last->seq, value);
-    bool has_origin = !was && last->table->n_pk == 0;
+    kl__entry_encode(first->old_row, first->prev_seq, exists_after ? last->new_row : KL_SLICE_NONE, last->seq, value);
+    bool has_origin = !existed_before && last->table->n_pk == 0;
     if (has_origin) {
         kl__entry_add_origin(first->new_row, first->seq, value);
     }
     if (counts == NULL || value->failed) {
-        return fail_no_room(err);
+        return fail_out_of_memory(err);
     }
-    if (!was) {
+    if (!existed_before) {
         counts->inserted++;
-    } else if (is) {
+    } else if (exists_after) {
         counts->updated++;
     } else {
         counts->deleted++;
@@ -198,7 +201,7 @@ static enum kl_rc put_entry(struct kl__writer *w, const struct kl_change *first,
     struct kl_batch *batch = kl__writer_shard(w, scope.shard)->batch;
     kl_batch_put_seq(
         batch, KL_CF_DEAD, kl_key_view(&key), kl_buf_view(value), KL_SEQ_IN_KEY | (has_origin ? KL_SEQ_IN_VALUE : 0));
-    if (was && first->table->has_files) {
+    if (existed_before && first->table->has_files) {
         kl__history_hold_files(batch, &scope, first, last->seq, &w->scratch);
     }
     return KL_OK;
@@ -210,21 +213,22 @@ static int compare_to_change(const void *seq, const void *change) {
 
 /* Links the changes of each row in `recorded`, which is sorted by _seq. If recorded[i] is the last change of a row,
  * firsts[i] is set to that row's first change, and otherwise to NULL. */
-static void link_versions(const struct kl_change **kept, const struct kl_change **firsts, size_t n) {
+static void link_versions(const struct kl_change **recorded, const struct kl_change **firsts, size_t n) {
     for (size_t i = 0; i < n; i++) {
-        KL_ASSERT(i == 0 || kept[i - 1]->seq < kept[i]->seq);
-        const struct kl_change **before = kept[i]->prev_seq >= kept[0]->seq
-                                              ? bsearch(&kept[i]->prev_seq, kept, i, sizeof(*kept), compare_to_change)
-                                              : NULL;
-        firsts[i] = before != NULL ? firsts[before - kept] : kept[i];
+        KL_ASSERT(i == 0 || recorded[i - 1]->seq < recorded[i]->seq);
+        const struct kl_change **before =
+            recorded[i]->prev_seq >= recorded[0]->seq
+                ? bsearch(&recorded[i]->prev_seq, recorded, i, sizeof(*recorded), compare_to_change)
+                : NULL;
+        firsts[i] = before != NULL ? firsts[before - recorded] : recorded[i];
         if (before != NULL) {
-            firsts[before - kept] = NULL;
+            firsts[before - recorded] = NULL;
         }
     }
 }
 
 /* Rejects a commit of an agent that UNDO might be unable to roll back. An undo itself is exempt. */
-static enum kl_rc check_undoable(const struct kl__journal *j, const struct kl_change **kept,
+static enum kl_rc check_undoable(const struct kl__journal *j, const struct kl_change **recorded,
     const struct kl_change **firsts, size_t n, struct kl_err *err) {
     size_t rows = 0, bytes = 0;
     if (j->record.token_id.len == 0 || j->record.is_undo) {
@@ -233,7 +237,7 @@ static enum kl_rc check_undoable(const struct kl__journal *j, const struct kl_ch
     for (size_t i = 0; i < n; i++) {
         if (firsts[i] != NULL) {
             rows++;
-            bytes += firsts[i]->old_row.len + (kept[i]->op != KL_CHANGE_DELETE ? kept[i]->new_row.len : 0);
+            bytes += firsts[i]->old_row.len + (recorded[i]->op != KL_CHANGE_DELETE ? recorded[i]->new_row.len : 0);
         }
     }
     if (rows <= KL__AGENT_CHANGE_ROWS && bytes <= KL__AGENT_CHANGE_BYTES) {
@@ -261,26 +265,26 @@ static void put_marks(struct kl__writer *w) {
 
 enum kl_rc kl__journal_put_entries(struct kl__writer *w, struct kl_err *err) {
     struct kl__journal *j = w->journal;
-    size_t most = w->n_changes - j->first, n = 0;
-    const struct kl_change **kept = KL_ARENA_ARRAY(&w->drain, const struct kl_change *, 2 * most + 1);
-    if (kept == NULL) {
-        return fail_no_room(err);
+    size_t max_changes = w->n_changes - j->first, n = 0;
+    const struct kl_change **recorded = KL_ARENA_ARRAY(&w->drain, const struct kl_change *, 2 * max_changes + 1);
+    if (recorded == NULL) {
+        return fail_out_of_memory(err);
     }
-    const struct kl_change **firsts = kept + most;
+    const struct kl_change **firsts = recorded + max_changes;
     for (size_t i = j->first; i < w->n_changes; i++) {
-        if (is_kept(j, w->changes[i].table)) {
-            kept[n++] = &w->changes[i];
+        if (needs_history(j, w->changes[i].table)) {
+            recorded[n++] = &w->changes[i];
         }
     }
-    link_versions(kept, firsts, n);
-    KL_TRY(check_undoable(j, kept, firsts, n, err));
+    link_versions(recorded, firsts, n);
+    KL_TRY(check_undoable(j, recorded, firsts, n, err));
     j->scopes = NULL;
-    j->record.id = n > 0 ? kept[0]->seq : 0;
-    j->record.last_seq = n > 0 ? kept[n - 1]->seq : 0;
+    j->record.id = n > 0 ? recorded[0]->seq : 0;
+    j->record.last_seq = n > 0 ? recorded[n - 1]->seq : 0;
     struct kl_buf value = {0};
     enum kl_rc rc = KL_OK;
     for (size_t i = 0; rc == KL_OK && i < n; i++) {
-        rc = firsts[i] != NULL ? put_entry(w, firsts[i], kept[i], &value, err) : KL_OK;
+        rc = firsts[i] != NULL ? put_entry(w, firsts[i], recorded[i], &value, err) : KL_OK;
     }
     kl_buf_deinit(&value);
     KL_TRY(rc);
@@ -305,8 +309,8 @@ int64_t kl__journal_put_records(struct kl__writer *w, const struct kl_snowflake_
     if (j->scopes == NULL) {
         return 0;
     }
-    c.id = seqs != NULL ? kl_seq_taken(c.id, seqs) : c.id;
-    c.last_seq = seqs != NULL ? kl_seq_taken(c.last_seq, seqs) : c.last_seq;
+    c.id = seqs != NULL ? kl_seq_resolve(c.id, seqs) : c.id;
+    c.last_seq = seqs != NULL ? kl_seq_resolve(c.last_seq, seqs) : c.last_seq;
     c.at_us = kl__history_time(w->engine, kl__shard(w->engine, j->scopes->scope.shard));
     for (const struct journal_scope *s = j->scopes; s != NULL; s = s->next) {
         c.tables = s->tables;

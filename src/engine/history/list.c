@@ -18,14 +18,14 @@ static enum kl_rc advance_side(const struct kl__change_list *l, struct side *s, 
     enum kl_rc rc;
     do {
         if (l->until != NULL) {
-            KL_TRY(kl_until_check(l->until, err));
+            KL_TRY(kl_deadline_check(l->until, err));
         }
         kl_arena_reset(&s->arena);
         rc = kl__change_next(&s->reader, s->next.id, &s->arena, &s->next, err);
         if (rc == KL_OK && l->upto_id > 0 && s->next.id > l->upto_id) {
             rc = KL_E_NOT_FOUND;
         }
-    } while (rc == KL_OK && !kl__change_is_shown(l->session, &s->reader.scope, &s->next));
+    } while (rc == KL_OK && !kl__change_is_visible(l->session, &s->reader.scope, &s->next));
     s->next.id = rc == KL_OK ? s->next.id : INT64_MAX;
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
@@ -38,13 +38,14 @@ static enum kl_rc visit_change(const struct kl__change_list *l, const struct kl_
     int64_t undone_by = 0;
     kl_buf_clear(names);
     for (size_t i = 0; i < n; i++) {
-        for (const struct kl__change_table *of = parts[i]->tables; of < parts[i]->tables + parts[i]->n_tables; of++) {
-            const struct kl_table *t = kl_cat_table_by_id(l->cat, of->id);
+        for (const struct kl__change_table *counts = parts[i]->tables; counts < parts[i]->tables + parts[i]->n_tables;
+             counts++) {
+            const struct kl_table *t = kl_cat_table_by_id(l->cat, counts->id);
             if (t != NULL) {
                 kl_buf_printf(names, "%s%s", names->len > 0 ? ", " : "", t->qualified.ptr);
-                sum.inserted += of->inserted;
-                sum.updated += of->updated;
-                sum.deleted += of->deleted;
+                sum.inserted += counts->inserted;
+                sum.updated += counts->updated;
+                sum.deleted += counts->deleted;
             }
         }
         undone_by = KL_MAX(undone_by, parts[i]->undone_by);
@@ -86,7 +87,7 @@ enum kl_rc kl__changes_list(const struct kl__change_list *l, struct kl_err *err)
     struct kl_buf names = {0};
     for (size_t i = 0; i < 2; i++) {
         sides[i] = (struct side){
-            .reader = {.engine = l->engine, .cat = l->cat, .scope = scopes[i], .snap = l->snap, .shown_to = l->session},
+            .reader = {.engine = l->engine, .cat = l->cat, .scope = scopes[i], .snap = l->snap, .viewer = l->session},
             .next.id = l->after_id};
         kl_arena_init(&sides[i].arena, ARENA_BYTES);
     }

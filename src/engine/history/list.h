@@ -11,7 +11,7 @@ struct kl__change_list {
     const struct kl_cat *cat;
     struct kl_snapshot *snap;
     const struct kl_session *session;
-    const struct kl_until *until; /* deadline and cancellation flag; may be NULL */
+    const struct kl_deadline *until; /* deadline and cancellation flag; may be NULL */
     kl__visit_values *visit;
     void *ctx;
     int64_t after_id, upto_id; /* list only changes with after_id < id <= upto_id; 0 means no bound */

@@ -1,14 +1,14 @@
 /* Looks up changes and their rows. A reader belongs to one thread, and may block on disk I/O. */
 #include "engine/history/internal.h"
 
-static struct kl_iter *open_iter(const struct kl__history_reader *h, uint32_t id, struct kl_iter **kept) {
+static struct kl_iter *open_iter(const struct kl__history_reader *h, uint32_t id, struct kl_iter **cached) {
     struct kl_key prefix;
-    if (*kept == NULL) {
+    if (*cached == NULL) {
         kl_key_partition(&prefix, &h->scope, id);
-        *kept = kl_iter_new(h->engine->o.store,
+        *cached = kl_iter_new(h->engine->o.store,
             &(struct kl_iter_options){.cf = KL_CF_DEAD, .prefix = kl_key_view(&prefix), .snap = h->snap});
     }
-    return *kept;
+    return *cached;
 }
 
 void kl__history_reader_deinit(struct kl__history_reader *h) {
@@ -33,7 +33,8 @@ enum kl_rc kl__record_from(struct kl__history_reader *h, int64_t from, int64_t *
     for (kl_iter_seek(it, kl_key_view(&key)); kl_iter_valid(it); kl_iter_next(it)) {
         if (kl__is_record_key(kl_iter_key(it), &h->scope)) {
             *ret_id = kl_key_row_seq(kl_iter_key(it));
-            return *ret_id > 0 && *ret_id < KL_OWN_SEQ ? KL_OK : kl_fail(err, KL_E_CORRUPT, "a history key is corrupt");
+            return *ret_id > 0 && *ret_id < KL_PROVISIONAL_SEQ ? KL_OK
+                                                               : kl_fail(err, KL_E_CORRUPT, "a history key is corrupt");
         }
     }
     return end_of(it, err);
@@ -70,23 +71,23 @@ static enum kl_rc read_mark(struct kl__history_reader *h, int64_t id, int64_t *r
 /* Sets c->undone_by by following the chain of undos. Each undo reverts the previous one, so the change counts as undone
  * only if the chain has an odd length. */
 static enum kl_rc find_undo(struct kl__history_reader *h, struct kl__change_record *c, struct kl_err *err) {
-    bool holds = false;
+    bool is_undone = false;
     KL_TRY(read_mark(h, c->id, &c->undone_by, err));
-    for (int64_t undo = c->undone_by; undo != 0; holds = !holds) {
+    for (int64_t undo = c->undone_by; undo != 0; is_undone = !is_undone) {
         KL_TRY(read_mark(h, undo, &undo, err));
     }
-    c->undone_by = holds ? c->undone_by : 0;
+    c->undone_by = is_undone ? c->undone_by : 0;
     return KL_OK;
 }
 
 /* Returns true if the change is within the retention period of all its remaining tables, and at least one table
  * remains. A change is undone as a whole, so the shortest retention applies. */
-static bool is_kept(const struct kl_cat *cat, const struct kl__change_record *c) {
+static bool is_retained(const struct kl_cat *cat, const struct kl__change_record *c) {
     int64_t age_us = kl_clock_wall_us() - c->at_us;
     bool any = false;
     for (size_t i = 0; i < c->n_tables; i++) {
         const struct kl_table *t = kl_cat_table_by_id(cat, c->tables[i].id);
-        int64_t keep_us = t != NULL ? kl__history_keep_us(t, c->of_all_tables) : INT64_MAX;
+        int64_t keep_us = t != NULL ? kl__history_keep_us(t, c->covers_all_tables) : INT64_MAX;
         if (keep_us == 0 || age_us > keep_us) {
             return false;
         }
@@ -96,7 +97,7 @@ static bool is_kept(const struct kl_cat *cat, const struct kl__change_record *c)
 }
 
 /* Decodes the record at h->records into the arena. Returns KL_E_NOT_FOUND if the change is no longer retained. */
-static enum kl_rc take_record(struct kl__history_reader *h, int64_t id, struct kl_arena *arena,
+static enum kl_rc read_record(struct kl__history_reader *h, int64_t id, struct kl_arena *arena,
     struct kl__change_record *ret, struct kl_err *err) {
     struct kl_arena_mark mark = kl_arena_mark(arena);
     struct kl_slice value = kl_arena_dup(arena, kl_iter_value(h->records));
@@ -104,7 +105,7 @@ static enum kl_rc take_record(struct kl__history_reader *h, int64_t id, struct k
         return kl_fail(err, KL_E_TOO_LARGE, "the changes do not fit in memory");
     }
     KL_TRY(kl__record_decode(value, id, arena, ret, err));
-    if (!is_kept(h->cat, ret)) {
+    if (!is_retained(h->cat, ret)) {
         kl_arena_rewind(arena, mark);
         return KL_E_NOT_FOUND;
     }
@@ -118,12 +119,12 @@ enum kl_rc kl__change_find(struct kl__history_reader *h, int64_t id, struct kl_a
         return KL_E_NOT_FOUND;
     }
     KL_TRY(kl__record_from(h, id, &found, err));
-    return found == id ? take_record(h, id, arena, ret, err) : KL_E_NOT_FOUND;
+    return found == id ? read_record(h, id, arena, ret, err) : KL_E_NOT_FOUND;
 }
 
 /* Works like kl__record_from, but uses the per-user index to skip records that h->viewer cannot see. */
 static enum kl_rc next_candidate(struct kl__history_reader *h, int64_t from, int64_t *ret_id, struct kl_err *err) {
-    const struct kl_session *s = h->shown_to;
+    const struct kl_session *s = h->viewer;
     struct kl_key first, last;
     if (s == NULL || h->scope.kind != KL_SCOPE_SHARED || kl_role_is_admin(s->role)) {
         return kl__record_from(h, from, ret_id, err);
@@ -152,7 +153,7 @@ enum kl_rc kl__change_next(struct kl__history_reader *h, int64_t after, struct k
     enum kl_rc rc = KL_E_NOT_FOUND;
     while (rc == KL_E_NOT_FOUND && after < INT64_MAX) {
         KL_TRY(next_candidate(h, after + 1, &after, err));
-        rc = take_record(h, after, arena, ret, err);
+        rc = read_record(h, after, arena, ret, err);
     }
     return rc;
 }
@@ -161,11 +162,11 @@ enum kl_rc kl__change_next(struct kl__history_reader *h, int64_t after, struct k
  * timestamp. The first record at or above `high` is later, and *ret_seq is just below its id. An id encodes
  * approximately its record's time, which gives the first probe. Every second probe checks the neighbor of the previous
  * record, which usually ends the search. */
-enum kl_rc kl__changes_until(struct kl__history_reader *h, int64_t moment_us, int64_t *ret_seq, struct kl_err *err) {
-    int64_t low = 0, high = KL_OWN_SEQ, id;
-    int64_t from = kl_snowflake_floor(KL_MIN(moment_us / 1000, kl_snowflake_ms(high - 1)));
+enum kl_rc kl__changes_until(struct kl__history_reader *h, int64_t timestamp_us, int64_t *ret_seq, struct kl_err *err) {
+    int64_t low = 0, high = KL_PROVISIONAL_SEQ, id;
+    int64_t from = kl_snowflake_floor(KL_MIN(timestamp_us / 1000, kl_snowflake_ms(high - 1)));
     *ret_seq = INT64_MAX;
-    for (bool tries_neighbour = true; low < high; tries_neighbour = !tries_neighbour) {
+    for (bool tries_neighbor = true; low < high; tries_neighbor = !tries_neighbor) {
         struct kl__change_record c;
         enum kl_rc rc = kl__record_from(h, from, &id, err);
         if (rc == KL_OK) {
@@ -173,12 +174,12 @@ enum kl_rc kl__changes_until(struct kl__history_reader *h, int64_t moment_us, in
         } else if (rc != KL_E_NOT_FOUND) {
             return rc;
         }
-        if (rc == KL_OK && c.at_us <= moment_us) {
+        if (rc == KL_OK && c.at_us <= timestamp_us) {
             from = low = id + 1;
         } else {
             high = from;
             *ret_seq = rc == KL_OK ? id - 1 : *ret_seq;
-            if (tries_neighbour && low < high) {
+            if (tries_neighbor && low < high) {
                 rc = kl__record_before(h, high, &from, err);
                 if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
                     return rc;
@@ -186,7 +187,7 @@ enum kl_rc kl__changes_until(struct kl__history_reader *h, int64_t moment_us, in
                 high = rc == KL_OK && from >= low && from < high ? from + 1 : low;
             }
         }
-        from = tries_neighbour ? from : low + (high - low) / 2;
+        from = tries_neighbor ? from : low + (high - low) / 2;
     }
     return KL_OK;
 }
@@ -203,7 +204,7 @@ struct visiting {
  * missing. */
 static enum kl_rc visit_entries(
     struct kl__history_reader *h, const struct visiting *v, struct kl_table *t, uint64_t n, struct kl_err *err) {
-    struct kl_iter *it = open_iter(h, KL_PAST_ID, &h->entries);
+    struct kl_iter *it = open_iter(h, KL_HISTORY_ID, &h->entries);
     struct kl_key first, last;
     kl__entry_key(&first, &h->scope, t->id, v->change->id);
     kl__entry_key(&last, &h->scope, t->id, v->change->last_seq);
@@ -237,10 +238,10 @@ static enum kl_rc visit_entries(
 enum kl_rc kl__change_rows(struct kl__history_reader *h, const struct kl__change_record *c, kl__visit_change_row *visit,
     void *ctx, struct kl_err *err) {
     const struct visiting v = {c, visit, ctx};
-    for (const struct kl__change_table *of = c->tables; of < c->tables + c->n_tables; of++) {
-        struct kl_table *t = kl_cat_table_by_id(h->cat, of->id);
+    for (const struct kl__change_table *counts = c->tables; counts < c->tables + c->n_tables; counts++) {
+        struct kl_table *t = kl_cat_table_by_id(h->cat, counts->id);
         if (t != NULL) {
-            KL_TRY(visit_entries(h, &v, t, of->inserted + of->updated + of->deleted, err));
+            KL_TRY(visit_entries(h, &v, t, counts->inserted + counts->updated + counts->deleted, err));
         }
     }
     return KL_OK;

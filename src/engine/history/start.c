@@ -12,13 +12,13 @@ int64_t kl__history_time(struct kl_engine *e, struct kl__shard *s) {
     }
     now = KL_MAX(now, last + 1);
     kl_snowflake_observe(e->o.ids, kl_snowflake_floor(now / 1000));
-    s->last_seq = kl_snowflake_more(e->o.ids);
+    s->last_seq = kl_snowflake_next_no_clock(e->o.ids);
     return now;
 }
 
 static void put_time(struct kl_batch *b, const struct kl_key *key, int64_t us) {
-    char room[sizeof(us) + 1];
-    struct kl_buf value = kl_buf_on(room, sizeof(room));
+    char bytes[sizeof(us) + 1];
+    struct kl_buf value = kl_buf_on(bytes, sizeof(bytes));
     kl_buf_le64(&value, (uint64_t)us);
     kl_batch_put(b, KL_CF_DEAD, kl_key_view(key), kl_buf_view(&value));
 }
@@ -86,17 +86,17 @@ enum kl_rc kl__history_rewritten_at(
 
 /* Returns true if the new definition adds a NOT NULL constraint or changes the primary key. The history must then
  * restart, because queries rely on these constraints, and only the current rows were checked against them. */
-static bool promises_more(const struct kl_table *was, const struct kl_table *is) {
-    for (const struct kl_column *c = is->cols; c < is->cols + is->n_cols; c++) {
-        const struct kl_column *old = was->cols;
-        while (old < was->cols + was->n_cols && old->id != c->id) {
+static bool adds_constraints(const struct kl_table *before, const struct kl_table *after) {
+    for (const struct kl_column *c = after->cols; c < after->cols + after->n_cols; c++) {
+        const struct kl_column *old = before->cols;
+        while (old < before->cols + before->n_cols && old->id != c->id) {
             old++;
         }
-        bool is_new = old == was->cols + was->n_cols;
+        bool is_new = old == before->cols + before->n_cols;
         if (!c->nullable && (is_new ? c->missing.null : old->nullable)) {
             return true;
         }
-        if (is->n_pk > 0 && c->pk_pos != (is_new ? 0 : old->pk_pos)) {
+        if (after->n_pk > 0 && c->pk_pos != (is_new ? 0 : old->pk_pos)) {
             return true;
         }
     }
@@ -110,21 +110,21 @@ static bool is_start_set(struct kl_engine *e, uint32_t table) {
     return kl_batch_has(kl__shard(e, KL_SHARD_META)->batch, KL_CF_DEAD, kl_key_view(&key));
 }
 
-void kl__history_follow_catalog(struct kl_engine *e, const struct kl_cat *before, const struct kl_cat *after) {
+void kl__history_on_catalog_change(struct kl_engine *e, const struct kl_cat *before, const struct kl_cat *after) {
     for (struct kl_cat_diff d = {0}; kl_cat_diff(before, after, &d);) {
-        bool had = d.was != NULL && d.was->options.history_seconds > 0;
-        bool has = d.is != NULL && d.is->options.history_seconds > 0;
-        bool is_restored = has && d.was == NULL && is_start_set(e, d.is->id);
-        if (has && !is_restored && (!had || promises_more(d.was, d.is))) {
-            kl__history_start_now(e, d.is->id);
+        bool had = d.old_table != NULL && d.old_table->options.history_seconds > 0;
+        bool has = d.new_table != NULL && d.new_table->options.history_seconds > 0;
+        bool is_restored = has && d.old_table == NULL && is_start_set(e, d.new_table->id);
+        if (has && !is_restored && (!had || adds_constraints(d.old_table, d.new_table))) {
+            kl__history_start_now(e, d.new_table->id);
         } else if (had && !has) {
             struct kl_key key;
-            kl__start_key(&key, d.was->id);
+            kl__start_key(&key, d.old_table->id);
             kl_batch_del(kl__shard(e, KL_SHARD_META)->batch, KL_CF_DEAD, kl_key_view(&key));
         }
-        if (d.was != NULL && d.is == NULL) {
+        if (d.old_table != NULL && d.new_table == NULL) {
             struct kl_key key;
-            kl__rewrite_key(&key, d.was->id);
+            kl__rewrite_key(&key, d.old_table->id);
             kl_batch_del(kl__shard(e, KL_SHARD_META)->batch, KL_CF_DEAD, kl_key_view(&key));
         }
     }

@@ -40,7 +40,7 @@ static void sweep_init(struct sweep *s, struct kl_engine *e, const _Atomic bool 
 
 static enum kl_rc apply_batch(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *shard) {
     (void)w;
-    kl_batch_take(shard->batch, KL_CONTAINER_OF(c, struct sweep, awaited.cmd)->batch, NULL);
+    kl_batch_append(shard->batch, KL_CONTAINER_OF(c, struct sweep, awaited.cmd)->batch, NULL);
     return KL_OK;
 }
 
@@ -56,10 +56,10 @@ static enum kl_rc commit_batch(struct sweep *s, struct kl_err *err) {
 
 /* Prepares the batch for a group of operations on `shard` that must be committed together. Commits the batch first if
  * it is full or belongs to another shard. Fails if the sweep was stopped. */
-static enum kl_rc make_room(struct sweep *s, uint16_t shard, struct kl_err *err) {
+static enum kl_rc prepare_batch(struct sweep *s, uint16_t shard, struct kl_err *err) {
     bool is_full = kl_batch_count(s->batch) >= OPS_AT_ONCE || kl_batch_bytes(s->batch) >= BYTES_AT_ONCE;
     if (*s->stop) {
-        return kl_until_fail(KL_E_CANCELLED, err);
+        return kl_deadline_fail(KL_E_CANCELLED, err);
     }
     if (is_full || shard != s->shard) {
         KL_TRY(commit_batch(s, err));
@@ -112,7 +112,7 @@ static enum kl_rc remove_table(
 static enum kl_rc drop_in_scope(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct sweep *s = ctx;
     struct kl_key prefix;
-    KL_TRY(make_room(s, scope->shard, err));
+    KL_TRY(prepare_batch(s, scope->shard, err));
     kl__entries_key(&prefix, scope, s->table);
     struct kl_iter *it = entries_iter(s->engine, &prefix, NULL);
     return kl_iter_end(it, remove_table(s, it, scope, s->table, err), err);
@@ -122,7 +122,7 @@ enum kl_rc kl__history_drop_table(struct kl_engine *e, uint32_t table, const _At
     struct sweep s;
     sweep_init(&s, e, stop);
     s.table = table;
-    return sweep_end(&s, kl__each_in(e, KL_CF_DEAD, KL_PAST_ID, drop_in_scope, &s, err), err);
+    return sweep_end(&s, kl__each_partition_in(e, KL_CF_DEAD, KL_HISTORY_ID, drop_in_scope, &s, err), err);
 }
 
 /* ---- expired history ---- */
@@ -169,7 +169,7 @@ static bool has_table(const struct kl__change_record *c, uint32_t table) {
 
 /* Sets *ret_upto to the highest _seq up to which the table's entries have expired, or to 0 if none have. `first` is the
  * _seq of the table's oldest entry. */
-static enum kl_rc find_old(struct sweep *s, struct kl__history_reader *h, const struct kl_table *t, int64_t first,
+static enum kl_rc find_expired(struct sweep *s, struct kl__history_reader *h, const struct kl_table *t, int64_t first,
     int64_t *ret_upto, struct kl_err *err) {
     struct kl__change_record c;
     int64_t id;
@@ -179,11 +179,11 @@ static enum kl_rc find_old(struct sweep *s, struct kl__history_reader *h, const 
     for (; rc == KL_OK; rc = kl__record_from(h, id + 1, &id, err)) {
         kl_arena_reset(&s->arena);
         KL_TRY(kl__record_decode(kl_iter_value(h->records), id, &s->arena, &c, err));
-        bool concerns = has_table(&c, t->id);
-        if (c.at_us > s->now_us - kl__history_keep_us(t, concerns && c.of_all_tables)) {
+        bool has_entries = has_table(&c, t->id);
+        if (c.at_us > s->now_us - kl__history_keep_us(t, has_entries && c.covers_all_tables)) {
             break;
         }
-        *ret_upto = concerns ? c.last_seq : *ret_upto;
+        *ret_upto = has_entries ? c.last_seq : *ret_upto;
     }
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
@@ -215,7 +215,7 @@ static enum kl_rc sweep_table(
     kl__entry_key(&end, &h->scope, table, INT64_MAX);
     kl_iter_seek(h->entries, kl_key_view(&from));
     if (t != NULL && is_below(h->entries, &end)) {
-        KL_TRY(find_old(s, h, t, kl_key_row_seq(kl_iter_key(h->entries)), &upto, err));
+        KL_TRY(find_expired(s, h, t, kl_key_row_seq(kl_iter_key(h->entries)), &upto, err));
     }
     if (upto > 0) {
         KL_TRY(raise_start(s, t, err));
@@ -244,7 +244,7 @@ static enum kl_rc sweep_index(struct sweep *s, struct kl_snapshot *snap, int64_t
         kl__by_user_key(&to, user, id);
         kl__by_user_key(&next, user, -1);
         kl_key_append(&next, KL_S("z"));
-        rc = make_room(s, KL_SHARD_SHARED, err);
+        rc = prepare_batch(s, KL_SHARD_SHARED, err);
         rc = rc == KL_OK ? remove_keys(s, it, &from, &to, err) : rc;
     }
     return kl_iter_end(it, rc, err);
@@ -266,17 +266,19 @@ static enum kl_rc sweep_records(struct sweep *s, struct kl__history_reader *h, i
     return h->scope.kind == KL_SCOPE_SHARED ? sweep_index(s, h->snap, end, err) : KL_OK;
 }
 
+/* Removes the expired history entries of each table in the scope, and then the expired change records. */
 static enum kl_rc sweep_tables(struct sweep *s, struct kl__history_reader *h, struct kl_err *err) {
     int64_t oldest = INT64_MAX;
-    struct kl_key behind;
+    struct kl_key next_table;
     uint32_t table;
-    for (kl_iter_seek_first(h->entries); kl_iter_valid(h->entries); kl_iter_seek(h->entries, kl_key_view(&behind))) {
+    for (kl_iter_seek_first(h->entries); kl_iter_valid(h->entries);
+         kl_iter_seek(h->entries, kl_key_view(&next_table))) {
         int64_t first;
         KL_TRY(kl__entry_key_table(kl_iter_key(h->entries), &h->scope, &table, err));
         KL_TRY(sweep_table(s, h, table, &first, err));
         oldest = KL_MIN(oldest, first);
-        kl__entries_key(&behind, &h->scope, table);
-        (void)kl_key_next_prefix(&behind);
+        kl__entries_key(&next_table, &h->scope, table);
+        (void)kl_key_next_prefix(&next_table);
     }
     KL_TRY(kl_iter_status(h->entries, err));
     return sweep_records(s, h, oldest, err);
@@ -287,12 +289,12 @@ static enum kl_rc sweep_scope(void *ctx, const struct kl_scope *scope, struct kl
     struct sweep *s = ctx;
     struct kl_engine *e = s->engine;
     struct kl_key prefix;
-    KL_TRY(make_room(s, scope->shard, err));
+    KL_TRY(prepare_batch(s, scope->shard, err));
     struct kl__history_reader h = {.engine = e, .scope = *scope, .snap = kl_snapshot_take(e->o.store)};
     /* acquired after the snapshot, so a table that is missing here cannot be a new one */
     struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
     h.cat = cat;
-    kl_key_partition(&prefix, scope, KL_PAST_ID);
+    kl_key_partition(&prefix, scope, KL_HISTORY_ID);
     h.entries = entries_iter(e, &prefix, h.snap);
     enum kl_rc rc = sweep_tables(s, &h, err);
     kl__history_reader_deinit(&h);
@@ -309,7 +311,7 @@ void kl__history_sweep(struct kl_engine *e) {
     if (sweep_end(&s, KL_OK, &err) != KL_OK && !e->stopping) {
         kl_log_warn(TARGET, "could not remove expired changes: %s", err.msg);
     }
-    if (kl__by_user_fill(e, &err) != KL_OK && !e->stopping) {
+    if (kl__by_user_backfill(e, &err) != KL_OK && !e->stopping) {
         kl_log_warn(TARGET, "could not index changes by user: %s", err.msg);
     }
 }
@@ -350,9 +352,9 @@ static enum kl_rc erase_entry(struct erasing *x, struct kl_slice key, struct kl_
     KL_TRY(kl__entry_decode(value, kl_key_row_seq(key), &entry, err));
     KL_TRY(kl__entry_after(&entry, &x->after, &after, err));
     enum owner before = owner_of(x, entry.before, entry.before_seq);
-    bool after_goes = owner_of(x, after, entry.seq) == OWNER_ERASED ||
-                      kl_map_get(&x->unowned, kl_slice(&entry.seq, sizeof(entry.seq))) != NULL;
-    if (!after_goes && before != OWNER_ERASED) {
+    bool erases_after = owner_of(x, after, entry.seq) == OWNER_ERASED ||
+                        kl_map_get(&x->unowned, kl_slice(&entry.seq, sizeof(entry.seq))) != NULL;
+    if (!erases_after && before != OWNER_ERASED) {
         return KL_OK;
     }
     if (before == OWNER_NONE) {
@@ -378,7 +380,7 @@ enum kl_rc kl__history_erase_rows(struct kl_engine *e, struct kl_table *t, struc
     kl__entry_key(&first, &KL__SHARED_SCOPE, t->id, 1);
     struct kl_iter *it = entries_iter(e, &prefix, snap);
     for (kl_iter_seek_last(it); rc == KL_OK && kl_iter_valid(it) && !is_below(it, &first); kl_iter_prev(it)) {
-        rc = make_room(&x.sweep, KL_SHARD_SHARED, err);
+        rc = prepare_batch(&x.sweep, KL_SHARD_SHARED, err);
         rc = rc == KL_OK ? erase_entry(&x, kl_iter_key(it), kl_iter_value(it), err) : rc;
     }
     rc = kl_iter_end(it, rc, err);
@@ -456,7 +458,7 @@ static enum kl_rc read_notes(struct kl_iter *it, size_t prefix_len, struct noted
         int64_t seq = (int64_t)kl_read_be64(&key);
         bool is_tombstone = kl_read_u8(&value) != 0;
         struct kl_slice origin = kl_read_bytes(&value, sizeof(seq));
-        if (key.failed || value.failed || seq <= 0 || seq >= KL_OWN_SEQ) {
+        if (key.failed || value.failed || seq <= 0 || seq >= KL_PROVISIONAL_SEQ) {
             return kl_fail(err, KL_E_CORRUPT, "the list of erased rows is corrupt");
         }
         if (n > 0 && table != x->table) {
@@ -518,7 +520,7 @@ static enum kl_rc erase_versions(struct kl_engine *e, const struct noted *noted,
     /* NULL if the table was dropped, in which case its history is removed anyway */
     x.table = kl_catalog_table(e->o.catalog, noted->table);
     for (kl_iter_seek(it, kl_key_view(&from)); rc == KL_OK && x.table != NULL && is_below(it, &to); kl_iter_next(it)) {
-        rc = make_room(&x.sweep, KL_SHARD_SHARED, err);
+        rc = prepare_batch(&x.sweep, KL_SHARD_SHARED, err);
         rc = rc == KL_OK ? erase_if_noted(&x, noted, it, err) : rc;
     }
     rc = kl_iter_end(it, rc, err);
@@ -563,7 +565,7 @@ static enum kl_rc erase_record(
     struct kl__change_record c;
     struct kl_buf value = {0};
     kl_arena_reset(&s->arena);
-    KL_TRY(make_room(s, KL_SHARD_SHARED, err));
+    KL_TRY(prepare_batch(s, KL_SHARD_SHARED, err));
     KL_TRY(kl__record_decode(kl_iter_value(it), id, &s->arena, &c, err));
     if (kl_slice_eq(c.user, user) || kl_slice_eq(c.actor, user)) {
         c.user = kl_slice_eq(c.user, user) ? KL_SLICE_NONE : c.user;

@@ -20,10 +20,10 @@
 #include <unistd.h>
 #include <xxhash.h>
 
-#define EF_SEARCH 128 /* minimum number of candidates that a search considers */
-#define SEARCHES 64   /* maximum number of concurrent searches */
-#define FIRST_ROOM 8192
-#define LOADED 4096 /* number of rows that are read from a file at a time */
+#define EF_SEARCH 128   /* minimum number of candidates that a search considers */
+#define MAX_SEARCHES 64 /* maximum number of concurrent searches */
+#define FIRST_CAPACITY 8192
+#define LOAD_BATCH_ROWS 4096 /* number of rows that are read from a file at a time */
 
 /* An indexed row. Rows are stored in insertion order, both in memory and in graph files. */
 struct row {
@@ -46,20 +46,20 @@ struct kl__graph {
 
 enum kl_rc kl__vector_available(struct kl_err *err) { return kl__usearch_load(err); }
 
-static enum kl_rc fail(struct kl_err *err, const char *why) {
-    return kl_fail(err, KL_E_INTERNAL, "vector index error: %s", why);
+static enum kl_rc fail(struct kl_err *err, const char *error) {
+    return kl_fail(err, KL_E_INTERNAL, "vector index error: %s", error);
 }
 
-static float measure(const void *a, const void *b, void *state) {
+static float compute_distance(const void *a, const void *b, void *state) {
     const struct kl__graph *g = state;
     return (float)kl_distance(g->metric, a, b, g->dim);
 }
 
 void kl__graph_free(struct kl__graph *g) {
-    const char *why = NULL;
+    const char *error = NULL;
     if (g != NULL) {
         if (g->index != NULL) {
-            kl_usearch.free(g->index, &why);
+            kl_usearch.free(g->index, &error);
         }
         free(g->scratch);
         free(g->rows);
@@ -68,13 +68,13 @@ void kl__graph_free(struct kl__graph *g) {
     }
 }
 
-static enum kl_rc prepare(struct kl__graph *g, struct kl_err *err) {
-    const char *why = NULL;
-    kl_usearch.change_metric(g->index, measure, g, KL_USEARCH_COS, &why);
-    if (why == NULL) {
-        kl_usearch.change_threads_search(g->index, SEARCHES, &why);
+static enum kl_rc configure_index(struct kl__graph *g, struct kl_err *err) {
+    const char *error = NULL;
+    kl_usearch.change_metric(g->index, compute_distance, g, KL_USEARCH_COS, &error);
+    if (error == NULL) {
+        kl_usearch.change_threads_search(g->index, MAX_SEARCHES, &error);
     }
-    return why == NULL ? KL_OK : fail(err, why);
+    return error == NULL ? KL_OK : fail(err, error);
 }
 
 enum kl_rc kl__graph_new(
@@ -88,17 +88,17 @@ enum kl_rc kl__graph_new(
         .connectivity = h.m,
         .expansion_add = h.ef,
         .expansion_search = EF_SEARCH};
-    const char *why = NULL;
+    const char *error = NULL;
     g->unit = h.metric == KL_METRIC_COSINE;
     g->metric = g->unit ? KL_METRIC_DOT : h.metric;
     g->dim = o.dimensions;
     g->scratch = kl_xmalloc(g->dim * sizeof(float));
-    g->index = kl_usearch.init(&o, &why);
+    g->index = kl_usearch.init(&o, &error);
     enum kl_rc rc;
-    if (why == NULL && g->index != NULL) {
-        rc = prepare(g, err);
+    if (error == NULL && g->index != NULL) {
+        rc = configure_index(g, err);
     } else {
-        rc = fail(err, why != NULL ? why : "out of memory");
+        rc = fail(err, error != NULL ? error : "out of memory");
     }
     if (rc != KL_OK) {
         kl__graph_free(g);
@@ -109,11 +109,11 @@ enum kl_rc kl__graph_new(
 }
 
 /* Copies the vector into the aligned buffer `out`, and normalizes it if the metric is cosine. */
-static void take_vector(const struct kl__graph *g, const struct kl_val *v, float *room) {
-    memcpy(room, v->s, g->dim * sizeof(float));
-    double length = g->unit ? sqrt(-kl_distance(KL_METRIC_DOT, room, room, g->dim)) : 0;
+static void prepare_vector(const struct kl__graph *g, const struct kl_val *v, float *out) {
+    memcpy(out, v->s, g->dim * sizeof(float));
+    double length = g->unit ? sqrt(-kl_distance(KL_METRIC_DOT, out, out, g->dim)) : 0;
     for (size_t i = 0; length > 0 && i < g->dim; i++) {
-        room[i] = (float)(room[i] / length);
+        out[i] = (float)(out[i] / length);
     }
 }
 
@@ -134,7 +134,7 @@ static void grow_nodes(struct kl__graph *g) {
     if (2 * g->n_nodes < n) {
         return;
     }
-    g->cap_nodes = KL_MAX(2 * n, (size_t)FIRST_ROOM);
+    g->cap_nodes = KL_MAX(2 * n, (size_t)FIRST_CAPACITY);
     g->nodes = kl_xcalloc(g->cap_nodes, sizeof(*g->nodes));
     for (size_t i = 0; i < n; i++) {
         if (old[i] != 0) {
@@ -167,25 +167,25 @@ static const struct row *next_row(const struct kl__graph *g, const struct row *r
 }
 
 enum kl_rc kl__graph_add(struct kl__graph *g, int64_t seq, const struct kl_val *v, struct kl_err *err) {
-    const char *why = NULL;
+    const char *error = NULL;
     if (v->null) {
         return KL_OK;
     }
-    take_vector(g, v, g->scratch);
+    prepare_vector(g, v, g->scratch);
     if (!add_row(g, seq, XXH3_128bits(g->scratch, g->dim * sizeof(float)))) {
         return KL_OK;
     }
-    size_t n = kl_usearch.size(g->index, &why), room = kl_usearch.capacity(g->index, &why);
-    if (n == room) {
-        kl_usearch.reserve(g->index, KL_MAX(n + n / 2, (size_t)FIRST_ROOM), &why);
-        if (why == NULL) {
-            kl_usearch.change_threads_search(g->index, SEARCHES, &why);
+    size_t n = kl_usearch.size(g->index, &error), capacity = kl_usearch.capacity(g->index, &error);
+    if (n == capacity) {
+        kl_usearch.reserve(g->index, KL_MAX(n + n / 2, (size_t)FIRST_CAPACITY), &error);
+        if (error == NULL) {
+            kl_usearch.change_threads_search(g->index, MAX_SEARCHES, &error);
         }
     }
-    if (why == NULL) {
-        kl_usearch.add(g->index, g->n_rows - 1, g->scratch, KL_USEARCH_F32, &why);
+    if (error == NULL) {
+        kl_usearch.add(g->index, g->n_rows - 1, g->scratch, KL_USEARCH_F32, &error);
     }
-    return why == NULL ? KL_OK : fail(err, why);
+    return error == NULL ? KL_OK : fail(err, error);
 }
 
 /* ---- searching ---- */
@@ -196,14 +196,14 @@ struct lookup {
     const float *vector;
     uint64_t *keys;
     float *distances;
-    size_t judged, most; /* number of rows tested so far, and the limit on that number */
+    size_t n_tested, max_tested; /* number of rows tested so far, and the limit on that number */
 };
 
 /* Appends the accepted rows of a node to `ret`, up to the query's limit. Returns the new number of results. */
-static size_t take_rows(const struct lookup *l, uint64_t node, size_t found, int64_t *ret) {
+static size_t collect_rows(const struct lookup *l, uint64_t node, size_t found, int64_t *ret) {
     for (const struct row *row = &l->graph->rows[node]; row != NULL && found < l->q->limit;
          row = next_row(l->graph, row)) {
-        if (l->q->wants(l->q->ctx, row->seq)) {
+        if (l->q->accepts(l->q->ctx, row->seq)) {
             ret[found++] = row->seq;
         }
     }
@@ -212,62 +212,62 @@ static size_t take_rows(const struct lookup *l, uint64_t node, size_t found, int
 
 /* Filter callback for usearch that returns true if any row of the node is accepted. Once too many rows have been
  * tested, it accepts every node, so that the search ends quickly. */
-static int passes(uint64_t node, void *state) {
+static int node_passes(uint64_t node, void *state) {
     struct lookup *l = state;
     const struct row *row = &l->graph->rows[node];
-    while (row != NULL && ++l->judged <= l->most && !l->q->wants(l->q->ctx, row->seq)) {
+    while (row != NULL && ++l->n_tested <= l->max_tested && !l->q->accepts(l->q->ctx, row->seq)) {
         row = next_row(l->graph, row);
     }
     return row != NULL;
 }
 
 static enum kl_rc find_selected(struct lookup *l, int64_t *ret) {
-    const char *why = NULL;
+    const char *error = NULL;
     size_t n = kl_usearch.filtered_search(
-        l->graph->index, l->vector, KL_USEARCH_F32, l->q->limit, passes, l, l->keys, l->distances, &why);
-    if (why != NULL || n < l->q->limit || l->judged > l->most) {
+        l->graph->index, l->vector, KL_USEARCH_F32, l->q->limit, node_passes, l, l->keys, l->distances, &error);
+    if (error != NULL || n < l->q->limit || l->n_tested > l->max_tested) {
         return KL_E_DECLINED;
     }
     size_t found = 0;
     for (size_t i = 0; i < n; i++) {
-        found = take_rows(l, l->keys[i], found, ret);
+        found = collect_rows(l, l->keys[i], found, ret);
     }
     return found == l->q->limit ? KL_OK : KL_E_DECLINED;
 }
 
 /* Searches without a filter. Because some of the nearest rows may be dead, it repeats the search for more nodes, up to
  * `capacity`. */
-static enum kl_rc find_nearest(struct lookup *l, size_t room, int64_t *ret) {
-    const char *why = NULL;
-    for (size_t want = KL_MIN(room, l->q->limit + 8);; want = KL_MIN(room, want * 4)) {
+static enum kl_rc find_nearest(struct lookup *l, size_t capacity, int64_t *ret) {
+    const char *error = NULL;
+    for (size_t want = KL_MIN(capacity, l->q->limit + 8);; want = KL_MIN(capacity, want * 4)) {
         size_t found = 0;
-        size_t n = kl_usearch.search(l->graph->index, l->vector, KL_USEARCH_F32, want, l->keys, l->distances, &why);
-        for (size_t i = 0; why == NULL && i < n; i++) {
-            found = take_rows(l, l->keys[i], found, ret);
+        size_t n = kl_usearch.search(l->graph->index, l->vector, KL_USEARCH_F32, want, l->keys, l->distances, &error);
+        for (size_t i = 0; error == NULL && i < n; i++) {
+            found = collect_rows(l, l->keys[i], found, ret);
         }
         if (found == l->q->limit) {
             return KL_OK;
         }
-        if (why != NULL || n < want || want == room) {
+        if (error != NULL || n < want || want == capacity) {
             return KL_E_DECLINED;
         }
     }
 }
 
 enum kl_rc kl__graph_find(struct kl__graph *g, const struct kl__graph_query *q, int64_t *ret_seqs) {
-    size_t room = KL_MAX(4 * q->limit, (size_t)256);
-    if (room > g->n_rows || q->value.type != KL_T_EMBEDDING || q->value.len != g->dim * sizeof(float)) {
+    size_t capacity = KL_MAX(4 * q->limit, (size_t)256);
+    if (capacity > g->n_rows || q->value.type != KL_T_EMBEDDING || q->value.len != g->dim * sizeof(float)) {
         return KL_E_DECLINED;
     }
     float *vector = kl_xmalloc(g->dim * sizeof(float));
-    take_vector(g, &q->value, vector);
+    prepare_vector(g, &q->value, vector);
     struct lookup l = {.graph = g,
         .q = q,
         .vector = vector,
-        .keys = kl_xmalloc(room * sizeof(uint64_t)),
-        .distances = kl_xmalloc(room * sizeof(float)),
-        .most = g->n_rows / 4};
-    enum kl_rc rc = q->selective ? find_selected(&l, ret_seqs) : find_nearest(&l, room, ret_seqs);
+        .keys = kl_xmalloc(capacity * sizeof(uint64_t)),
+        .distances = kl_xmalloc(capacity * sizeof(float)),
+        .max_tested = g->n_rows / 4};
+    enum kl_rc rc = q->selective ? find_selected(&l, ret_seqs) : find_nearest(&l, capacity, ret_seqs);
     free(l.keys);
     free(l.distances);
     free(vector);
@@ -277,56 +277,56 @@ enum kl_rc kl__graph_find(struct kl__graph *g, const struct kl__graph_query *q, 
 /* ---- memory and files ---- */
 
 size_t kl__graph_bytes(const struct kl__graph *g) {
-    const char *why = NULL;
+    const char *error = NULL;
     return g == NULL ? 0
-                     : kl_usearch.memory_usage(g->index, &why) + g->cap_rows * sizeof(*g->rows) +
+                     : kl_usearch.memory_usage(g->index, &error) + g->cap_rows * sizeof(*g->rows) +
                            g->cap_nodes * sizeof(*g->nodes);
 }
 
 enum kl_rc kl__graph_save(const struct kl__graph *g, const char *path, struct kl_err *err) {
-    const char *why = NULL;
-    kl_usearch.save(g->index, path, &why);
-    if (why != NULL) {
-        return fail(err, why);
+    const char *error = NULL;
+    kl_usearch.save(g->index, path, &error);
+    if (error != NULL) {
+        return fail(err, error);
     }
     int fd = open(path, O_WRONLY | O_APPEND | O_CLOEXEC);
     const uint64_t n = g->n_rows;
-    bool good = fd >= 0 && kl__vector_write(fd, g->rows, n * sizeof(*g->rows)) && kl__vector_write(fd, &n, sizeof(n));
+    bool ok = fd >= 0 && kl__vector_write(fd, g->rows, n * sizeof(*g->rows)) && kl__vector_write(fd, &n, sizeof(n));
     if (fd >= 0) {
         close(fd);
     }
-    return good ? KL_OK : fail(err, "could not write the row list");
+    return ok ? KL_OK : fail(err, "could not write the row list");
 }
 
 /* Loads the row list, which follows the library's data in the file and is itself followed by the row count. */
 static bool load_rows(struct kl__graph *g, const char *path, uint64_t bytes) {
     uint64_t n = 0;
     int fd = open(path, O_RDONLY | O_CLOEXEC);
-    bool good = fd >= 0 && bytes >= sizeof(n) && pread(fd, &n, sizeof(n), (off_t)(bytes - sizeof(n))) == sizeof(n) &&
-                n <= (bytes - sizeof(n)) / sizeof(struct row);
-    kl_autofree struct row *some = kl_xmalloc(LOADED * sizeof(*some));
-    for (uint64_t left = n, now; good && left > 0; left -= now) {
-        now = KL_MIN(left, (uint64_t)LOADED);
-        good = pread(fd, some, now * sizeof(*some), (off_t)(bytes - sizeof(n) - left * sizeof(*some))) ==
-               (ssize_t)(now * sizeof(*some));
-        for (uint64_t i = 0; good && i < now; i++) {
-            add_row(g, some[i].seq, some[i].hash);
+    bool ok = fd >= 0 && bytes >= sizeof(n) && pread(fd, &n, sizeof(n), (off_t)(bytes - sizeof(n))) == sizeof(n) &&
+              n <= (bytes - sizeof(n)) / sizeof(struct row);
+    kl_autofree struct row *batch = kl_xmalloc(LOAD_BATCH_ROWS * sizeof(*batch));
+    for (uint64_t left = n, n_batch; ok && left > 0; left -= n_batch) {
+        n_batch = KL_MIN(left, (uint64_t)LOAD_BATCH_ROWS);
+        ok = pread(fd, batch, n_batch * sizeof(*batch), (off_t)(bytes - sizeof(n) - left * sizeof(*batch))) ==
+             (ssize_t)(n_batch * sizeof(*batch));
+        for (uint64_t i = 0; ok && i < n_batch; i++) {
+            add_row(g, batch[i].seq, batch[i].hash);
         }
     }
     if (fd >= 0) {
         close(fd);
     }
-    return good;
+    return ok;
 }
 
 enum kl_rc kl__graph_load(struct kl__graph *g, const char *path, uint64_t bytes, struct kl_err *err) {
-    const char *why = NULL;
-    kl_usearch.load(g->index, path, &why);
-    if (why != NULL || kl_usearch.dimensions(g->index, &why) != g->dim) {
-        return fail(err, why != NULL ? why : "the file has the wrong number of dimensions");
+    const char *error = NULL;
+    kl_usearch.load(g->index, path, &error);
+    if (error != NULL || kl_usearch.dimensions(g->index, &error) != g->dim) {
+        return fail(err, error != NULL ? error : "the file has the wrong number of dimensions");
     }
-    if (!load_rows(g, path, bytes) || kl_usearch.size(g->index, &why) != g->n_nodes) {
+    if (!load_rows(g, path, bytes) || kl_usearch.size(g->index, &error) != g->n_nodes) {
         return fail(err, "the file's row list is missing or does not match its graph");
     }
-    return prepare(g, err);
+    return configure_index(g, err);
 }

@@ -19,7 +19,7 @@
  * its rows have been deleted. */
 #include "engine/index/text.h"
 #include "engine/scan/tiers.h"
-#include "engine/shard/ask.h"
+#include "engine/shard/peer_requests.h"
 
 #include <stdlib.h>
 
@@ -35,9 +35,9 @@
 #define FIRST_COUNT 10000 /* minimum rows added before live rows are counted; a small index may keep its dead rows */
 #define PUTS_MAX 512      /* maximum entries written by one writer command */
 #define PUTS_BYTES ((size_t)256 << 10)
-#define AT_ONCE 4 /* maximum number of partitions that are extended concurrently */
+#define MAX_EXTENSIONS 4 /* maximum number of partitions that are extended concurrently */
 /* minimum interval between extension requests to the leader; a later search repeats a dropped request */
-#define NOTE_MS 100
+#define REQUEST_INTERVAL_MS 100
 #define LOOP_BLOCKS 16               /* maximum blocks that a search may read on an event loop */
 #define SORT_IDS ((size_t)256 << 10) /* number of row ids that a prefix search collects before it removes duplicates */
 
@@ -62,7 +62,7 @@ static void word_key(struct kl_key *k, const struct kl_scope *scope, uint32_t in
 struct state {
     int64_t upto; /* last indexed _seq; 0 if the index is empty or has a different format version */
     /* number of rows added, and the value of `added` at which live rows are next counted */
-    uint64_t added, count_again;
+    uint64_t added, recount_at;
 };
 
 /* Reads the index's state record. Returns a zeroed state if the record is missing, malformed or has a different
@@ -82,7 +82,7 @@ static enum kl_rc read_state(struct kl_store *store, struct kl_snapshot *snap, c
     uint8_t version = kl_read_u8(&r);
     struct state s = {.upto = (int64_t)kl_read_varint(&r)};
     s.added = kl_read_varint(&r);
-    s.count_again = kl_read_varint(&r);
+    s.recount_at = kl_read_varint(&r);
     *ret = !r.failed && version == VERSION ? s : *ret;
     kl_pinned_release(&value);
     return KL_OK;
@@ -110,17 +110,17 @@ struct ids {
 };
 
 static void sort_ids(struct ids *s) {
-    size_t kept = 0;
+    size_t n_unique = 0;
     if (s->sorted) {
         return;
     }
     qsort(s->list, s->n, sizeof(*s->list), compare_ids);
     for (size_t i = 0; i < s->n; i++) {
-        if (kept == 0 || s->list[i] != s->list[kept - 1]) {
-            s->list[kept++] = s->list[i];
+        if (n_unique == 0 || s->list[i] != s->list[n_unique - 1]) {
+            s->list[n_unique++] = s->list[i];
         }
     }
-    s->n = kept;
+    s->n = n_unique;
     s->sorted = true;
 }
 
@@ -140,7 +140,7 @@ static bool add_block(struct ids *ids, struct kl_slice block, int64_t upto) {
 /* Adds the row ids from all blocks of the iterator to `ids`, sorted and deduplicated. A prefix search finds a row once
  * for each matching word, so duplicates are also removed periodically to limit memory use. */
 static enum kl_rc read_blocks(struct lookup *l, struct kl_iter *it, struct ids *ids, struct kl_err *err) {
-    size_t room = SORT_IDS;
+    size_t dedup_at = SORT_IDS;
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
         if (l->blocks_left == 0) {
             return KL_E_COSTLY;
@@ -150,9 +150,9 @@ static enum kl_rc read_blocks(struct lookup *l, struct kl_iter *it, struct ids *
         if (!add_block(ids, kl_iter_value(it), l->upto)) {
             return kl_fail(err, KL_E_CORRUPT, "a block of a text index is corrupt");
         }
-        if (ids->n > room) {
+        if (ids->n > dedup_at) {
             sort_ids(ids);
-            room = KL_MAX(2 * ids->n, SORT_IDS);
+            dedup_at = KL_MAX(2 * ids->n, SORT_IDS);
         }
     }
     sort_ids(ids);
@@ -217,8 +217,8 @@ static enum kl_rc find_word(void *ctx, struct kl_slice word, enum kl_text_part p
 
 struct kl__text_indexing {
     pthread_mutex_t lock;
-    const struct extension *under_way[AT_ONCE]; /* the running extensions; protected by lock */
-    _Atomic int64_t noted_ms;                   /* time of the last extension request to the leader */
+    const struct extension *running[MAX_EXTENSIONS]; /* the running extensions; protected by lock */
+    _Atomic int64_t requested_ms;                    /* time of the last extension request to the leader */
 };
 
 struct kl__text_indexing *kl__text_indexing_new(void) {
@@ -247,7 +247,7 @@ struct put {
 
 /* A task that adds the unindexed rows of one partition to its text index. */
 struct extension {
-    struct kl_turn turn;
+    struct kl_fair_task fair_task;
     struct kl_engine *engine;
     struct kl_table *table; /* the table definition; holds a reference */
     uint32_t index;
@@ -274,7 +274,7 @@ struct extension {
     struct kl_err err;
 };
 
-static size_t number_of(struct extension *x, struct kl_slice stem) {
+static size_t intern_word(struct extension *x, struct kl_slice stem) {
     size_t at = (size_t)(uintptr_t)kl_map_get(&x->by_stem, stem);
     if (at == 0) {
         KL_GROW(x->words, x->cap_words, x->n_words + 1);
@@ -304,7 +304,7 @@ static void add_text(struct extension *x, int language, struct kl_slice text) {
         if (w.stop) {
             continue;
         }
-        size_t plain = number_of(x, w.plain), stem = w.accents ? number_of(x, w.stem) : plain;
+        size_t plain = intern_word(x, w.plain), stem = w.accents ? intern_word(x, w.stem) : plain;
         add_posting(x, &x->words[plain - 1]);
         add_posting(x, &x->words[stem - 1]);
         if (!kl_slice_eq(w.written, w.plain)) {
@@ -334,7 +334,7 @@ static enum kl_rc collect(struct extension *x, const struct kl_index *ix) {
     struct kl_val row[KL_LEN(slots)];
     struct kl_source *source;
     struct kl_scan scan = {.table = x->table,
-        .sees_all = true,
+        .bypass_policies = true,
         .user = x->scope.user,
         .snap = x->snap,
         .slots = slots,
@@ -464,10 +464,10 @@ static enum kl_rc put_state(struct extension *x, struct kl_buf *tmp) {
     struct kl_key key;
     kl_buf_clear(tmp);
     kl_buf_u8(tmp, VERSION);
-    struct state s = {x->upto, x->state.added + x->n_rows, x->state.count_again};
+    struct state s = {x->upto, x->state.added + x->n_rows, x->state.recount_at};
     kl_buf_varint(tmp, (uint64_t)s.upto);
     kl_buf_varint(tmp, s.added);
-    kl_buf_varint(tmp, s.count_again ? s.count_again : 2 * s.added + FIRST_COUNT);
+    kl_buf_varint(tmp, s.recount_at ? s.recount_at : 2 * s.added + FIRST_COUNT);
     state_key(&key, &x->scope, x->index);
     KL_TRY(put(x, &key, kl_buf_view(tmp)));
     return x->n_puts ? send_puts(x) : KL_OK;
@@ -511,19 +511,19 @@ static const struct kl_index *refresh_table(struct extension *x) {
 
 /* Clears the index so that it is rebuilt, if most of the indexed rows have been deleted. The entries are removed
  * atomically, so a search sees either the complete old index or an empty one. */
-static enum kl_rc forget_dead(struct extension *x) {
+static enum kl_rc clear_if_mostly_dead(struct extension *x) {
     uint64_t live;
-    if (x->state.upto == 0 || x->state.added < x->state.count_again) {
+    if (x->state.upto == 0 || x->state.added < x->state.recount_at) {
         return KL_OK;
     }
     const struct kl__partition_at at = {.table = x->table, .scope = &x->scope, .snap = x->snap};
-    const struct kl_until until = {.cancelled = &x->engine->stopping};
+    const struct kl_deadline until = {.cancelled = &x->engine->stopping};
     enum kl_rc rc = kl__count_partition(x->engine, &at, UINT64_MAX, &until, &live, &x->err);
     if (x->engine->stopping) {
         return KL_E_SHUTTING_DOWN;
     }
     KL_TRY(rc);
-    x->state.count_again = 2 * x->state.added;
+    x->state.recount_at = 2 * x->state.added;
     if (x->state.added <= 2 * live + FIRST_COUNT / 2) {
         return KL_OK;
     }
@@ -537,8 +537,8 @@ static enum kl_rc forget_dead(struct extension *x) {
 static void extension_free(struct extension *x) {
     struct kl__text_indexing *all = x->engine->text_indexing;
     pthread_mutex_lock(&all->lock);
-    for (size_t i = 0; i < AT_ONCE; i++) {
-        all->under_way[i] = all->under_way[i] == x ? NULL : all->under_way[i];
+    for (size_t i = 0; i < MAX_EXTENSIONS; i++) {
+        all->running[i] = all->running[i] == x ? NULL : all->running[i];
     }
     pthread_mutex_unlock(&all->lock);
     kl_table_unref(x->table);
@@ -553,13 +553,13 @@ static void extension_free(struct extension *x) {
 
 /* Runs one extension step in the query pool. Posts the task again if more rows may remain, and otherwise frees it. */
 static void run(struct kl_task *t) {
-    struct extension *x = KL_CONTAINER_OF(KL_CONTAINER_OF(t, struct kl_turn, task), struct extension, turn);
+    struct extension *x = KL_CONTAINER_OF(KL_CONTAINER_OF(t, struct kl_fair_task, task), struct extension, fair_task);
     struct kl_store *store = x->engine->o.store;
     bool more = false;
     x->snap = kl_snapshot_take(store);
     const struct kl_index *ix = refresh_table(x);
     enum kl_rc rc = ix ? read_state(store, x->snap, &x->scope, x->index, &x->state, &x->err) : KL_OK;
-    rc = ix && rc == KL_OK ? forget_dead(x) : rc;
+    rc = ix && rc == KL_OK ? clear_if_mostly_dead(x) : rc;
     x->upto = x->state.upto;
     x->n_words = x->n_rows = 0;
     x->n_postings = 1;
@@ -575,7 +575,7 @@ static void run(struct kl_task *t) {
         more = x->n_rows >= TAIL_ROWS;
     }
     kl_snapshot_release(store, x->snap);
-    if (rc == KL_OK && more && kl_pool_post_turn(x->engine->pool, &x->turn) == KL_OK) {
+    if (rc == KL_OK && more && kl_pool_post_fair(x->engine->pool, &x->fair_task) == KL_OK) {
         /* lets queries run between steps */
         return;
     }
@@ -585,32 +585,32 @@ static void run(struct kl_task *t) {
     extension_free(x);
 }
 
-static bool is_same(const struct extension *x, const struct extension *y) {
+static bool is_same_partition(const struct extension *x, const struct extension *y) {
     return x->index == y->index && kl_slice_eq(x->scope.user, y->scope.user);
 }
 
 /* Registers an extension as running. Returns false if the same index partition is already being extended, or if the
  * concurrency limit is reached. */
-static bool enter(struct kl__text_indexing *all, const struct extension *x) {
-    size_t room = AT_ONCE;
+static bool register_extension(struct kl__text_indexing *all, const struct extension *x) {
+    size_t free_slot = MAX_EXTENSIONS;
     bool busy = false;
     pthread_mutex_lock(&all->lock);
-    for (size_t i = 0; i < AT_ONCE; i++) {
-        room = all->under_way[i] ? room : i;
-        busy |= all->under_way[i] && is_same(all->under_way[i], x);
+    for (size_t i = 0; i < MAX_EXTENSIONS; i++) {
+        free_slot = all->running[i] ? free_slot : i;
+        busy |= all->running[i] && is_same_partition(all->running[i], x);
     }
-    if (room < AT_ONCE && !busy) {
-        all->under_way[room] = x;
+    if (free_slot < MAX_EXTENSIONS && !busy) {
+        all->running[free_slot] = x;
     }
     pthread_mutex_unlock(&all->lock);
-    return room < AT_ONCE && !busy;
+    return free_slot < MAX_EXTENSIONS && !busy;
 }
 
 /* Posts a task that extends the partition's index. Does nothing if the task cannot be registered or the pool rejects
  * it. */
 static void extend(struct kl_engine *e, struct kl_table *t, const struct kl_scope *scope, uint32_t index) {
     struct extension *x = kl_xcalloc(1, sizeof(*x));
-    x->turn = (struct kl_turn){.task.run = run, .owner = kl_slice_hash(scope->user)};
+    x->fair_task = (struct kl_fair_task){.task.run = run, .owner = kl_slice_hash(scope->user)};
     x->engine = e;
     x->index = index;
     x->scope = *scope;
@@ -622,33 +622,33 @@ static void extend(struct kl_engine *e, struct kl_table *t, const struct kl_scop
     kl_arena_init(&x->arena, 0);
     kl_map_init(&x->by_stem);
     kl_map_init(&x->by_written);
-    if (!enter(e->text_indexing, x) || kl_pool_post_turn(e->pool, &x->turn) != KL_OK) {
+    if (!register_extension(e->text_indexing, x) || kl_pool_post_fair(e->pool, &x->fair_task) != KL_OK) {
         extension_free(x);
     }
 }
 
 /* ---- extension requests from followers to the leader: table u32 | index u32 | length-prefixed user ---- */
 
-static void ask_to_extend(struct kl_engine *e, const struct kl_table *t, struct kl_slice user, uint32_t index) {
-    char room[KL_USER_ID_MAX + 16];
-    struct kl_buf b = kl_buf_on(room, sizeof(room));
+static void request_extension(struct kl_engine *e, const struct kl_table *t, struct kl_slice user, uint32_t index) {
+    char request_buf[KL_USER_ID_MAX + 16];
+    struct kl_buf b = kl_buf_on(request_buf, sizeof(request_buf));
     int64_t now_ms = kl_clock_mono_ms();
-    if (now_ms - e->text_indexing->noted_ms >= NOTE_MS) {
-        e->text_indexing->noted_ms = now_ms;
+    if (now_ms - e->text_indexing->requested_ms >= REQUEST_INTERVAL_MS) {
+        e->text_indexing->requested_ms = now_ms;
         kl_buf_le32(&b, t->id);
         kl_buf_le32(&b, index);
         kl_buf_lstr(&b, user);
-        kl__note_leader(e, &kl__text_notes, kl_buf_view(&b), NULL);
+        kl__notify_leader(e, &kl__text_extend_requests, kl_buf_view(&b), NULL);
     }
 }
 
 /* Handles a follower's request by starting an extension, if this node is the leader and the request names a valid text
  * index. */
-static enum kl_rc take_note(
-    void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
+static enum kl_rc handle_extension_request(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
     struct kl_engine *e = ctx;
     struct kl_reader r;
-    kl_reader_init(&r, question);
+    kl_reader_init(&r, request);
     uint32_t table = kl_read_le32(&r), index = kl_read_le32(&r);
     struct kl_slice user = kl_read_lstr(&r);
     r.failed = r.failed || user.len > KL_USER_ID_MAX;
@@ -663,11 +663,11 @@ static enum kl_rc take_note(
     return KL_OK;
 }
 
-const struct kl_peer_source kl__text_notes = {.kind = "text", .answer = take_note};
+const struct kl_peer_source kl__text_extend_requests = {.kind = "text", .handle = handle_extension_request};
 
 /* ---- searching ---- */
 
-static enum kl_rc candidates(struct lookup *l, const struct kl_access_search *search, struct kl_eval *ev,
+static enum kl_rc find_candidates(struct lookup *l, const struct kl_access_search *search, struct kl_eval *ev,
     struct kl_text_set *ret, bool *ret_any, struct kl_err *err) {
     struct kl_text_query *q;
     struct kl_val v;
@@ -689,7 +689,7 @@ enum kl_rc kl__text_find(struct kl_engine *e, const struct kl_scan *scan, const 
         .snap = scan->snap,
         .scope = kl_table_scope(scan->table, scan->user, e->user_shards),
         .index = search->index_id,
-        .blocks_left = scan->here ? LOOP_BLOCKS : SIZE_MAX,
+        .blocks_left = scan->on_loop ? LOOP_BLOCKS : SIZE_MAX,
         .steps = ev->steps};
     struct kl_text_set set = {0};
     struct state state;
@@ -701,11 +701,11 @@ enum kl_rc kl__text_find(struct kl_engine *e, const struct kl_scan *scan, const 
     }
     KL_TRY(read_state(e->o.store, scan->snap, &l.scope, l.index, &state, err));
     l.upto = state.upto;
-    KL_TRY(candidates(&l, search, ev, &set, &any, err));
+    KL_TRY(find_candidates(&l, search, ev, &set, &any, err));
     const struct kl__partition p = {.engine = e, .table = scan->table, .scope = l.scope, .snap = l.snap};
     if (kl__is_tail_long(&p, l.upto, TAIL_ROWS)) {
         if (e->follows) {
-            ask_to_extend(e, scan->table, l.scope.user, l.index);
+            request_extension(e, scan->table, l.scope.user, l.index);
         } else {
             extend(e, scan->table, &l.scope, l.index);
         }

@@ -11,7 +11,7 @@ struct kl__text_indexing *kl__text_indexing_new(void);
 /* Frees the text indexing state after the query pool has stopped. Accepts NULL. */
 void kl__text_indexing_free(struct kl__text_indexing *x);
 /* Handles a follower's request to extend a text index, which it sends when a search finds many unindexed rows. */
-extern const struct kl_peer_source kl__text_notes;
+extern const struct kl_peer_source kl__text_extend_requests;
 
 /* Finds the candidate rows of scan->table for a text search: the _seq values that the index lists, in ascending order,
  * plus all rows after ret->upto, which are not indexed yet. Requires scan->snap. If many rows are not indexed,

@@ -16,29 +16,29 @@ static pthread_mutex_t load_lock = PTHREAD_MUTEX_INITIALIZER;
 static bool tried;
 static struct kl_err failure; /* result of the first and only attempt to load the library */
 
-static void fail(struct kl_err *err, const char *why) {
-    kl_fail(err, KL_E_INTERNAL, "vector indexes are not available: %s", why != NULL ? why : "no reason given");
+static void fail(struct kl_err *err, const char *reason) {
+    kl_fail(err, KL_E_INTERNAL, "vector indexes are not available: %s", reason != NULL ? reason : "no reason given");
     kl_err_hint(err, "Run scripts/setup.sh, or set KALAMDB_USEARCH_LIBRARY to the path of libusearch.so.");
 }
 
 /* Opens the library, checks its version, and resolves its functions into kl_usearch. Sets `err` on failure. */
 static void load_once(struct kl_err *err) {
     const char *override = secure_getenv("KALAMDB_USEARCH_LIBRARY");
-    bool given = override != NULL && *override != '\0';
-    void *handle = dlopen(given ? override : "libusearch.so", RTLD_NOW | RTLD_LOCAL);
+    bool has_override = override != NULL && *override != '\0';
+    void *handle = dlopen(has_override ? override : "libusearch.so", RTLD_NOW | RTLD_LOCAL);
     if (handle == NULL) {
         fail(err, dlerror());
         return;
     }
     struct kl_usearch table;
     const char *(*version)(void) = (const char *(*)(void))dlsym(handle, "usearch_version");
-    bool whole = version != NULL && strncmp(version(), VERSION, strlen(VERSION)) == 0;
+    bool compatible = version != NULL && strncmp(version(), VERSION, strlen(VERSION)) == 0;
 #define X(name, result, args)                                                                                          \
     table.name = (__typeof__(table.name))dlsym(handle, "usearch_" #name);                                              \
-    whole = whole && table.name != NULL;
+    compatible = compatible && table.name != NULL;
     KL_USEARCH_FUNCTIONS(X)
 #undef X
-    if (!whole) {
+    if (!compatible) {
         dlclose(handle);
         fail(err, "this libusearch.so is not the pinned version");
         return;

@@ -41,13 +41,13 @@ enum kl_rc kl__vector_search(struct kl_engine *e, const struct kl_scan *scan, co
     struct kl_eval *ev, struct kl_source **ret, struct kl_err *err);
 /* Returns true if the partition's graph is in memory, so that a search need not read the whole partition. May be called
  * from any thread. */
-bool kl__vector_knows(struct kl_engine *e, const struct kl_table *t, uint32_t index, struct kl_slice user);
+bool kl__vector_has_graph(struct kl_engine *e, const struct kl_table *t, uint32_t index, struct kl_slice user);
 /* Loads the graph library if necessary. Returns KL_E_INTERNAL if it is unavailable. */
 enum kl_rc kl__vector_available(struct kl_err *err);
 /* Builds a partition's graph for CREATE INDEX, if the partition has enough rows. This can take a long time, so it must
  * not run on the background thread, which has periodic work to do. */
 enum kl_rc kl__vector_build(struct kl_engine *e, struct kl_table *t, const struct kl_index *ix,
-    const struct kl_scope *scope, const struct kl_until *until, struct kl_err *err);
+    const struct kl_scope *scope, const struct kl_deadline *until, struct kl_err *err);
 /* Removes all graphs of a dropped index from memory and from disk. */
 void kl__vector_drop(struct kl_engine *e, uint32_t index_id);
 /* Removes all graphs of an erased user from memory and from disk. */

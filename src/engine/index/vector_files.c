@@ -22,7 +22,7 @@
 #define MAGIC "KLGRAPH2" /* format 1 had a separate node for each row */
 #define PATH_BYTES 4096
 
-struct foot {
+struct footer {
     int64_t watermark;
     uint64_t rows, body;
     uint32_t index, user_len;
@@ -30,12 +30,12 @@ struct foot {
     char magic[8];
 };
 
-static bool folder_of(struct kl_engine *e, char out[PATH_BYTES]) {
+static bool vectors_dir(struct kl_engine *e, char out[PATH_BYTES]) {
     return e->o.data_dir != NULL && snprintf(out, PATH_BYTES, "%s/vectors", e->o.data_dir) < PATH_BYTES - 64;
 }
 
 static bool path_of(const struct kl__vector_file *f, char out[PATH_BYTES]) {
-    size_t n = folder_of(f->engine, out) ? strlen(out) : 0;
+    size_t n = vectors_dir(f->engine, out) ? strlen(out) : 0;
     if (n > 0) {
         snprintf(out + n, PATH_BYTES - n, "/%08x-%016llx", f->index,
             (unsigned long long)XXH3_64bits(f->user.len > 0 ? f->user.ptr : "", f->user.len));
@@ -44,20 +44,20 @@ static bool path_of(const struct kl__vector_file *f, char out[PATH_BYTES]) {
 }
 
 /* Computes the XXH3 checksum of the file's first `len` bytes. Returns false on failure. */
-static bool sum_of(int fd, uint64_t len, uint64_t *ret) {
-    size_t room = (size_t)1 << 20;
-    char *bytes = kl_xmalloc(room);
+static bool compute_checksum(int fd, uint64_t len, uint64_t *ret) {
+    size_t buf_size = (size_t)1 << 20;
+    char *bytes = kl_xmalloc(buf_size);
     XXH3_state_t *state = XXH3_createState();
-    bool good = state != NULL && XXH3_64bits_reset(state) == XXH_OK;
-    for (uint64_t at = 0; good && at < len;) {
-        ssize_t n = pread(fd, bytes, (size_t)KL_MIN((uint64_t)room, len - at), (off_t)at);
-        good = n > 0 && XXH3_64bits_update(state, bytes, (size_t)n) == XXH_OK;
-        at += good ? (uint64_t)n : 0;
+    bool ok = state != NULL && XXH3_64bits_reset(state) == XXH_OK;
+    for (uint64_t at = 0; ok && at < len;) {
+        ssize_t n = pread(fd, bytes, (size_t)KL_MIN((uint64_t)buf_size, len - at), (off_t)at);
+        ok = n > 0 && XXH3_64bits_update(state, bytes, (size_t)n) == XXH_OK;
+        at += ok ? (uint64_t)n : 0;
     }
-    *ret = good ? XXH3_64bits_digest(state) : 0;
+    *ret = ok ? XXH3_64bits_digest(state) : 0;
     XXH3_freeState(state);
     free(bytes);
-    return good;
+    return ok;
 }
 
 bool kl__vector_write(int fd, const void *bytes, size_t len) {
@@ -73,51 +73,52 @@ bool kl__vector_write(int fd, const void *bytes, size_t len) {
 }
 
 /* Appends the user and the footer to a file that contains the graph. Returns false on failure. */
-static bool write_foot(const char *path, const struct kl__vector_file *f, const struct kl__vector_mark *mark) {
+static bool write_footer(
+    const char *path, const struct kl__vector_file *f, const struct kl__vector_progress *progress) {
     struct stat st;
     int fd = open(path, O_RDWR | O_APPEND | O_CLOEXEC);
-    struct foot foot = {mark->watermark, mark->rows, 0, f->index, (uint32_t)f->user.len, 0, MAGIC};
-    bool good = fd >= 0 && fstat(fd, &st) == 0;
-    if (good) {
-        foot.body = (uint64_t)st.st_size;
-        good = (f->user.len == 0 || kl__vector_write(fd, f->user.ptr, f->user.len)) &&
-               kl__vector_write(fd, &foot, offsetof(struct foot, sum)) &&
-               sum_of(fd, foot.body + f->user.len + offsetof(struct foot, sum), &foot.sum) &&
-               kl__vector_write(
-                   fd, (const char *)&foot + offsetof(struct foot, sum), sizeof(foot) - offsetof(struct foot, sum));
+    struct footer footer = {progress->watermark, progress->rows, 0, f->index, (uint32_t)f->user.len, 0, MAGIC};
+    bool ok = fd >= 0 && fstat(fd, &st) == 0;
+    if (ok) {
+        footer.body = (uint64_t)st.st_size;
+        ok = (f->user.len == 0 || kl__vector_write(fd, f->user.ptr, f->user.len)) &&
+             kl__vector_write(fd, &footer, offsetof(struct footer, sum)) &&
+             compute_checksum(fd, footer.body + f->user.len + offsetof(struct footer, sum), &footer.sum) &&
+             kl__vector_write(fd, (const char *)&footer + offsetof(struct footer, sum),
+                 sizeof(footer) - offsetof(struct footer, sum));
     }
     if (fd >= 0) {
         close(fd);
     }
-    return good;
+    return ok;
 }
 
 void kl__vector_file_save(
-    const struct kl__vector_file *f, const struct kl__graph *g, const struct kl__vector_mark *mark) {
-    char folder[PATH_BYTES], path[PATH_BYTES], temporary[PATH_BYTES + 8];
+    const struct kl__vector_file *f, const struct kl__graph *g, const struct kl__vector_progress *progress) {
+    char dir_path[PATH_BYTES], path[PATH_BYTES], temporary[PATH_BYTES + 8];
     struct kl_err err;
     kl_err_clear(&err);
-    if (!folder_of(f->engine, folder) || !path_of(f, path)) {
+    if (!vectors_dir(f->engine, dir_path) || !path_of(f, path)) {
         return;
     }
     snprintf(temporary, sizeof(temporary), "%s.new", path);
-    bool good = (mkdir(folder, 0700) == 0 || errno == EEXIST) && kl__graph_save(g, temporary, &err) == KL_OK &&
-                chmod(temporary, 0600) == 0 && write_foot(temporary, f, mark) && !*f->gone &&
-                rename(temporary, path) == 0;
-    if (!good) {
+    bool ok = (mkdir(dir_path, 0700) == 0 || errno == EEXIST) && kl__graph_save(g, temporary, &err) == KL_OK &&
+              chmod(temporary, 0600) == 0 && write_footer(temporary, f, progress) && !*f->dropped &&
+              rename(temporary, path) == 0;
+    if (!ok) {
         unlink(temporary);
     }
-    if (*f->gone) {
+    if (*f->dropped) {
         /* The flag is set before a dropped graph's files are deleted. Checking it after the rename removes a file that
          * the deletion missed. */
         unlink(path);
-    } else if (!good) {
+    } else if (!ok) {
         kl_log_warn(TARGET, "could not save a vector index: %s", err.msg[0] != '\0' ? err.msg : strerror(errno));
     }
 }
 
 /* Reads the footer, and returns true if its magic, index id, user, sizes and checksum are all valid. */
-static bool read_foot(int fd, const struct kl__vector_file *f, struct foot *ret) {
+static bool read_footer(int fd, const struct kl__vector_file *f, struct footer *ret) {
     struct stat st;
     uint64_t sum;
     char user[1024];
@@ -125,40 +126,40 @@ static bool read_foot(int fd, const struct kl__vector_file *f, struct foot *ret)
         pread(fd, ret, sizeof(*ret), st.st_size - (off_t)sizeof(*ret)) != (ssize_t)sizeof(*ret)) {
         return false;
     }
-    uint64_t before = (uint64_t)st.st_size - (sizeof(*ret) - offsetof(struct foot, sum));
+    uint64_t before = (uint64_t)st.st_size - (sizeof(*ret) - offsetof(struct footer, sum));
     return memcmp(ret->magic, MAGIC, sizeof(ret->magic)) == 0 && ret->index == f->index &&
            ret->user_len == f->user.len && f->user.len <= sizeof(user) &&
            ret->body + ret->user_len + sizeof(*ret) == (uint64_t)st.st_size &&
            pread(fd, user, ret->user_len, (off_t)ret->body) == (ssize_t)ret->user_len &&
-           (f->user.len == 0 || memcmp(user, f->user.ptr, f->user.len) == 0) && sum_of(fd, before, &sum) &&
+           (f->user.len == 0 || memcmp(user, f->user.ptr, f->user.len) == 0) && compute_checksum(fd, before, &sum) &&
            sum == ret->sum;
 }
 
-enum kl_rc kl__vector_file_load(const struct kl__vector_file *f, struct kl__graph *g, struct kl__vector_mark *ret) {
+enum kl_rc kl__vector_file_load(const struct kl__vector_file *f, struct kl__graph *g, struct kl__vector_progress *ret) {
     char path[PATH_BYTES];
-    struct foot foot;
+    struct footer footer;
     struct kl_err err;
     kl_err_clear(&err);
     int fd = path_of(f, path) ? open(path, O_RDONLY | O_CLOEXEC) : -1;
     if (fd < 0) {
         return KL_E_NOT_FOUND;
     }
-    bool good = read_foot(fd, f, &foot);
+    bool ok = read_footer(fd, f, &footer);
     close(fd);
-    if (!good || kl__graph_load(g, path, foot.body, &err) != KL_OK) {
+    if (!ok || kl__graph_load(g, path, footer.body, &err) != KL_OK) {
         kl_log_warn(TARGET, "rebuilding a vector index because its file cannot be used: %s",
             err.msg[0] != '\0' ? err.msg : "checksum mismatch");
         unlink(path);
         return KL_E_NOT_FOUND;
     }
-    *ret = (struct kl__vector_mark){foot.watermark, foot.rows};
+    *ret = (struct kl__vector_progress){footer.watermark, footer.rows};
     return KL_OK;
 }
 
 /* Deletes the graph files whose name contains `text` at offset `at`. */
 static void remove_files(struct kl_engine *e, size_t at, const char *text) {
-    char folder[PATH_BYTES];
-    DIR *dir = folder_of(e, folder) ? opendir(folder) : NULL;
+    char dir_path[PATH_BYTES];
+    DIR *dir = vectors_dir(e, dir_path) ? opendir(dir_path) : NULL;
     for (struct dirent *en; dir != NULL && (en = readdir(dir)) != NULL;) {
         if (strlen(en->d_name) >= at + strlen(text) && strncmp(en->d_name + at, text, strlen(text)) == 0) {
             unlinkat(dirfd(dir), en->d_name, 0);

@@ -17,7 +17,7 @@ struct kl__graph_query {
     struct kl_val value; /* the EMBEDDING value to search for */
     size_t limit;        /* number of rows to find */
     /* Callback that returns true if the row is live and meets the statement's condition. */
-    bool (*wants)(void *ctx, int64_t seq);
+    bool (*accepts)(void *ctx, int64_t seq);
     void *ctx;
     bool selective; /* the statement has a condition, so the callback may reject most rows */
 };
@@ -33,21 +33,22 @@ enum kl_rc kl__graph_load(struct kl__graph *g, const char *path, uint64_t bytes,
 
 /* ---- vector_parts.c: access to a partition's graph during a search ---- */
 struct kl__vector_part;
-/* Locks the partition's graph for reading, which blocks additions until kl__vector_let_go. Returns NULL if there is no
+/* Locks the partition's graph for reading, which blocks additions until kl__vector_release. Returns NULL if there is no
  * graph, or if the graph is newer than the snapshot in scan->view. */
-struct kl__vector_part *kl__vector_hold(struct kl_engine *e, const struct kl_index *ix, const struct kl_scan *scan);
+struct kl__vector_part *kl__vector_acquire(struct kl_engine *e, const struct kl_index *ix, const struct kl_scan *scan);
 /* Returns the graph and the watermark of an acquired partition. The graph is valid until the partition is released. */
 struct kl__graph *kl__vector_graph(const struct kl__vector_part *p, int64_t *ret_watermark);
 /* Unlocks and releases the graph; call this before reading the tail. `found` is the number of candidates examined, and
  * `dead` is how many of them were no longer live. */
-void kl__vector_let_go(struct kl__vector_part *p, size_t found, size_t dead);
+void kl__vector_release(struct kl__vector_part *p, size_t found, size_t dead);
 #define TAIL_ROWS 300 /* number of unindexed rows at which a search triggers an extension of the graph */
 /* Reports that a search has read `rows` rows that the graph did not cover. Schedules a task to build or extend the
  * graph if that number is large, or to rebuild it if most of its candidates are dead. */
-void kl__vector_read(struct kl_engine *e, const struct kl_table *t, uint32_t index, struct kl_slice user, size_t rows);
+void kl__vector_report_tail(
+    struct kl_engine *e, const struct kl_table *t, uint32_t index, struct kl_slice user, size_t rows);
 
 /* ---- vector_files.c ---- */
-struct kl__vector_mark {
+struct kl__vector_progress {
     int64_t watermark;
     uint64_t rows;
 };
@@ -55,15 +56,15 @@ struct kl__vector_file {
     struct kl_engine *engine;
     uint32_t index;
     struct kl_slice user;
-    const _Atomic bool *gone; /* set when the graph has been dropped, in which case no file may remain */
+    const _Atomic bool *dropped; /* set when the graph has been dropped, in which case no file may remain */
 };
 /* Saves the graph and its watermark to its file. Failures are only logged, because a graph without a file can be
  * rebuilt. */
 void kl__vector_file_save(
-    const struct kl__vector_file *f, const struct kl__graph *g, const struct kl__vector_mark *mark);
+    const struct kl__vector_file *f, const struct kl__graph *g, const struct kl__vector_progress *progress);
 /* Loads the graph and its watermark from its file. Returns KL_E_NOT_FOUND if there is no usable file, in which case `g`
  * may be partially loaded and must be discarded. */
-enum kl_rc kl__vector_file_load(const struct kl__vector_file *f, struct kl__graph *g, struct kl__vector_mark *ret);
+enum kl_rc kl__vector_file_load(const struct kl__vector_file *f, struct kl__graph *g, struct kl__vector_progress *ret);
 /* Writes all `len` bytes to a graph file. Returns false on an error. */
 bool kl__vector_write(int fd, const void *bytes, size_t len);
 /* Deletes the graph files of an index for all partitions. */

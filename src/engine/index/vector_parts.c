@@ -19,16 +19,16 @@
 
 #define TARGET "index"
 #define MIN_ROWS 4000 /* minimum partition size for a graph; below it, a scan is just as fast */
-#define TURN_NS 50000000
+#define TIME_SLICE_NS 50000000
 /* CREATE INDEX stops building this long before its deadline, and the query pool adds the remaining rows */
-#define LEFT_NS 10000000000
+#define DEADLINE_MARGIN_NS 10000000000
 #define BATCH_ROWS 256
 #define ROW_BYTES ((size_t)64 << 20)
 /* minimum number of examined candidates before the fraction of dead ones can trigger a rebuild */
-#define SEEN_ENOUGH 1000
+#define MIN_SAMPLE_SIZE 1000
 
 /* A graph and the progress of its construction. */
-struct built {
+struct graph_state {
     struct kl__graph *graph;
     int64_t watermark, since_ns;
     size_t rows;
@@ -39,19 +39,19 @@ struct kl__vector_part {
     uint32_t table, index;
     struct kl_scope scope; /* the partition's scope; the user's bytes are allocated after this struct */
     pthread_rwlock_t lock; /* protects `current` */
-    struct built now;
-    struct built next; /* the replacement graph during a rebuild; used only by the extension task */
+    struct graph_state current;
+    struct graph_state next; /* the replacement graph during a rebuild; used only by the extension task */
     _Atomic size_t found, dead;
-    _Atomic bool gone; /* the part was removed from the map; written under vectors.lock */
+    _Atomic bool dropped; /* the part was removed from the map; written under vectors.lock */
     /* protected by vectors.lock */
     bool busy, too_large;
     size_t bytes;
     uint64_t used_at;
     /* used only by the extension task */
-    struct kl_turn turn;
+    struct kl_fair_task fair_task;
     struct kl_engine *engine;
     size_t saved_rows;
-    bool looked; /* loading the graph from its file has been attempted */
+    bool load_attempted; /* loading the graph from its file has been attempted */
 };
 
 struct kl__vectors {
@@ -65,7 +65,7 @@ struct kl__vectors {
 
 static void unref(struct kl__vector_part *p) {
     if (atomic_fetch_sub(&p->refs, 1) == 1) {
-        kl__graph_free(p->now.graph);
+        kl__graph_free(p->current.graph);
         kl__graph_free(p->next.graph);
         pthread_rwlock_destroy(&p->lock);
         free(p);
@@ -88,7 +88,7 @@ static struct kl__vector_part *find_part(struct kl__vectors *x, uint32_t index, 
 
 /* Creates a part without a graph and adds it to the map, which owns its first reference. The caller holds
  * vectors.lock. */
-static struct kl__vector_part *enter_part(
+static struct kl__vector_part *insert_part(
     struct kl_engine *e, const struct kl_table *t, const struct kl_index *ix, const struct kl_scope *scope) {
     struct kl__vector_part *p = kl_xcalloc(1, sizeof(*p) + scope->user.len);
     pthread_rwlockattr_t attr;
@@ -116,7 +116,7 @@ static void drop_part(struct kl__vectors *x, struct kl__vector_part *p) {
     kl_buf_deinit(&key);
     x->bytes -= p->bytes;
     p->bytes = 0;
-    p->gone = true;
+    p->dropped = true;
     unref(p);
 }
 
@@ -134,11 +134,11 @@ static struct kl__vector_part *oldest_part(struct kl__vectors *x) {
 
 /* Updates the part's memory usage, and evicts the least recently used graphs to stay within the budget. Returns false
  * if this part alone exceeds the budget. */
-static bool count_bytes(struct kl__vectors *x, struct kl__vector_part *p) {
-    size_t bytes = kl__graph_bytes(p->now.graph) + kl__graph_bytes(p->next.graph);
+static bool account_memory(struct kl__vectors *x, struct kl__vector_part *p) {
+    size_t bytes = kl__graph_bytes(p->current.graph) + kl__graph_bytes(p->next.graph);
     bool fits = bytes <= x->max_bytes;
     pthread_mutex_lock(&x->lock);
-    if (!p->gone) {
+    if (!p->dropped) {
         x->bytes += bytes - p->bytes;
         p->bytes = bytes;
     }
@@ -176,9 +176,9 @@ static enum kl_rc open_step(struct kl__vector_part *p, struct step *s) {
 
 /* Adds one row to the graph `to` and advances its watermark. Takes the write lock if searches can see that graph. */
 static enum kl_rc add_row(
-    struct kl__vector_part *p, struct built *to, int64_t seq, const struct kl_val *vals, int64_t since_ns) {
+    struct kl__vector_part *p, struct graph_state *to, int64_t seq, const struct kl_val *vals, int64_t since_ns) {
     struct kl_err err;
-    bool shared = to == &p->now;
+    bool shared = to == &p->current;
     kl_err_clear(&err);
     if (shared) {
         pthread_rwlock_wrlock(&p->lock);
@@ -200,7 +200,7 @@ static enum kl_rc add_row(
 
 /* Advances the watermark to the partition's newest _seq once all live rows of the snapshot have been added, so that
  * searches need not skip the trailing deleted rows. Returns KL_E_END on success. */
-static enum kl_rc pass_deleted(struct kl__vector_part *p, const struct step *s, struct built *to,
+static enum kl_rc skip_deleted(struct kl__vector_part *p, const struct step *s, struct graph_state *to,
     struct kl_snapshot *snap, int64_t since_ns, struct kl_err *err) {
     const struct kl__partition partition = {.engine = p->engine, .table = s->table, .scope = p->scope, .snap = snap};
     int64_t newest;
@@ -215,13 +215,13 @@ static enum kl_rc pass_deleted(struct kl__vector_part *p, const struct step *s, 
 }
 
 /* Adds up to BATCH_ROWS rows after the watermark from a new snapshot. Returns KL_E_END if no rows remain. */
-static enum kl_rc add_some(struct kl__vector_part *p, struct step *s, struct built *to, struct kl_err *err) {
+static enum kl_rc add_batch(struct kl__vector_part *p, struct step *s, struct graph_state *to, struct kl_err *err) {
     const int16_t slots[] = {(int16_t)s->ix->cols[0], KL_COL_SEQ};
     struct kl_val row[2];
     struct kl_snapshot *snap = kl_snapshot_take(p->engine->o.store);
     int64_t since_ns = kl_clock_mono_ns();
     struct kl_scan scan = {.table = s->table,
-        .sees_all = true,
+        .bypass_policies = true,
         .user = p->scope.user,
         .snap = snap,
         .slots = slots,
@@ -240,7 +240,7 @@ static enum kl_rc add_some(struct kl__vector_part *p, struct step *s, struct bui
         }
         src->close(src);
     }
-    rc = rc == KL_E_END ? pass_deleted(p, s, to, snap, since_ns, err) : rc;
+    rc = rc == KL_E_END ? skip_deleted(p, s, to, snap, since_ns, err) : rc;
     kl_snapshot_release(p->engine->o.store, snap);
     kl_arena_reset(&s->arena);
     return rc;
@@ -248,66 +248,68 @@ static enum kl_rc add_some(struct kl__vector_part *p, struct step *s, struct bui
 
 /* Returns true if most examined candidates were dead. A new graph is then built, and replaces the current one once it
  * has caught up. */
-static bool is_worn(const struct kl__vector_part *p) { return p->found > SEEN_ENOUGH && p->dead > p->found / 2; }
+static bool needs_rebuild(const struct kl__vector_part *p) {
+    return p->found > MIN_SAMPLE_SIZE && p->dead > p->found / 2;
+}
 
 /* Creates the part's graph if it has none, loading it from its file if possible. Also creates the replacement graph if
  * a rebuild is due. */
-static enum kl_rc prepare(struct kl__vector_part *p, struct step *s, struct kl_err *err) {
-    if (p->now.graph == NULL) {
+static enum kl_rc prepare_graphs(struct kl__vector_part *p, struct step *s, struct kl_err *err) {
+    if (p->current.graph == NULL) {
         struct kl__graph *graph;
         KL_TRY(kl__graph_new(s->table, s->ix, &graph, err));
-        struct kl__vector_mark mark = {0};
-        struct kl__vector_file f = {p->engine, p->index, p->scope.user, &p->gone};
-        if (!p->looked && kl__vector_file_load(&f, graph, &mark) != KL_OK) {
+        struct kl__vector_progress progress = {0};
+        struct kl__vector_file f = {p->engine, p->index, p->scope.user, &p->dropped};
+        if (!p->load_attempted && kl__vector_file_load(&f, graph, &progress) != KL_OK) {
             kl__graph_free(graph); /* the graph may be partially loaded */
             KL_TRY(kl__graph_new(s->table, s->ix, &graph, err));
         }
-        p->looked = true;
-        p->saved_rows = mark.rows;
+        p->load_attempted = true;
+        p->saved_rows = progress.rows;
         pthread_rwlock_wrlock(&p->lock);
-        p->now = (struct built){.graph = graph, .watermark = mark.watermark, .rows = mark.rows};
+        p->current = (struct graph_state){.graph = graph, .watermark = progress.watermark, .rows = progress.rows};
         pthread_rwlock_unlock(&p->lock);
     }
-    return is_worn(p) && p->next.graph == NULL ? kl__graph_new(s->table, s->ix, &p->next.graph, err) : KL_OK;
+    return needs_rebuild(p) && p->next.graph == NULL ? kl__graph_new(s->table, s->ix, &p->next.graph, err) : KL_OK;
 }
 
-static void take_next(struct kl__vector_part *p) {
+static void replace_graph(struct kl__vector_part *p) {
     pthread_rwlock_wrlock(&p->lock);
-    struct kl__graph *old = p->now.graph;
-    p->now = p->next;
+    struct kl__graph *old = p->current.graph;
+    p->current = p->next;
     pthread_rwlock_unlock(&p->lock);
-    p->next = (struct built){0};
+    p->next = (struct graph_state){0};
     p->found = p->dead = 0;
     p->saved_rows = 0;
     kl__graph_free(old);
 }
 
 static void save(struct kl__vector_part *p) {
-    struct kl__vector_mark mark = {p->now.watermark, p->now.rows};
-    if (p->now.rows > p->saved_rows + p->saved_rows / 4) {
-        struct kl__vector_file f = {p->engine, p->index, p->scope.user, &p->gone};
-        kl__vector_file_save(&f, p->now.graph, &mark);
-        p->saved_rows = p->now.rows;
+    struct kl__vector_progress progress = {p->current.watermark, p->current.rows};
+    if (p->current.rows > p->saved_rows + p->saved_rows / 4) {
+        struct kl__vector_file f = {p->engine, p->index, p->scope.user, &p->dropped};
+        kl__vector_file_save(&f, p->current.graph, &progress);
+        p->saved_rows = p->current.rows;
     }
 }
 
 /* Extends the graph until the time until_ns. Returns KL_E_END if the graph has caught up with all rows, and KL_OK if
  * the time ran out first. */
 static enum kl_rc extend(
-    struct kl__vector_part *p, int64_t until_ns, const struct kl_until *until, struct kl_err *err) {
+    struct kl__vector_part *p, int64_t until_ns, const struct kl_deadline *until, struct kl_err *err) {
     struct step s;
     KL_TRY(open_step(p, &s));
-    enum kl_rc rc = prepare(p, &s, err);
+    enum kl_rc rc = prepare_graphs(p, &s, err);
     while (rc == KL_OK && kl_clock_mono_ns() < until_ns) {
         if (p->engine->stopping) {
             rc = KL_E_SHUTTING_DOWN;
         } else if (until != NULL) {
-            rc = kl_until_check(until, err);
+            rc = kl_deadline_check(until, err);
         }
         if (rc == KL_OK) {
-            rc = add_some(p, &s, p->next.graph != NULL ? &p->next : &p->now, err);
+            rc = add_batch(p, &s, p->next.graph != NULL ? &p->next : &p->current, err);
         }
-        if (rc == KL_OK && !count_bytes(p->engine->vectors, p)) {
+        if (rc == KL_OK && !account_memory(p->engine->vectors, p)) {
             kl_log_warn(TARGET,
                 "index \"%s\" of table \"%s\" exceeds storage.vector_index_bytes; searches will scan the table instead",
                 s.ix->name, s.table->qualified.ptr);
@@ -316,9 +318,9 @@ static enum kl_rc extend(
     }
     if (rc == KL_E_END) {
         if (p->next.graph != NULL) {
-            take_next(p);
+            replace_graph(p);
         }
-        count_bytes(p->engine->vectors, p);
+        account_memory(p->engine->vectors, p);
     }
     if (rc == KL_E_END || rc == KL_E_SHUTTING_DOWN) { /* save the graph, so that a restart can resume from it */
         save(p);
@@ -335,41 +337,42 @@ static void end_task(struct kl__vector_part *p, enum kl_rc rc) {
     bool too_large = rc == KL_E_TOO_LARGE;
     if (too_large) { /* free the graphs, but keep the part so that they are not built again */
         pthread_rwlock_wrlock(&p->lock);
-        kl__graph_free(p->now.graph);
+        kl__graph_free(p->current.graph);
         kl__graph_free(p->next.graph);
-        p->now = p->next = (struct built){0};
+        p->current = p->next = (struct graph_state){0};
         pthread_rwlock_unlock(&p->lock);
     }
     pthread_mutex_lock(&x->lock);
     p->busy = false;
     p->too_large = too_large;
-    if (too_large && !p->gone) {
+    if (too_large && !p->dropped) {
         x->bytes -= p->bytes;
         p->bytes = 0;
-    } else if (rc != KL_E_END && !p->gone) {
+    } else if (rc != KL_E_END && !p->dropped) {
         drop_part(x, p);
     }
     pthread_mutex_unlock(&x->lock);
     unref(p);
 }
 
-static void begin_turn(struct kl__vector_part *p);
+static void post_slice(struct kl__vector_part *p);
 
-static void run_turn(struct kl_task *t) {
-    struct kl__vector_part *p = KL_CONTAINER_OF(KL_CONTAINER_OF(t, struct kl_turn, task), struct kl__vector_part, turn);
+static void run_slice(struct kl_task *t) {
+    struct kl__vector_part *p =
+        KL_CONTAINER_OF(KL_CONTAINER_OF(t, struct kl_fair_task, task), struct kl__vector_part, fair_task);
     struct kl_err err;
     kl_err_clear(&err);
-    enum kl_rc rc = p->gone ? KL_E_NOT_FOUND : extend(p, kl_clock_mono_ns() + TURN_NS, NULL, &err);
+    enum kl_rc rc = p->dropped ? KL_E_NOT_FOUND : extend(p, kl_clock_mono_ns() + TIME_SLICE_NS, NULL, &err);
     if (rc == KL_OK) {
-        begin_turn(p);
+        post_slice(p);
     } else {
         end_task(p, rc);
     }
 }
 
-static void begin_turn(struct kl__vector_part *p) {
-    p->turn = (struct kl_turn){.task.run = run_turn, .owner = kl_slice_hash(p->scope.user)};
-    if (kl_pool_post_turn(p->engine->pool, &p->turn) != KL_OK) {
+static void post_slice(struct kl__vector_part *p) {
+    p->fair_task = (struct kl_fair_task){.task.run = run_slice, .owner = kl_slice_hash(p->scope.user)};
+    if (kl_pool_post_fair(p->engine->pool, &p->fair_task) != KL_OK) {
         /* the pool is busy; keep the graph as far as it is built */
         end_task(p, KL_E_END);
     }
@@ -382,33 +385,35 @@ static struct kl__vector_part *begin_task(
     struct kl__vectors *x = e->vectors;
     pthread_mutex_lock(&x->lock);
     struct kl__vector_part *p = find_part(x, ix->id, scope->user);
-    p = p != NULL ? p : enter_part(e, t, ix, scope);
-    bool free_ = !p->busy && !p->too_large;
-    if (free_) {
+    p = p != NULL ? p : insert_part(e, t, ix, scope);
+    bool available = !p->busy && !p->too_large;
+    if (available) {
         p->busy = true;
         p->refs++;
     }
     pthread_mutex_unlock(&x->lock);
-    return free_ ? p : NULL;
+    return available ? p : NULL;
 }
 
-static void want(struct kl_engine *e, const struct kl_table *t, const struct kl_index *ix, const struct kl_scope *s) {
+static void schedule_extension(
+    struct kl_engine *e, const struct kl_table *t, const struct kl_index *ix, const struct kl_scope *s) {
     struct kl__vector_part *p = e->vectors->max_bytes > 0 ? begin_task(e, t, ix, s) : NULL;
     if (p != NULL) {
-        begin_turn(p);
+        post_slice(p);
     }
 }
 
 enum kl_rc kl__vector_build(struct kl_engine *e, struct kl_table *t, const struct kl_index *ix,
-    const struct kl_scope *scope, const struct kl_until *until, struct kl_err *err) {
+    const struct kl_scope *scope, const struct kl_deadline *until, struct kl_err *err) {
     const struct kl__partition_at at = {.table = t, .scope = scope};
     uint64_t rows = 0;
     enum kl_rc rc = e->vectors->max_bytes > 0 ? kl__count_partition(e, &at, MIN_ROWS, until, &rows, err) : KL_OK;
     struct kl__vector_part *p = rc == KL_OK && rows == MIN_ROWS ? begin_task(e, t, ix, scope) : NULL;
     if (p != NULL) {
-        rc = extend(p, until != NULL && until->deadline_ns != 0 ? until->deadline_ns - LEFT_NS : INT64_MAX, until, err);
+        rc = extend(p, until != NULL && until->deadline_ns != 0 ? until->deadline_ns - DEADLINE_MARGIN_NS : INT64_MAX,
+            until, err);
         if (rc == KL_OK) {
-            begin_turn(p);
+            post_slice(p);
         } else {
             end_task(p, rc);
         }
@@ -418,7 +423,7 @@ enum kl_rc kl__vector_build(struct kl_engine *e, struct kl_table *t, const struc
 
 /* ---- searching ---- */
 
-struct kl__vector_part *kl__vector_hold(struct kl_engine *e, const struct kl_index *ix, const struct kl_scan *scan) {
+struct kl__vector_part *kl__vector_acquire(struct kl_engine *e, const struct kl_index *ix, const struct kl_scan *scan) {
     struct kl__vectors *x = e->vectors;
     struct kl_slice user = scan->table->type == KL_TABLE_USER ? scan->user : KL_SLICE_NONE;
     pthread_mutex_lock(&x->lock);
@@ -432,7 +437,7 @@ struct kl__vector_part *kl__vector_hold(struct kl_engine *e, const struct kl_ind
         return NULL;
     }
     pthread_rwlock_rdlock(&p->lock);
-    if (p->now.graph != NULL && scan->view->not_before_ns > p->now.since_ns) {
+    if (p->current.graph != NULL && scan->view->not_before_ns > p->current.since_ns) {
         return p;
     }
     pthread_rwlock_unlock(&p->lock);
@@ -440,35 +445,36 @@ struct kl__vector_part *kl__vector_hold(struct kl_engine *e, const struct kl_ind
     return NULL;
 }
 
-bool kl__vector_knows(struct kl_engine *e, const struct kl_table *t, uint32_t index, struct kl_slice user) {
+bool kl__vector_has_graph(struct kl_engine *e, const struct kl_table *t, uint32_t index, struct kl_slice user) {
     pthread_mutex_lock(&e->vectors->lock);
     const struct kl__vector_part *p = find_part(e->vectors, index, t->type == KL_TABLE_USER ? user : KL_SLICE_NONE);
-    bool knows = p != NULL && p->bytes > 0;
+    bool has_graph = p != NULL && p->bytes > 0;
     pthread_mutex_unlock(&e->vectors->lock);
-    return knows;
+    return has_graph;
 }
 
 struct kl__graph *kl__vector_graph(const struct kl__vector_part *p, int64_t *ret_watermark) {
-    *ret_watermark = p->now.watermark;
-    return p->now.graph;
+    *ret_watermark = p->current.watermark;
+    return p->current.graph;
 }
 
-void kl__vector_let_go(struct kl__vector_part *p, size_t found, size_t dead) {
+void kl__vector_release(struct kl__vector_part *p, size_t found, size_t dead) {
     pthread_rwlock_unlock(&p->lock);
     p->found += found;
     p->dead += dead;
     unref(p);
 }
 
-void kl__vector_read(struct kl_engine *e, const struct kl_table *t, uint32_t index, struct kl_slice user, size_t rows) {
+void kl__vector_report_tail(
+    struct kl_engine *e, const struct kl_table *t, uint32_t index, struct kl_slice user, size_t rows) {
     struct kl_scope scope = kl_table_scope(t, user, e->user_shards);
     const struct kl_index *ix = kl_table_index(t, index);
     pthread_mutex_lock(&e->vectors->lock);
     struct kl__vector_part *p = find_part(e->vectors, index, scope.user);
-    bool worn = p != NULL && is_worn(p);
+    bool rebuild = p != NULL && needs_rebuild(p);
     pthread_mutex_unlock(&e->vectors->lock);
-    if (worn || rows >= (p != NULL ? TAIL_ROWS : MIN_ROWS)) {
-        want(e, t, ix, &scope);
+    if (rebuild || rows >= (p != NULL ? TAIL_ROWS : MIN_ROWS)) {
+        schedule_extension(e, t, ix, &scope);
     }
 }
 

@@ -11,9 +11,9 @@
 
 #include <stdlib.h>
 
-#define MOST 1000        /* maximum LIMIT plus OFFSET for a graph search; for more rows, a scan is just as fast */
+#define MAX_RESULTS 1000 /* maximum LIMIT plus OFFSET for a graph search; for more rows, a scan is just as fast */
 #define HOLD_NS 50000000 /* maximum time for which a search with a condition holds the graph's lock */
-#define ROUNDS 16        /* maximum number of graph searches before falling back to a scan */
+#define MAX_ROUNDS 16    /* maximum number of graph searches before falling back to a scan */
 
 /* ---- row source ---- */
 
@@ -50,8 +50,9 @@ static void search_close(struct kl_source *source) {
     struct search *s = KL_CONTAINER_OF(source, struct search, source);
     if (s->rows != NULL) {
         s->rows->close(s->rows);
-        size_t others = s->n_rows > s->found.n ? s->n_rows - s->found.n : 0;
-        kl__vector_read(s->engine, s->table, s->index, s->user, s->is_tail_long ? KL_MAX(others, TAIL_ROWS) : others);
+        size_t n_tail = s->n_rows > s->found.n ? s->n_rows - s->found.n : 0;
+        kl__vector_report_tail(
+            s->engine, s->table, s->index, s->user, s->is_tail_long ? KL_MAX(n_tail, TAIL_ROWS) : n_tail);
     }
     free(s->seqs);
     free(s);
@@ -59,17 +60,17 @@ static void search_close(struct kl_source *source) {
 
 /* ---- testing candidates ---- */
 
-struct judge {
+struct tester {
     const struct kl_access_nearest *nearest;
-    struct kl__finder *at_hand, *anywhere; /* two row finders; only `blocking` may wait for a file */
+    struct kl__finder *nonblocking, *blocking; /* two row finders; only `blocking` may wait for a file */
     struct kl_eval ev;
     struct kl_val *row;
     bool is_selective; /* a condition or a policy filter may reject rows */
     int64_t until_ns;
     size_t found, dead;  /* candidates examined in the current graph search, and how many of them were dead */
     struct kl_map known; /* test results for archived rows; maps _seq to &passed or &failed */
-    int64_t *away;       /* _seq values of archived rows that must be tested after the graph is released */
-    size_t n_away, cap_away;
+    int64_t *deferred;   /* _seq values of archived rows that must be tested after the graph is released */
+    size_t n_deferred, cap_deferred;
     enum kl_rc rc;
     struct kl_err *err;
 };
@@ -78,7 +79,7 @@ static char passed, failed;
 static struct kl_slice key_of(const int64_t *seq) { return kl_slice((const char *)seq, sizeof(*seq)); }
 
 /* Sets *ret to whether the row is live and meets the statement's condition. */
-static enum kl_rc judge_row(struct judge *j, struct kl__finder *finder, int64_t seq, bool *ret) {
+static enum kl_rc test_row(struct tester *j, struct kl__finder *finder, int64_t seq, bool *ret) {
     struct kl_arena_mark mark = kl_arena_mark(j->ev.arena);
     enum kl_rc rc = kl__find_row(finder, seq, j->nearest->n_slots, j->row, j->err);
     *ret = false;
@@ -92,8 +93,8 @@ static enum kl_rc judge_row(struct judge *j, struct kl__finder *finder, int64_t 
 
 /* Callback for the graph search that returns true if the row is a valid result. A row that would have to be read from a
  * file is accepted provisionally and queued for a later test. Errors are stored in j->rc. */
-static bool wants(void *ctx, int64_t seq) {
-    struct judge *j = ctx;
+static bool accepts_row(void *ctx, int64_t seq) {
+    struct tester *j = ctx;
     bool pass = false;
     const void *known = j->known.count > 0 ? kl_map_get(&j->known, key_of(&seq)) : NULL;
     if (known != NULL) {
@@ -106,10 +107,10 @@ static bool wants(void *ctx, int64_t seq) {
         return false;
     }
     j->found++;
-    enum kl_rc rc = judge_row(j, j->at_hand, seq, &pass);
+    enum kl_rc rc = test_row(j, j->nonblocking, seq, &pass);
     if (rc == KL_E_ARCHIVED) {
-        KL_GROW(j->away, j->cap_away, j->n_away + 1);
-        j->away[j->n_away++] = seq;
+        KL_GROW(j->deferred, j->cap_deferred, j->n_deferred + 1);
+        j->deferred[j->n_deferred++] = seq;
         return true;
     }
     j->rc = rc;
@@ -117,17 +118,17 @@ static bool wants(void *ctx, int64_t seq) {
 }
 
 /* Tests the deferred rows and records the results. The graph must not be locked, because this may wait for files. */
-static enum kl_rc judge_away(struct judge *j) {
-    for (size_t i = 0; i < j->n_away; i++) {
+static enum kl_rc test_deferred(struct tester *j) {
+    for (size_t i = 0; i < j->n_deferred; i++) {
         bool pass;
-        KL_TRY(judge_row(j, j->anywhere, j->away[i], &pass));
-        kl_map_put(&j->known, key_of(&j->away[i]), pass ? &passed : &failed);
+        KL_TRY(test_row(j, j->blocking, j->deferred[i], &pass));
+        kl_map_put(&j->known, key_of(&j->deferred[i]), pass ? &passed : &failed);
     }
-    j->n_away = 0;
+    j->n_deferred = 0;
     return KL_OK;
 }
 
-static enum kl_rc judge_init(struct judge *j, struct kl_engine *e, const struct kl_scan *scan, struct kl_err *err) {
+static enum kl_rc tester_init(struct tester *j, struct kl_engine *e, const struct kl_scan *scan, struct kl_err *err) {
     struct kl_scan rows = *scan;
     rows.filter_ranges = NULL; /* disable segment pruning, so that only deleted rows count as dead */
     rows.slots = j->nearest->slots;
@@ -138,9 +139,9 @@ static enum kl_rc judge_init(struct judge *j, struct kl_engine *e, const struct 
     if (j->row == NULL) {
         return kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
     }
-    KL_TRY(kl__finder_new(e, &rows, &j->anywhere, err));
-    rows.here = true;
-    return kl__finder_new(e, &rows, &j->at_hand, err);
+    KL_TRY(kl__finder_new(e, &rows, &j->blocking, err));
+    rows.on_loop = true;
+    return kl__finder_new(e, &rows, &j->nonblocking, err);
 }
 
 /* ---- candidates ---- */
@@ -167,16 +168,17 @@ static size_t limit_of(const struct kl_access_nearest *nearest, struct kl_eval *
 
 /* Locks the graph, searches it once, and stores the candidates in s->found. Returns KL_E_DECLINED if the graph cannot
  * serve the search. */
-static enum kl_rc ask_graph(struct search *s, const struct kl_scan *scan, struct kl__graph_query *q, struct judge *j) {
+static enum kl_rc search_graph(
+    struct search *s, const struct kl_scan *scan, struct kl__graph_query *q, struct tester *j) {
     int64_t watermark;
-    struct kl__vector_part *p = kl__vector_hold(s->engine, kl_table_index(scan->table, s->index), scan);
+    struct kl__vector_part *p = kl__vector_acquire(s->engine, kl_table_index(scan->table, s->index), scan);
     if (p == NULL) {
         return KL_E_DECLINED;
     }
     j->until_ns = kl_clock_mono_ns() + HOLD_NS;
     j->found = j->dead = 0;
     enum kl_rc rc = kl__graph_find(kl__vector_graph(p, &watermark), q, s->seqs);
-    kl__vector_let_go(p, j->found, j->dead);
+    kl__vector_release(p, j->found, j->dead);
     rc = j->rc != KL_OK ? j->rc : rc;
     s->found = rc == KL_OK ? (struct kl__found){s->seqs, q->limit, watermark} : (struct kl__found){0};
     return rc;
@@ -185,7 +187,7 @@ static enum kl_rc ask_graph(struct search *s, const struct kl_scan *scan, struct
 /* ---- HYBRID: union of text matches and nearest neighbors ---- */
 
 /* Adds the text index's matches to the candidates. The tail starts at the lower of the two indexes' watermarks. */
-static enum kl_rc add_searched(struct search *s, const struct kl_scan *scan, const struct kl_access_search *search,
+static enum kl_rc add_text_matches(struct search *s, const struct kl_scan *scan, const struct kl_access_search *search,
     struct kl_eval *ev, struct kl_err *err) {
     struct kl__found words;
     enum kl_rc rc = kl__text_find(s->engine, scan, search, ev, &words, err);
@@ -216,42 +218,44 @@ static enum kl_rc add_searched(struct search *s, const struct kl_scan *scan, con
  * KL_E_DECLINED if the graph cannot help with this search. */
 static enum kl_rc find_candidates(struct search *s, const struct kl_scan *scan, const struct kl_access_nearest *nearest,
     struct kl_eval *ev, struct kl_err *err) {
-    struct judge j = {.nearest = nearest, .ev = *ev, .is_selective = nearest->filter != NULL || scan->guard != NULL};
-    struct kl__graph_query q = {.limit = limit_of(nearest, ev), .selective = j.is_selective, .wants = wants, .ctx = &j};
+    struct tester j = {
+        .nearest = nearest, .ev = *ev, .is_selective = nearest->filter != NULL || scan->policy_filter != NULL};
+    struct kl__graph_query q = {
+        .limit = limit_of(nearest, ev), .selective = j.is_selective, .accepts = accepts_row, .ctx = &j};
     KL_TRY(kl_expr_eval(nearest->query, ev, &q.value, err));
-    if (q.value.null || q.limit == 0 || q.limit > MOST ||
-        !kl__vector_knows(s->engine, scan->table, s->index, scan->user)) {
+    if (q.value.null || q.limit == 0 || q.limit > MAX_RESULTS ||
+        !kl__vector_has_graph(s->engine, scan->table, s->index, scan->user)) {
         return KL_E_DECLINED;
     }
-    q.limit = nearest->search != NULL ? MOST : q.limit;
+    q.limit = nearest->search != NULL ? MAX_RESULTS : q.limit;
     s->seqs = kl_xmalloc(q.limit * sizeof(*s->seqs));
-    enum kl_rc rc = judge_init(&j, s->engine, scan, err);
+    enum kl_rc rc = tester_init(&j, s->engine, scan, err);
     for (int round = 0; rc == KL_OK; round++) {
-        rc = round < ROUNDS ? ask_graph(s, scan, &q, &j) : KL_E_DECLINED;
-        if (rc != KL_OK || j.n_away == 0) {
+        rc = round < MAX_ROUNDS ? search_graph(s, scan, &q, &j) : KL_E_DECLINED;
+        if (rc != KL_OK || j.n_deferred == 0) {
             break;
         }
-        rc = judge_away(&j);
+        rc = test_deferred(&j);
     }
-    kl__finder_free(j.at_hand);
-    kl__finder_free(j.anywhere);
+    kl__finder_free(j.nonblocking);
+    kl__finder_free(j.blocking);
     kl_map_deinit(&j.known);
-    free(j.away);
+    free(j.deferred);
     KL_TRY(rc);
     const struct kl__partition p = kl__partition_of(s->engine, scan);
     s->is_tail_long = kl__is_tail_long(&p, s->found.upto, TAIL_ROWS);
-    return nearest->search != NULL ? add_searched(s, scan, nearest->search, ev, err) : KL_OK;
+    return nearest->search != NULL ? add_text_matches(s, scan, nearest->search, ev, err) : KL_OK;
 }
 
 enum kl_rc kl__vector_search(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_nearest *nearest,
     struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
     const struct kl_index *ix = kl_table_index(scan->table, nearest->index_id);
-    if (scan->view == NULL || scan->batch != NULL || scan->here || ix == NULL) {
+    if (scan->view == NULL || scan->batch != NULL || scan->on_loop || ix == NULL) {
         return KL_E_DECLINED; /* a transaction has its own snapshot and uncommitted rows */
     }
     if (scan->after_seq > 0) {
         /* DuckDB reads the archived rows from their files; they are numerous, so schedule a graph build */
-        kl__vector_read(e, scan->table, ix->id, scan->user, SIZE_MAX);
+        kl__vector_report_tail(e, scan->table, ix->id, scan->user, SIZE_MAX);
         return KL_E_DECLINED;
     }
     struct search *s = kl_xcalloc(1, sizeof(*s));

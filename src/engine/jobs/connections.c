@@ -37,15 +37,15 @@ uint16_t kl_connection_node(int32_t id) { return (uint16_t)((uint32_t)id >> COUN
 
 static struct kl_slice key_of(const int32_t *id) { return kl_slice(id, sizeof *id); }
 
-enum kl_rc kl_engine_connect(struct kl_engine *e, struct kl_activity *a, uint32_t most, struct kl_err *err) {
+enum kl_rc kl_engine_connect(struct kl_engine *e, struct kl_activity *a, uint32_t max_per_user, struct kl_err *err) {
     struct kl__connections *c = e->connections;
     uint32_t node = (uint32_t)(e->o.ids->node >> 12);
     kl_random_bytes(&a->cancel_key, sizeof a->cancel_key);
     a->connected_us = a->state_us = kl_clock_wall_us();
     pthread_mutex_lock(&c->lock);
     uintptr_t n = (uintptr_t)kl_map_get(&c->by_user, a->user);
-    bool room = (most == 0 || n < most) && c->by_id.count < COUNTER_MAX;
-    if (room) {
+    bool is_allowed = (max_per_user == 0 || n < max_per_user) && c->by_id.count < COUNTER_MAX;
+    if (is_allowed) {
         do {
             c->counter = c->counter % COUNTER_MAX + 1;
             a->connection->id = (int32_t)(node << COUNTER_BITS | c->counter);
@@ -54,11 +54,12 @@ enum kl_rc kl_engine_connect(struct kl_engine *e, struct kl_activity *a, uint32_
         kl_map_put(&c->by_user, a->user, (void *)(n + 1));
     }
     pthread_mutex_unlock(&c->lock);
-    if (!room) {
-        kl_fail(err, KL_E_OVERLOADED, "too many connections for user \"%.*s\" (at most %u)", KL_FMT(a->user), most);
+    if (!is_allowed) {
+        kl_fail(
+            err, KL_E_OVERLOADED, "too many connections for user \"%.*s\" (at most %u)", KL_FMT(a->user), max_per_user);
         kl_err_hint(err, "Use a smaller connection pool, or raise postgres.max_connections_per_user.");
     }
-    return room ? KL_OK : KL_E_OVERLOADED;
+    return is_allowed ? KL_OK : KL_E_OVERLOADED;
 }
 
 void kl_engine_disconnect(struct kl_engine *e, struct kl_activity *a) {
@@ -92,10 +93,10 @@ bool kl_engine_cancel(struct kl_engine *e, int32_t id, uint32_t key) {
     struct kl__connections *c = e->connections;
     pthread_mutex_lock(&c->lock);
     struct kl_activity *a = kl_map_get(&c->by_id, key_of(&id));
-    bool right = a != NULL && CRYPTO_memcmp(&a->cancel_key, &key, sizeof key) == 0;
-    if (right) {
+    bool matches = a != NULL && CRYPTO_memcmp(&a->cancel_key, &key, sizeof key) == 0;
+    if (matches) {
         *a->cancelled = true;
     }
     pthread_mutex_unlock(&c->lock);
-    return right;
+    return matches;
 }

@@ -28,7 +28,7 @@ struct kl_activity {
 
 /* Registers a connection, and assigns its id and cancel key. Returns KL_E_OVERLOADED if the user already has
  * max_per_user connections. A limit of 0 means unlimited. */
-enum kl_rc kl_engine_connect(struct kl_engine *e, struct kl_activity *a, uint32_t most, struct kl_err *err);
+enum kl_rc kl_engine_connect(struct kl_engine *e, struct kl_activity *a, uint32_t max_per_user, struct kl_err *err);
 /* Unregisters a connection. */
 void kl_engine_disconnect(struct kl_engine *e, struct kl_activity *a);
 /* Visits every connection while holding its lock. Stops at the first result other than KL_OK, and returns it. The

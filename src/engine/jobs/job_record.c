@@ -71,7 +71,7 @@ void kl__job_encode(const struct kl__job *job, struct kl_buf *out) {
     }
 }
 
-static enum kl_rc fail_damaged(struct kl_err *err) { return kl_fail(err, KL_E_CORRUPT, "a job record is corrupt"); }
+static enum kl_rc fail_corrupt(struct kl_err *err) { return kl_fail(err, KL_E_CORRUPT, "a job record is corrupt"); }
 
 enum kl_rc kl__job_decode(struct kl_slice key, struct kl_slice rec, struct kl__job **ret, struct kl_err *err) {
     struct kl_reader k, v;
@@ -82,7 +82,7 @@ enum kl_rc kl__job_decode(struct kl_slice key, struct kl_slice rec, struct kl__j
     uint8_t format = kl_read_u8(&v), status = kl_read_u8(&v);
     if (k.failed || k.ptr != k.end || (format != FORMAT && format != FORMAT_NODE) || status < KL__JOB_NEW ||
         status > KL__JOB_CANCELLED) {
-        return fail_damaged(err);
+        return fail_corrupt(err);
     }
     struct kl__job *job = kl_xcalloc(1, sizeof(*job));
     memcpy(job->id, id.ptr, id.len);
@@ -102,7 +102,7 @@ enum kl_rc kl__job_decode(struct kl_slice key, struct kl_slice rec, struct kl__j
     job->node = format == FORMAT_NODE ? kl_read_le16(&v) : 0;
     if (v.failed || v.ptr != v.end || message.len >= sizeof(job->message)) {
         kl__job_free(job);
-        return fail_damaged(err);
+        return fail_corrupt(err);
     }
     snprintf(job->message, sizeof(job->message), "%.*s", KL_FMT(message));
     *ret = job;

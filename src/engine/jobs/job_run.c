@@ -11,7 +11,7 @@
 
 #define TARGET "jobs"
 #define CRASHES_MAX 5
-#define PAUSE_MAX_MS 3600000ll
+#define RETRY_DELAY_MAX_MS 3600000ll
 
 /* Returns the oldest job that can run now, or NULL. *ret_due_ns receives the time at which the next delayed job is due,
  * or INT64_MAX. */
@@ -21,7 +21,7 @@ static struct kl__job *pick_job(struct kl__jobs *j, int64_t *ret_due_ns) {
     *ret_due_ns = INT64_MAX;
     for (struct kl__job *job = j->started ? j->newest : NULL; job != NULL; job = job->next) {
         const struct kl__known_kind *k = kl__job_waits(job) ? kl__job_kind_of(j, job) : NULL;
-        if (k == NULL || (k->kind->at_once > 0 && k->running >= k->kind->at_once)) {
+        if (k == NULL || (k->kind->max_concurrent > 0 && k->running >= k->kind->max_concurrent)) {
             continue;
         }
         if (job->due_ns <= now_ns) {
@@ -46,25 +46,25 @@ static enum kl__job_status final_status(enum kl_rc rc) {
     }
 }
 
-static bool may_pass(enum kl_rc rc) {
+static bool is_transient(enum kl_rc rc) {
     return rc == KL_E_IO || rc == KL_E_DISK_FULL || rc == KL_E_TIMEOUT || rc == KL_E_OVERLOADED;
 }
 
-int64_t kl__job_pause_ms(const struct kl_engine *e, unsigned retries) {
-    int64_t ms = e->o.job_pause_ms;
-    while (retries-- > 0 && ms < PAUSE_MAX_MS) {
-        ms = KL_MIN(4 * ms, PAUSE_MAX_MS);
+int64_t kl__job_retry_delay_ms(const struct kl_engine *e, unsigned retries) {
+    int64_t ms = e->o.job_retry_delay_ms;
+    while (retries-- > 0 && ms < RETRY_DELAY_MAX_MS) {
+        ms = KL_MIN(4 * ms, RETRY_DELAY_MAX_MS);
     }
     return ms;
 }
 
 /* Updates the job's state from the result of its run. */
-static void settle_job(
+static void update_status(
     struct kl__jobs *j, const struct kl__job_kind *k, struct kl__job *job, enum kl_rc rc, const struct kl_err *err) {
     job->updated_us = kl_clock_wall_us();
     /* An interrupted job resumes after a restart or on another node. A commit may report the loss of leadership before
      * the job has been handed over. */
-    bool goes_on = j->stopping || job->handed_over || rc == KL_E_NOT_LEADER || rc == KL_E_COMMIT_UNKNOWN;
+    bool will_resume = j->stopping || job->handed_over || rc == KL_E_NOT_LEADER || rc == KL_E_COMMIT_UNKNOWN;
     job->busy = job->last_step = false;
     if (job->handed_over) {
         job->handed_over = false;
@@ -75,13 +75,13 @@ static void settle_job(
         job->finished_us = job->updated_us;
         return;
     }
-    if (rc != KL_OK && rc != KL_E_UNCHANGED && goes_on) {
+    if (rc != KL_OK && rc != KL_E_UNCHANGED && will_resume) {
         job->status = KL__JOB_QUEUED;
         return;
     }
-    if (may_pass(rc) && k->retried && job->retries < j->engine->o.job_retries) {
+    if (is_transient(rc) && k->retried && job->retries < j->engine->o.job_retries) {
         job->status = KL__JOB_RETRYING;
-        job->due_ns = kl_clock_mono_ns() + kl__job_pause_ms(j->engine, job->retries++) * 1000000;
+        job->due_ns = kl_clock_mono_ns() + kl__job_retry_delay_ms(j->engine, job->retries++) * 1000000;
     } else {
         job->status = final_status(rc);
         job->finished_us = job->updated_us;
@@ -130,7 +130,7 @@ static void run_job(struct kl__jobs *j, struct kl__job *job) {
     known->running++;
     job->busy = true;
     job->status = KL__JOB_RUNNING;
-    job->node = j->engine->cluster != NULL ? (uint16_t)j->engine->o.facts.node_id : 0;
+    job->node = j->engine->cluster != NULL ? (uint16_t)j->engine->o.server_info.node_id : 0;
     job->started_us = job->updated_us = kl_clock_wall_us();
     job->message[0] = '\0';
     job->permille = 0;
@@ -143,7 +143,7 @@ static void run_job(struct kl__jobs *j, struct kl__job *job) {
     }
     pthread_mutex_lock(&j->lock);
     known->running--;
-    settle_job(j, k, job, rc, &err);
+    update_status(j, k, job, rc, &err);
     if (j->started) { /* otherwise another node writes the job's record */
         save_or_log(j, job);
     }
@@ -163,8 +163,8 @@ static void wait_until(struct kl__jobs *j, int64_t due_ns) {
     pthread_cond_timedwait(&j->changed, &j->lock, &at);
 }
 
-void kl__job_serve(struct kl_task *t) {
-    struct kl__jobs *j = KL_CONTAINER_OF(t, struct kl__job_server, task)->jobs;
+void kl__job_runner_main(struct kl_task *t) {
+    struct kl__jobs *j = KL_CONTAINER_OF(t, struct kl__job_runner, task)->jobs;
     pthread_mutex_lock(&j->lock);
     while (!j->stopping) {
         int64_t due_ns;
@@ -181,9 +181,10 @@ void kl__job_serve(struct kl_task *t) {
 
 void kl__jobs_wake(struct kl__jobs *j) {
     pthread_cond_broadcast(&j->changed);
-    while (j->started && !j->stopping && j->serving < j->n_servers &&
-           kl_pool_post(j->pool, &j->servers[j->serving].task) == KL_OK) { /* on failure, the next wakeup tries again */
-        j->serving++;
+    while (
+        j->started && !j->stopping && j->n_started < j->n_runners &&
+        kl_pool_post(j->pool, &j->runners[j->n_started].task) == KL_OK) { /* on failure, the next wakeup tries again */
+        j->n_started++;
     }
 }
 
@@ -196,13 +197,13 @@ const _Atomic bool *kl__job_stop(const struct kl__job *job) { return &job->stop;
 
 bool kl__job_last_step(struct kl__job *job) {
     pthread_mutex_lock(&job->jobs->lock);
-    bool on = !job->stop;
-    job->last_step = on;
+    bool may_continue = !job->stop;
+    job->last_step = may_continue;
     pthread_mutex_unlock(&job->jobs->lock);
-    return on;
+    return may_continue;
 }
 
-void kl__job_say(struct kl__job *job, const char *fmt, ...) {
+void kl__job_set_message(struct kl__job *job, const char *fmt, ...) {
     va_list ap;
     va_start(ap, fmt);
     pthread_mutex_lock(&job->jobs->lock);

@@ -57,7 +57,7 @@ static void drop_job(struct kl__jobs *j, struct kl__job *job) {
     kl__job_free(job);
 }
 
-static size_t count_unended(const struct kl__jobs *j) {
+static size_t count_unfinished(const struct kl__jobs *j) {
     size_t n = 0;
     for (const struct kl__job *job = j->newest; job != NULL; job = job->next) {
         n += !has_ended(job);
@@ -66,18 +66,18 @@ static size_t count_unended(const struct kl__jobs *j) {
 }
 
 /* Frees finished jobs that exceed the retention limits, and appends the keys of their records to `expired`. */
-static void drop_old(struct kl__jobs *j, struct kl_buf *gone) {
-    int64_t before_us = kl_clock_wall_us() - KL__JOBS_KEPT_DAYS * KL_US_PER_DAY;
-    size_t kept = 0;
+static void drop_old(struct kl__jobs *j, struct kl_buf *expired) {
+    int64_t before_us = kl_clock_wall_us() - KL__JOBS_RETENTION_DAYS * KL_US_PER_DAY;
+    size_t n_finished = 0;
     for (struct kl__job **at = &j->newest; *at != NULL;) {
         struct kl__job *job = *at;
-        bool stays = kept < KL__JOBS_KEPT && job->finished_us >= before_us;
+        bool stays = n_finished < KL__JOBS_FINISHED_MAX && job->finished_us >= before_us;
         if (!has_ended(job) || stays) {
-            kept += has_ended(job);
+            n_finished += has_ended(job);
             at = &job->next;
             continue;
         }
-        kl__job_put_key(job, gone);
+        kl__job_put_key(job, expired);
         *at = job->next;
         kl__job_free(job);
     }
@@ -88,7 +88,7 @@ static void drop_old(struct kl__jobs *j, struct kl_buf *gone) {
 struct saving {
     struct kl__awaited wait;
     struct kl_buf key, value; /* record to store; empty if there is none */
-    struct kl_buf gone;       /* concatenated keys of the records to delete */
+    struct kl_buf expired;    /* concatenated keys of the records to delete */
     void (*forget)(struct kl_engine *e, struct kl_batch *batch, const struct kl__job_end *job);
     struct kl__job_end end;
     char *subject; /* owned copy of end.subject */
@@ -100,8 +100,8 @@ static enum kl_rc apply_saving(struct kl__cmd *c, struct kl__writer *w, struct k
     if (x->key.len > 0) {
         kl_batch_put(s->batch, KL_CF_META, kl_buf_view(&x->key), kl_buf_view(&x->value));
     }
-    for (size_t at = 0; at < x->gone.len; at += KL__JOB_KEY_BYTES) {
-        kl_batch_del(s->batch, KL_CF_META, kl_slice(x->gone.data + at, KL__JOB_KEY_BYTES));
+    for (size_t at = 0; at < x->expired.len; at += KL__JOB_KEY_BYTES) {
+        kl_batch_del(s->batch, KL_CF_META, kl_slice(x->expired.data + at, KL__JOB_KEY_BYTES));
     }
     if (x->forget != NULL) {
         x->forget(c->engine, s->batch, &x->end);
@@ -113,7 +113,7 @@ static enum kl_rc apply_saving(struct kl__cmd *c, struct kl__writer *w, struct k
  * `bounded` is true, a full mailbox is an error. */
 static enum kl_rc run_saving(struct kl__jobs *j, struct saving *x, bool bounded, struct kl_err *err) {
     enum kl_rc rc = KL_OK;
-    KL_ASSERT(!x->key.failed && !x->value.failed && !x->gone.failed);
+    KL_ASSERT(!x->key.failed && !x->value.failed && !x->expired.failed);
     kl__awaited_init(&x->wait, j->engine, KL_SHARD_META, apply_saving);
     if (bounded) {
         rc = kl__cmd_post(&x->wait.cmd);
@@ -124,7 +124,7 @@ static enum kl_rc run_saving(struct kl__jobs *j, struct saving *x, bool bounded,
     rc = kl__awaited_end(&x->wait, rc, err);
     kl_buf_deinit(&x->key);
     kl_buf_deinit(&x->value);
-    kl_buf_deinit(&x->gone);
+    kl_buf_deinit(&x->expired);
     free(x->subject);
     pthread_mutex_lock(&j->lock);
     return rc;
@@ -143,20 +143,20 @@ enum kl_rc kl__job_save(struct kl__jobs *j, const struct kl__job *job, struct kl
     struct saving x = {.end.table = job->table};
     const struct kl__known_kind *k = kind_of(j, job->type);
     /* A kind with `forget` has its own record that represents the job until it finishes. */
-    bool elsewhere = k != NULL && k->kind->forget != NULL;
+    bool has_own_record = k != NULL && k->kind->forget != NULL;
     bool is_new = job->status == KL__JOB_NEW;
-    if (!elsewhere || has_ended(job)) {
+    if (!has_own_record || has_ended(job)) {
         kl__job_put_key(job, &x.key);
         kl__job_encode(job, &x.value);
     }
-    if (elsewhere && job->status == KL__JOB_COMPLETED) {
+    if (has_own_record && job->status == KL__JOB_COMPLETED) {
         x.forget = k->kind->forget;
         x.end.subject = x.subject = kl_xstrdup(job->subject);
     }
     char id[KL__JOB_ID_BYTES];
     memcpy(id, job->id, sizeof(id));
     if (has_ended(job)) {
-        drop_old(j, &x.gone); /* may free this job */
+        drop_old(j, &x.expired); /* may free this job */
     }
     set_index(j, id, UINT64_MAX);
     enum kl_rc rc = run_saving(j, &x, is_new, err);
@@ -190,7 +190,7 @@ static enum kl_rc check_request(const struct kl__job_request *r, struct kl_err *
 
 /* Returns an unfinished job that has this key, or the same kind and table, or NULL. The table is compared too because
  * the key contains its name, which may have changed. */
-static const struct kl__job *find_under_way(
+static const struct kl__job *find_active(
     const struct kl__jobs *j, struct kl_slice key, const char *kind, uint32_t table) {
     const struct kl__job *job = j->newest;
     while (job != NULL && (has_ended(job) || (!kl_slice_eq_str(key, job->key) && (table == 0 || job->table != table ||
@@ -200,15 +200,15 @@ static const struct kl__job *find_under_way(
     return job;
 }
 
-bool kl__job_under_way(struct kl_engine *e, struct kl_slice key) {
+bool kl__job_is_active(struct kl_engine *e, struct kl_slice key) {
     pthread_mutex_lock(&e->jobs->lock);
-    bool found = find_under_way(e->jobs, key, "", 0) != NULL;
+    bool found = find_active(e->jobs, key, "", 0) != NULL;
     pthread_mutex_unlock(&e->jobs->lock);
     return found;
 }
 
 /* Creates a job for the request and adds it to the list. The caller holds the lock. */
-static enum kl_rc make_job(
+static enum kl_rc create_job(
     struct kl__jobs *j, const struct kl__job_request *r, struct kl__job **ret, struct kl_err *err) {
     const struct kl__known_kind *k = kind_of(j, r->kind);
     char id[KL__JOB_ID_BYTES];
@@ -216,11 +216,11 @@ static enum kl_rc make_job(
     if (j->stopping) {
         return kl_fail(err, KL_E_SHUTTING_DOWN, "the server is shutting down");
     }
-    if (count_unended(j) >= KL__JOBS_WAITING_MAX) {
+    if (count_unfinished(j) >= KL__JOBS_WAITING_MAX) {
         return kl_fail(
             err, KL_E_OVERLOADED, "%d jobs are waiting, try again when there are fewer", KL__JOBS_WAITING_MAX);
     }
-    const struct kl__job *same = r->key.len > 0 ? find_under_way(j, r->key, r->kind, r->table) : NULL;
+    const struct kl__job *same = r->key.len > 0 ? find_active(j, r->key, r->kind, r->table) : NULL;
     if (same != NULL) {
         return kl_fail(err, KL_E_EXISTS, "Job with idempotency key '%s' is already running or queued", same->key);
     }
@@ -239,7 +239,7 @@ enum kl_rc kl__job_submit(
     struct kl__job *job = NULL;
     KL_TRY(check_request(r, err));
     pthread_mutex_lock(&j->lock);
-    enum kl_rc rc = make_job(j, r, &job, err);
+    enum kl_rc rc = create_job(j, r, &job, err);
     if (job != NULL) {
         memcpy(ret_id, job->id, sizeof(job->id));
         job->busy = true;
@@ -275,8 +275,8 @@ enum kl_rc kl__table_job(struct kl_engine *e, const char *kind, const struct kl_
 bool kl__job_adopt(struct kl__jobs *j, const char *id, const struct kl__job_request *r) {
     pthread_mutex_lock(&j->lock);
     struct kl__job *job = find_job(j, kl_slice_str(id));
-    bool room = job != NULL || count_unended(j) < KL__JOBS_WAITING_MAX;
-    if (job == NULL && room) {
+    bool has_space = job != NULL || count_unfinished(j) < KL__JOBS_WAITING_MAX;
+    if (job == NULL && has_space) {
         job = kl__job_new(id, r);
         add_job(j, job);
     }
@@ -288,7 +288,7 @@ bool kl__job_adopt(struct kl__jobs *j, const char *id, const struct kl__job_requ
         kl__jobs_wake(j);
     }
     pthread_mutex_unlock(&j->lock);
-    return room;
+    return has_space;
 }
 
 enum kl_rc kl__job_cancel(struct kl_engine *e, struct kl_slice id, struct kl_err *err) {
@@ -319,14 +319,14 @@ struct kl__jobs *kl__jobs_new(struct kl_engine *e) {
     struct kl__jobs *j = kl_xcalloc(1, sizeof(*j));
     pthread_condattr_t attr;
     j->engine = e;
-    j->n_servers = e->o.job_threads > 0 ? KL_MIN(e->o.job_threads, THREADS_MAX) : THREADS;
-    j->servers = kl_xcalloc(j->n_servers, sizeof(*j->servers));
-    for (unsigned i = 0; i < j->n_servers; i++) {
-        j->servers[i] = (struct kl__job_server){.task = {.run = kl__job_serve}, .jobs = j};
+    j->n_runners = e->o.job_threads > 0 ? KL_MIN(e->o.job_threads, THREADS_MAX) : THREADS;
+    j->runners = kl_xcalloc(j->n_runners, sizeof(*j->runners));
+    for (unsigned i = 0; i < j->n_runners; i++) {
+        j->runners[i] = (struct kl__job_runner){.task = {.run = kl__job_runner_main}, .jobs = j};
     }
-    struct kl_pool_options o = {.name = "jobs", .background = true, .threads = j->n_servers, .capacity = j->n_servers};
+    struct kl_pool_options o = {.name = "jobs", .background = true, .threads = j->n_runners, .capacity = j->n_runners};
     j->pool = kl_pool_new(&o);
-    kl_duck_watch_start(); /* start it here, or it could inherit the low priority of the first job */
+    kl_duck_watchdog_start(); /* start it here, or it could inherit the low priority of the first job */
     pthread_mutex_init(&j->lock, NULL);
     pthread_condattr_init(&attr);
     pthread_condattr_setclock(&attr, CLOCK_MONOTONIC);
@@ -340,19 +340,19 @@ void kl__jobs_free(struct kl__jobs *j) {
         return;
     }
     kl_pool_free(j->pool);
-    kl_duck_watch_stop();
+    kl_duck_watchdog_stop();
     while (j->newest != NULL) {
         drop_job(j, j->newest);
     }
     pthread_cond_destroy(&j->changed);
     pthread_mutex_destroy(&j->lock);
-    free(j->servers);
+    free(j->runners);
     free(j);
 }
 
 /* Returns true if the process that started the job is still running, which means that it lost leadership and did not
  * crash. */
-static bool was_survived(const struct kl__job *job, const struct kl_cluster_state *s) {
+static bool node_is_still_up(const struct kl__job *job, const struct kl_cluster_state *s) {
     for (const struct kl_cluster_member *m = s->members; m < s->members + s->n_members; m++) {
         if (m->node == job->node) {
             return m->reachable && m->report.uptime_s > KL_MAX(kl_clock_wall_us() - job->started_us, 0) / KL_US_PER_SEC;
@@ -363,8 +363,8 @@ static bool was_survived(const struct kl__job *job, const struct kl_cluster_stat
 
 /* Adjusts the state of a job that was left by a previous run of the server or by the previous leader. An unfinished job
  * is queued again. */
-static void take_up(struct kl__job *job, const struct kl_cluster_state *s) {
-    job->crashes += job->status == KL__JOB_RUNNING && !was_survived(job, s);
+static void resume_job(struct kl__job *job, const struct kl_cluster_state *s) {
+    job->crashes += job->status == KL__JOB_RUNNING && !node_is_still_up(job, s);
     if (job->status < KL__JOB_COMPLETED) {
         job->status = KL__JOB_QUEUED;
     } else if (job->finished_us == 0) { /* the job was cancelled, but its thread never recorded the end */
@@ -387,7 +387,7 @@ static enum kl_rc load_jobs(struct kl__jobs *j, bool runs, const struct kl_clust
             continue;
         }
         if (runs) {
-            take_up(job, s);
+            resume_job(job, s);
         }
         job->index = index;
         add_job(j, job);
@@ -419,18 +419,18 @@ enum kl_rc kl__jobs_start(struct kl__jobs *j, bool runs, struct kl_err *err) {
     pthread_mutex_lock(&j->lock);
     drop_jobs(j, runs);
     enum kl_rc rc = load_jobs(j, runs, &s, err);
-    j->known = rc == KL_OK;
-    j->started = j->known && runs;
-    if (j->started && count_unended(j) > 0) {
+    j->loaded = rc == KL_OK;
+    j->started = j->loaded && runs;
+    if (j->started && count_unfinished(j) > 0) {
         kl__jobs_wake(j);
     }
     pthread_mutex_unlock(&j->lock);
     return rc;
 }
 
-bool kl__jobs_are_known(struct kl__jobs *j) {
+bool kl__jobs_are_loaded(struct kl__jobs *j) {
     pthread_mutex_lock(&j->lock);
-    bool known = j->known;
+    bool known = j->loaded;
     pthread_mutex_unlock(&j->lock);
     return known;
 }
@@ -483,8 +483,8 @@ void kl__jobs_sweep(struct kl_engine *e) {
     struct saving x = {0};
     struct kl_err err;
     pthread_mutex_lock(&j->lock);
-    drop_old(j, &x.gone);
-    if (x.gone.len > 0 && run_saving(j, &x, false, &err) != KL_OK) {
+    drop_old(j, &x.expired);
+    if (x.expired.len > 0 && run_saving(j, &x, false, &err) != KL_OK) {
         kl_log_error(TARGET, "could not remove old jobs: %s", err.msg);
     }
     pthread_mutex_unlock(&j->lock);

@@ -16,10 +16,10 @@
 
 #define KL__JOB_ID_BYTES 24
 
-#define KL__JOBS_KEPT 1000        /* maximum number of finished jobs that are kept */
-#define KL__JOBS_KEPT_DAYS 7      /* retention period of finished jobs */
-#define KL__JOBS_WAITING_MAX 4096 /* maximum number of unfinished jobs */
-#define KL__JOB_TEXT_MAX 8192     /* size limit in bytes for each of a job's parameters, subject and key */
+#define KL__JOBS_FINISHED_MAX 1000 /* maximum number of finished jobs that are kept */
+#define KL__JOBS_RETENTION_DAYS 7  /* retention period of finished jobs */
+#define KL__JOBS_WAITING_MAX 4096  /* maximum number of unfinished jobs */
+#define KL__JOB_TEXT_MAX 8192      /* size limit in bytes for each of a job's parameters, subject and key */
 #define KL__JOB_KINDS_MAX 32
 
 struct kl__job;
@@ -33,9 +33,9 @@ struct kl__job_end {
     const char *subject;
 };
 struct kl__job_kind {
-    const char *name;   /* job_type, such as "flush"; also stored on disk */
-    const char *prefix; /* two-letter prefix of the job ids, such as "FL" */
-    unsigned at_once;   /* maximum number of jobs of this kind that run at once; 0 means one per job thread */
+    const char *name;        /* job_type, such as "flush"; also stored on disk */
+    const char *prefix;      /* two-letter prefix of the job ids, such as "FL" */
+    unsigned max_concurrent; /* maximum number of jobs of this kind that run at once; 0 means one per job thread */
     /* Retry after KL_E_IO, KL_E_DISK_FULL, KL_E_TIMEOUT and KL_E_OVERLOADED, as configured in the engine options. */
     bool retried;
     /* Runs the job on a thread that it may block. Returns KL_OK if it completed, or KL_E_UNCHANGED if there was nothing
@@ -63,7 +63,7 @@ struct kl__job_request {
 enum kl_rc kl__job_submit(
     struct kl_engine *e, const struct kl__job_request *r, char ret_id[KL__JOB_ID_BYTES], struct kl_err *err);
 /* Returns true if a job with this key is queued or running. */
-bool kl__job_under_way(struct kl_engine *e, struct kl_slice key);
+bool kl__job_is_active(struct kl_engine *e, struct kl_slice key);
 /* Subject of a flush job that covers only the partitions that are due under the table's flush policy. */
 #define KL__FLUSH_DUE KL_S("due")
 /* Submits a job of kind "flush" or "compact" for a table, with a key derived from the kind and the table name. subject
@@ -71,7 +71,7 @@ bool kl__job_under_way(struct kl_engine *e, struct kl_slice key);
 enum kl_rc kl__table_job(struct kl_engine *e, const char *kind, const struct kl_table *t, struct kl_slice subject,
     char ret_id[KL__JOB_ID_BYTES], struct kl_err *err);
 /* Returns the delay before the next attempt, given the number of retries so far. */
-int64_t kl__job_pause_ms(const struct kl_engine *e, unsigned retries);
+int64_t kl__job_retry_delay_ms(const struct kl_engine *e, unsigned retries);
 /* Cancels an unfinished job durably, and signals it to stop if it is running. Returns KL_E_NOT_FOUND for an unknown id,
  * or KL_E_EXEC if the job can no longer be cancelled. Waits for a commit, like kl__job_submit. */
 enum kl_rc kl__job_cancel(struct kl_engine *e, struct kl_slice id, struct kl_err *err);
@@ -89,7 +89,7 @@ const _Atomic bool *kl__job_stop(const struct kl__job *job);
  * stop. Otherwise, the job can no longer be cancelled, so the status "cancelled" always means that it had no effect. */
 bool kl__job_last_step(struct kl__job *job);
 /* Sets the job's status message. The last one is kept as the message of a completed or skipped job. */
-void kl__job_say(struct kl__job *job, const char *fmt, ...) KL_PRINTF(2, 3);
+void kl__job_set_message(struct kl__job *job, const char *fmt, ...) KL_PRINTF(2, 3);
 /* Sets the job's progress, from 0 to 1. Costs one atomic store. */
 void kl__job_progress(struct kl__job *job, double done);
 /* Tracks a job's progress as rows done out of a known total. */
@@ -109,7 +109,7 @@ void kl__jobs_free(struct kl__jobs *j); /* Frees the job manager. Call after kl_
 enum kl_rc kl__jobs_start(struct kl__jobs *j, bool runs, struct kl_err *err);
 /* Applies a replicated job record on a follower. value.ptr is NULL if the record was deleted. Writer thread only. */
 enum kl_rc kl__job_follow(struct kl__jobs *j, struct kl_slice key, struct kl_slice value, struct kl_err *err);
-bool kl__jobs_are_known(struct kl__jobs *j); /* Returns true if the stored jobs have been loaded. */
+bool kl__jobs_are_loaded(struct kl__jobs *j); /* Returns true if the stored jobs have been loaded. */
 /* Signals the running jobs to stop, and waits for them. They resume at the next startup. If jobs run on this node, the
  * writer threads must still be running. */
 void kl__jobs_stop(struct kl__jobs *j);

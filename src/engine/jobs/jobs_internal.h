@@ -36,7 +36,7 @@ struct kl__known_kind {
     const struct kl__job_kind *kind;
     unsigned running;
 };
-struct kl__job_server {
+struct kl__job_runner {
     struct kl_task task;
     struct kl__jobs *jobs;
 };
@@ -44,16 +44,16 @@ struct kl__jobs {
     /* Immutable fields. */
     struct kl_engine *engine;
     struct kl_pool *pool;
-    struct kl__job_server *servers; /* one task per job thread */
-    unsigned n_servers;
+    struct kl__job_runner *runners; /* one task per job thread */
+    unsigned n_runners;
     /* Fields protected by lock. */
     pthread_mutex_t lock;
     pthread_cond_t changed;
     struct kl__job *newest;
     struct kl__known_kind kinds[KL__JOB_KINDS_MAX];
     size_t n_kinds;
-    unsigned serving;              /* number of runners that have been started */
-    bool known, started, stopping; /* loaded: the job records have been read; started: jobs run on this node */
+    unsigned n_started;             /* number of runners that have been started */
+    bool loaded, started, stopping; /* loaded: the job records have been read; started: jobs run on this node */
 };
 
 /* ---- jobs.c; the caller holds the lock ---- */
@@ -68,7 +68,8 @@ static inline bool kl__job_waits(const struct kl__job *job) {
 enum kl_rc kl__job_save(struct kl__jobs *j, const struct kl__job *job, struct kl_err *err);
 
 /* ---- job_run.c ---- */
-void kl__job_serve(struct kl_task *t); /* Runs queued jobs until kl__jobs_stop. This is the task of each job thread. */
+void kl__job_runner_main(
+    struct kl_task *t); /* Runs queued jobs until kl__jobs_stop. This is the task of each job thread. */
 /* Wakes the job threads to check for runnable jobs, starting them if necessary. The caller holds the lock. */
 void kl__jobs_wake(struct kl__jobs *j);
 

@@ -79,9 +79,9 @@ struct killing {
 static enum kl_rc kill_query(void *ctx, struct kl__running *r) {
     struct killing *k = ctx;
     struct kl__query *q = KL_CONTAINER_OF(r, struct kl__query, running);
-    bool meant = k->by == NULL ? kl_slice_eq(q->session->user, k->user)
-                               : kl_slice_eq(q->session->request_id, k->id) && kl__query_is_for(q, k->by);
-    if (meant) {
+    bool matches = k->by == NULL ? kl_slice_eq(q->session->user, k->user)
+                                 : kl_slice_eq(q->session->request_id, k->id) && kl__query_is_visible(q, k->by);
+    if (matches) {
         atomic_store(&q->killed, true);
         atomic_store(q->cancelled, true);
         k->any = true;
@@ -93,7 +93,7 @@ void kl__query_kill_user(struct kl__running_list *l, struct kl_slice user) {
     kl__running_each(l, kill_query, &(struct killing){.user = user});
 }
 
-bool kl__query_is_for(const struct kl__query *q, const struct kl_session *s) {
+bool kl__query_is_visible(const struct kl__query *q, const struct kl_session *s) {
     return s->role >= KL_ROLE_DBA || (s->role >= KL_ROLE_USER && kl_slice_eq(q->session->user, s->user));
 }
 

@@ -40,7 +40,7 @@ struct kl__query {
 /* Cancels all requests of the user. */
 void kl__query_kill_user(struct kl__running_list *l, struct kl_slice user);
 /* Returns true if the session may see and cancel the request. */
-bool kl__query_is_for(const struct kl__query *q, const struct kl_session *s);
+bool kl__query_is_visible(const struct kl__query *q, const struct kl_session *s);
 /* Cancels all requests with this id that the session may cancel. Returns KL_E_NOT_FOUND if there are none. */
 enum kl_rc kl__query_kill(
     struct kl__running_list *l, struct kl_slice id, const struct kl_session *s, struct kl_err *err);
@@ -57,7 +57,7 @@ struct kl__txn_entry {
     struct kl__running running;
     const char *id;
     struct kl_slice owner; /* the request id, or the user if the transaction spans several requests */
-    bool is_kept;          /* the transaction spans several requests */
+    bool spans_requests;   /* the transaction spans several requests */
     _Atomic int state;
     _Atomic int64_t active_ns; /* time at which the last statement finished */
     _Atomic int64_t seq;       /* highest _seq of the transaction's shards when it began, or 0 if unknown */

@@ -113,7 +113,7 @@ static enum kl_rc add_delta(struct kl__writer *w, const struct kl__quota_delta *
     return KL_OK;
 }
 
-enum kl_rc kl__quota_note_row(
+enum kl_rc kl__quota_count_row(
     struct kl__writer *w, const struct kl_session *s, const struct kl_change *c, struct kl_err *err) {
     if (!w->quota.is_tracked || !kl_table_is_stored(c->table)) {
         return KL_OK;
@@ -136,7 +136,7 @@ bool kl__quota_keeps_tombstone(const struct kl__writer *w, struct kl_slice tombs
     return !w->quota.is_tracked || kl__row_cost(tombstone) <= w->quota.tombstone_space;
 }
 
-enum kl_rc kl__quota_note_tombstone(struct kl__writer *w, struct kl_slice user, const struct kl_table *t,
+enum kl_rc kl__quota_count_tombstone(struct kl__writer *w, struct kl_slice user, const struct kl_table *t,
     struct kl_slice tombstone, struct kl_err *err) {
     if (!w->quota.is_tracked) {
         return KL_OK;
@@ -149,7 +149,7 @@ enum kl_rc kl__quota_note_tombstone(struct kl__writer *w, struct kl_slice user, 
     return add_delta(w, &d, err);
 }
 
-enum kl_rc kl__quota_note_file(struct kl__writer *w, const struct kl_scope *scope, uint32_t table,
+enum kl_rc kl__quota_count_file(struct kl__writer *w, const struct kl_scope *scope, uint32_t table,
     const struct kl_file *f, int sign, struct kl_err *err) {
     bool is_shared = scope->kind == KL_SCOPE_SHARED, on_writer = w->kind == KL__ON_WRITER;
     const struct kl__quota_delta d = {.user = is_shared ? f->uploader : scope->user,
@@ -167,7 +167,7 @@ enum kl_rc kl__quota_note_file(struct kl__writer *w, const struct kl_scope *scop
 /* ---- commits ---- */
 
 static enum kl_rc fail_quota(const struct account *a, uint64_t used, uint64_t more, struct kl_err *err) {
-    kl__ledger_doubt(&a->own);
+    kl__ledger_request_recount(&a->own);
     kl_fail(err, KL_E_QUOTA,
         "storage quota of user \"%.*s\" exceeded: the limit is %llu bytes, %llu are used, and this write adds %llu",
         KL_FMT(a->own.user), (unsigned long long)a->limit, (unsigned long long)used, (unsigned long long)more);
@@ -265,7 +265,7 @@ enum kl_rc kl__quota_check(struct kl__writer *w, struct kl_slice user, uint64_t 
     return rc;
 }
 
-void kl__quota_forget_shared(struct kl__writer *w, struct kl_slice user) {
+void kl__quota_erase_shared(struct kl__writer *w, struct kl_slice user) {
     struct kl__ledger shared;
     struct kl_key key;
     kl__ledger_init(&shared, w->engine, w->cat, user, true);

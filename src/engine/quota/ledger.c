@@ -21,7 +21,7 @@
 #define FILE_OVERHEAD 512 /* bytes charged for a file's metadata records */
 #define FOREVER 0
 #define EXPIRED (-1)
-#define DOUBT_PAUSE_S 600
+#define RECOUNT_INTERVAL_S 600
 
 int64_t kl__row_cost(struct kl_slice row) {
     struct kl_row_head head;
@@ -45,30 +45,30 @@ void kl__ledger_deinit(struct kl__ledger *l) { free(l->entries); }
 
 /* ---- requests for a new measurement ---- */
 
-static struct kl__doubt *doubt_of(const struct kl__ledger *l) {
-    return &l->engine->quotas->doubts[kl_slice_hash(l->user) % KL__DOUBT_SLOTS];
+static struct kl__recount *recount_slot(const struct kl__ledger *l) {
+    return &l->engine->quotas->recounts[kl_slice_hash(l->user) % KL__RECOUNT_SLOTS];
 }
 
 bool kl__ledger_is_incomplete(const struct kl__ledger *l, uint64_t limit) {
-    return l->measured_for != limit || doubt_of(l)->user_hash == kl_slice_hash(l->user);
+    return l->measured_for != limit || recount_slot(l)->user_hash == kl_slice_hash(l->user);
 }
 
-void kl__ledger_doubt(const struct kl__ledger *l) {
-    struct kl__doubt *d = doubt_of(l);
+void kl__ledger_request_recount(const struct kl__ledger *l) {
+    struct kl__recount *d = recount_slot(l);
     bool has_altered_table = false;
     for (size_t i = 0; i < l->n; i++) {
         const struct kl_table *t = kl_cat_table_by_id(l->cat, l->entries[i].table);
         has_altered_table |= t != NULL && t->n_versions > 1;
     }
-    if (has_altered_table && llabs(l->now_s - d->requested_s) >= DOUBT_PAUSE_S) {
+    if (has_altered_table && llabs(l->now_s - d->requested_s) >= RECOUNT_INTERVAL_S) {
         d->requested_s = l->now_s;
         d->user_hash = kl_slice_hash(l->user);
     }
 }
 
-void kl__ledger_trust(const struct kl__ledger *l) {
+void kl__ledger_clear_recount(const struct kl__ledger *l) {
     uint64_t hash = kl_slice_hash(l->user);
-    atomic_compare_exchange_strong(&doubt_of(l)->user_hash, &hash, 0);
+    atomic_compare_exchange_strong(&recount_slot(l)->user_hash, &hash, 0);
 }
 
 /* ---- entries ---- */

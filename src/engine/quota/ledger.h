@@ -64,9 +64,9 @@ bool kl__ledger_is_incomplete(const struct kl__ledger *l, uint64_t limit);
 /* Requests a new measurement after a rejected write, if the ledger may be too high. A flush removes the values of
  * dropped columns, so deleting those rows releases fewer bytes than they were charged. Takes effect at most once in ten
  * minutes per user. May be called from any thread. */
-void kl__ledger_doubt(const struct kl__ledger *l);
+void kl__ledger_request_recount(const struct kl__ledger *l);
 /* Withdraws the request of kl__ledger_request_recount after a measurement has been stored. */
-void kl__ledger_trust(const struct kl__ledger *l);
+void kl__ledger_clear_recount(const struct kl__ledger *l);
 
 /* Returns the bytes charged for a stored row or tombstone, or 0 for an empty slice. */
 int64_t kl__row_cost(struct kl_slice row);
@@ -81,7 +81,7 @@ enum kl_rc kl__usage_sum(const struct kl__ledger *own, const struct kl__ledger *
     struct kl__usage *ret, struct kl_err *err);
 
 #define KL__UNTRACKED_SLOTS 4096
-#define KL__DOUBT_SLOTS 256
+#define KL__RECOUNT_SLOTS 256
 struct kl__quotas {
     kl__stream_bytes *stream_bytes;
     /* A cache of the users who have neither a limit nor a ledger, which saves two reads per statement. Each slot holds
@@ -90,10 +90,10 @@ struct kl__quotas {
     _Atomic uint64_t untracked[KL__UNTRACKED_SLOTS];
     /* Pending requests of kl__ledger_request_recount, indexed by the hash of the user id. A collision only postpones a
      * measurement. */
-    struct kl__doubt {
+    struct kl__recount {
         _Atomic uint64_t user_hash; /* hash of the user id; 0 if no request is pending */
         _Atomic int64_t requested_s;
-    } doubts[KL__DOUBT_SLOTS];
+    } recounts[KL__RECOUNT_SLOTS];
 };
 
 #endif

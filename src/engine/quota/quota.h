@@ -1,4 +1,4 @@
-/* Storage quotas (docs/quotas.md, ADR 090).
+/* Storage quotas (docs/guides/quotas.md, ADR 090).
  *
  * The usage of a user who has a quota is stored in ledgers (ledger.h). A statement collects the changes of that usage
  * in its writer or workspace. The commit adds them to the ledgers in the same batch as the rows, and fails if the user
@@ -34,8 +34,8 @@ struct kl__usage {
 uint64_t kl__usage_total(const struct kl__usage *u, uint64_t limit);
 /* Sets *ret to a user's committed usage, measuring the data if the ledger is incomplete. May block, so do not call it
  * on an event loop or a writer thread. `until` may be NULL. */
-enum kl_rc kl__quota_usage(
-    struct kl_engine *e, struct kl_slice user, const struct kl_until *until, struct kl__usage *ret, struct kl_err *err);
+enum kl_rc kl__quota_usage(struct kl_engine *e, struct kl_slice user, const struct kl_deadline *until,
+    struct kl__usage *ret, struct kl_err *err);
 /* Measures the data of a user who has a limit and an incomplete ledger, and stores the result. Called before a write
  * that adds data. Waits for the writer thread, so do not call it on an event loop or a writer thread. */
 enum kl_rc kl__quota_prepare(
@@ -56,17 +56,17 @@ enum kl__quota_write {
 enum kl_rc kl__quota_begin(struct kl__writer *w, const struct kl_session *s, enum kl__quota_write kind,
     const _Atomic bool *cancelled, struct kl_err *err);
 /* Counts a row that the current statement has changed, including the history that the change adds. */
-enum kl_rc kl__quota_note_row(
+enum kl_rc kl__quota_count_row(
     struct kl__writer *w, const struct kl_session *s, const struct kl_change *c, struct kl_err *err);
 /* Returns false if the user's deleted rows take so much space that this tombstone should be stored without its long
  * values. */
 bool kl__quota_keeps_tombstone(const struct kl__writer *w, struct kl_slice tombstone);
 /* Counts a tombstone toward the user's usage, at its stored size. */
-enum kl_rc kl__quota_note_tombstone(struct kl__writer *w, struct kl_slice user, const struct kl_table *t,
+enum kl_rc kl__quota_count_tombstone(struct kl__writer *w, struct kl_slice user, const struct kl_table *t,
     struct kl_slice tombstone, struct kl_err *err);
 /* Counts a file that is added (sign 1) or removed (sign -1) for the owner of its partition, or for its uploader in a
  * SHARED table. On a writer thread, applies the change immediately and may return KL_E_QUOTA. */
-enum kl_rc kl__quota_note_file(struct kl__writer *w, const struct kl_scope *scope, uint32_t table,
+enum kl_rc kl__quota_count_file(struct kl__writer *w, const struct kl_scope *scope, uint32_t table,
     const struct kl_file *f, int sign, struct kl_err *err);
 
 /* ---- commits (changes.c), on a writer thread; after an error, the caller rolls back its batches ---- */
@@ -80,6 +80,6 @@ enum kl_rc kl__quota_end(struct kl__writer *w, struct kl_err *err);
 /* Returns KL_E_QUOTA if the user's durable streams cannot grow by `bytes`. */
 enum kl_rc kl__quota_check(struct kl__writer *w, struct kl_slice user, uint64_t bytes, struct kl_err *err);
 /* Deletes an erased user's ledger for SHARED tables. Runs on the writer thread of the shared shard. */
-void kl__quota_forget_shared(struct kl__writer *w, struct kl_slice user);
+void kl__quota_erase_shared(struct kl__writer *w, struct kl_slice user);
 
 #endif

@@ -46,12 +46,12 @@ uint64_t kl__quota_limit(const struct kl_engine *e, const struct kl_user *u) {
 enum kl_rc kl__quota_limit_of(struct kl_engine *e, struct kl_slice user, uint64_t *ret, struct kl_err *err) {
     struct kl_arena arena;
     struct kl_user u;
-    struct kl_err why;
+    struct kl_err get_err;
     kl_arena_init(&arena, 0);
-    enum kl_rc rc = kl_user_get(e->o.store, user, &arena, &u, &why);
+    enum kl_rc rc = kl_user_get(e->o.store, user, &arena, &u, &get_err);
     *ret = rc == KL_OK ? kl__quota_limit(e, &u) : 0;
     kl_arena_deinit(&arena);
-    return rc == KL_OK || rc == KL_E_NOT_FOUND ? KL_OK : kl_fail(err, rc, "%s", why.msg);
+    return rc == KL_OK || rc == KL_E_NOT_FOUND ? KL_OK : kl_fail(err, rc, "%s", get_err.msg);
 }
 
 uint64_t kl__usage_total(const struct kl__usage *u, uint64_t limit) {
@@ -72,7 +72,7 @@ enum kl_rc kl__usage_sum(const struct kl__ledger *own, const struct kl__ledger *
 /* ---- measuring ---- */
 
 struct row_sum {
-    const struct kl_until *until;
+    const struct kl_deadline *until;
     uint64_t rows;
     int64_t bytes;
 };
@@ -81,12 +81,12 @@ static enum kl_rc add_row(void *ctx, struct kl_slice bytes, int64_t seq, struct 
     struct row_sum *sum = ctx;
     (void)seq;
     sum->bytes += kl__row_cost(bytes);
-    return sum->rows++ % CHECK_EVERY == 0 ? kl_until_check(sum->until, err) : KL_OK;
+    return sum->rows++ % CHECK_EVERY == 0 ? kl_deadline_check(sum->until, err) : KL_OK;
 }
 
 /* Adds the user's hot rows, archived rows and files in one table to `found`. */
 static enum kl_rc measure_table(
-    struct kl__ledger *found, struct kl_table *t, const struct kl_until *until, struct kl_err *err) {
+    struct kl__ledger *found, struct kl_table *t, const struct kl_deadline *until, struct kl_err *err) {
     struct kl_engine *e = found->engine;
     const struct kl_scope scope = kl__user_scope(e, found->user);
     struct row_sum sum = {.until = until};
@@ -113,20 +113,20 @@ static enum kl_rc measure_table(
 
 struct history_sum {
     struct kl__ledger *found;
-    const struct kl_until *until;
+    const struct kl_deadline *until;
     enum kl__usage_kind kind;
 };
 
 static enum kl_rc add_changed_row(void *ctx, const struct kl__change_row *row, struct kl_err *err) {
     const struct history_sum *sum = ctx;
     kl__ledger_add(sum->found, row->table->id, sum->kind, kl__row_cost(row->before) + kl__row_cost(row->after));
-    return kl_until_check(sum->until, err);
+    return kl_deadline_check(sum->until, err);
 }
 
 /* Adds the history rows of one change to `found`, dated at the time of that change. */
 static enum kl_rc measure_change(struct kl__ledger *found, struct kl__history_reader *h,
-    const struct kl__change_record *c, const struct kl_until *until, struct kl_err *err) {
-    struct history_sum sum = {found, until, c->of_all_tables ? KL__USAGE_AGENT_HISTORY : KL__USAGE_HISTORY};
+    const struct kl__change_record *c, const struct kl_deadline *until, struct kl_err *err) {
+    struct history_sum sum = {found, until, c->covers_all_tables ? KL__USAGE_AGENT_HISTORY : KL__USAGE_HISTORY};
     int64_t now_s = found->now_s;
     if (c->is_undo) {
         sum.kind = KL__USAGE_UNDO_HISTORY;
@@ -142,7 +142,7 @@ static enum kl_rc measure_change(struct kl__ledger *found, struct kl__history_re
 }
 
 /* Adds the history of the user's USER tables to `found`. */
-static enum kl_rc measure_history(struct kl__ledger *found, const struct kl_until *until, struct kl_err *err) {
+static enum kl_rc measure_history(struct kl__ledger *found, const struct kl_deadline *until, struct kl_err *err) {
     struct kl_engine *e = found->engine;
     struct kl__history_reader h = {
         .engine = e, .cat = found->cat, .scope = kl__user_scope(e, found->user), .snap = kl_snapshot_take(e->o.store)};
@@ -161,7 +161,7 @@ static enum kl_rc measure_history(struct kl__ledger *found, const struct kl_unti
 }
 
 /* Measures the rows, files and history of all USER tables into `found`. */
-static enum kl_rc measure_all(struct kl__ledger *found, const struct kl_until *until, struct kl_err *err) {
+static enum kl_rc measure_all(struct kl__ledger *found, const struct kl_deadline *until, struct kl_err *err) {
     for (size_t i = 0; i < kl_cat_n_tables(found->cat); i++) {
         struct kl_table *t = kl_cat_table_at(found->cat, i);
         if (t->type == KL_TABLE_USER) {
@@ -198,7 +198,7 @@ struct measurement {
 /* Reads the user's ledger, and measures the user's data if the ledger is incomplete. The caller must call
  * measurement_deinit, even after an error. */
 static enum kl_rc measurement_init(struct measurement *m, struct kl_engine *e, struct kl_slice user,
-    const struct kl_until *until, struct kl_err *err) {
+    const struct kl_deadline *until, struct kl_err *err) {
     uint64_t limit;
     *m = (struct measurement){.cat = kl_catalog_acquire(e->o.catalog), .begun_ns = kl_clock_mono_ns()};
     kl__ledger_init(&m->own, e, m->cat, user, false);
@@ -243,7 +243,7 @@ static enum kl_rc apply_measurement(struct kl__cmd *c, struct kl__writer *w, str
     if (rc == KL_OK && kl__ledger_is_incomplete(&own, m->found.measured_for)) {
         merge_measured(&own, &m->found);
         kl__ledger_write(&own);
-        kl__ledger_trust(&own);
+        kl__ledger_clear_recount(&own);
     }
     kl__ledger_deinit(&own);
     return rc;
@@ -253,7 +253,7 @@ static enum kl_rc apply_measurement(struct kl__cmd *c, struct kl__writer *w, str
 enum kl_rc kl__quota_prepare(
     struct kl_engine *e, struct kl_slice user, const _Atomic bool *cancelled, struct kl_err *err) {
     struct measurement m;
-    enum kl_rc rc = measurement_init(&m, e, user, &(struct kl_until){.cancelled = cancelled}, err);
+    enum kl_rc rc = measurement_init(&m, e, user, &(struct kl_deadline){.cancelled = cancelled}, err);
     if (rc == KL_OK && m.found.measured_for > 0) {
         kl__awaited_init(&m.awaited, e, kl__user_scope(e, user).shard, apply_measurement);
         rc = kl__awaited_end(&m.awaited, kl__cmd_post(&m.awaited.cmd), err);
@@ -262,7 +262,7 @@ enum kl_rc kl__quota_prepare(
     return rc;
 }
 
-enum kl_rc kl__quota_usage(struct kl_engine *e, struct kl_slice user, const struct kl_until *until,
+enum kl_rc kl__quota_usage(struct kl_engine *e, struct kl_slice user, const struct kl_deadline *until,
     struct kl__usage *ret, struct kl_err *err) {
     struct measurement m;
     struct kl__ledger shared;

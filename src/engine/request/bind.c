@@ -57,7 +57,7 @@ bool kl__is_dml(const struct kl_plan *p) {
     return p->kind == KL_PLAN_INSERT || p->kind == KL_PLAN_UPDATE || p->kind == KL_PLAN_DELETE;
 }
 
-static bool is_about_messages(const struct kl_plan *p) {
+static bool is_topic_statement(const struct kl_plan *p) {
     return p->kind == KL_PLAN_CONSUME || p->kind == KL_PLAN_ACK || p->kind == KL_PLAN_NACK ||
            p->kind == KL_PLAN_PUBLISH;
 }
@@ -76,7 +76,7 @@ static void shift_position(struct kl__run *r, const struct kl__stmt *s) {
 /* Returns the specific error for a write to a SHARED table inside EXECUTE AS USER, regardless of the target user's
  * role. The binder reports that error when the statement is bound again with the login's own role; if that succeeds, rc
  * is returned. A higher role is not used, because it would reveal columns of tables that the login cannot access. */
-static enum kl_rc refuse_shared(struct kl__run *r, struct kl__stmt *s, struct kl_sql_ctx ctx, enum kl_rc rc) {
+static enum kl_rc explain_shared_write(struct kl__run *r, struct kl__stmt *s, struct kl_sql_ctx ctx, enum kl_rc rc) {
     struct kl_session all = s->session;
     struct kl_bound b;
     struct kl_err other;
@@ -107,29 +107,31 @@ static enum kl_rc explain_file_call(struct kl__run *r, const struct kl__stmt *s,
 }
 
 /* Makes the RETURNING tables of the statement's earlier steps available to the binder, and disables the plan cache. */
-static enum kl_rc list_given(struct kl__run *r, const struct kl__stmt *s, struct kl_sql_ctx *ctx) {
-    struct kl_given *list = KL_ARENA_ARRAY(r->x->arena, struct kl_given, s->place + 1);
+static enum kl_rc list_step_results(struct kl__run *r, const struct kl__stmt *s, struct kl_sql_ctx *ctx) {
+    struct kl_cte_result *list = KL_ARENA_ARRAY(r->x->arena, struct kl_cte_result, s->step_index + 1);
     if (list == NULL) {
         return kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
     }
-    for (const struct kl__stmt *before = s - s->place; before < s; before++) {
-        if (before->given != NULL) {
-            list[ctx->n_given++] = (struct kl_given){before->step->name, before->given, before->bound.plan};
+    for (const struct kl__stmt *before = s - s->step_index; before < s; before++) {
+        if (before->result_table != NULL) {
+            list[ctx->n_cte_results++] =
+                (struct kl_cte_result){before->step->name, before->result_table, before->bound.plan};
         }
     }
-    ctx->given = list;
+    ctx->cte_results = list;
     ctx->cache = NULL;
     return KL_OK;
 }
 
-static enum kl_rc make_given(struct kl__run *r, struct kl__stmt *s) {
+static enum kl_rc create_result_table(struct kl__run *r, struct kl__stmt *s) {
     const struct kl_plan *p = s->bound.plan;
-    kl_table_unref(s->given);
-    s->given = NULL;
+    kl_table_unref(s->result_table);
+    s->result_table = NULL;
     if (s->step == NULL || s->step->name.len == 0 || p->write == NULL || p->write->n_returning == 0) {
         return KL_OK;
     }
-    return kl_sql_given_table(s->step, p->write, KL_ROWS_TABLE_BASE + (uint32_t)(s - r->stmts), &s->given, r->err);
+    return kl_sql_cte_result_table(
+        s->step, p->write, KL_ROWS_TABLE_BASE + (uint32_t)(s - r->stmts), &s->result_table, r->err);
 }
 
 struct kl_catalog *kl__run_catalog(const struct kl__run *r) {
@@ -141,7 +143,7 @@ struct kl_catalog *kl__run_catalog(const struct kl__run *r) {
 static struct kl_cat *newest_catalog(struct kl_engine_loop *l) {
     struct kl_catalog *c = l->engine->o.catalog;
     if (l->cat == NULL || kl_cat_version(l->cat) != kl_catalog_version(c)) {
-        struct kl_cat *newest = l->cat == NULL ? kl_catalog_acquire(c) : kl_catalog_try(c);
+        struct kl_cat *newest = l->cat == NULL ? kl_catalog_acquire(c) : kl_catalog_try_acquire(c);
         if (newest != NULL) {
             /* If the catalog is locked, the cached snapshot suffices, because the plan is checked again when it
              * runs. */
@@ -159,7 +161,7 @@ static bool is_under_policy(const struct kl_session *s, const struct kl_plan *p)
         return false;
     }
     for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
-        if (kl_auth_is_guarded(s, t)) {
+        if (kl_auth_has_policy_filter(s, t)) {
             return true;
         }
     }
@@ -181,19 +183,19 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
     const struct kl_params params = {s->part->params, s->part->n_params};
     KL_TRY(kl_sql_execute_as(s->text.text, params, r->x->arena, &target, &inner, r->err));
     if (r->x->role.len > 0) {
-        KL_TRY(kl_engine_may_record(r->e, r->err));
+        KL_TRY(kl_engine_check_can_audit(r->e, r->err));
         KL_TRY(kl_engine_act_as(r->e, &s->session, r->x->role, r->x->arena, r->err));
     }
     if (target.ptr != NULL) {
         s->inner = inner;
-        KL_TRY(kl_engine_may_record(r->e, r->err));
+        KL_TRY(kl_engine_check_can_audit(r->e, r->err));
         KL_TRY(kl_engine_act_as(r->e, &s->session, target, r->x->arena, r->err));
     }
     if (own) {
         /* Other transactions may have created objects that the statement uses. A conflict is ignored here, because it
          * is reported when the statement starts. */
         struct kl_err ignored;
-        (void)kl_catalog_follow(catalog, &ignored);
+        (void)kl_catalog_rebase(catalog, &ignored);
     }
     struct kl_sql_budget in_pool = kl__run_pool_budget(r);
     struct kl_sql_ctx ctx = {
@@ -207,11 +209,11 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
     enum kl_rc rc = KL_OK;
     if (s->step != NULL) {
         s->inner = s->step->text;
-        rc = list_given(r, s, &ctx);
+        rc = list_step_results(r, s, &ctx);
     }
     rc = rc != KL_OK ? rc : kl_sql_bind(&ctx, s->inner, params.vals, params.n, r->x->arena, &s->bound, r->err);
     if (rc == KL_E_PERMISSION_DENIED && target.ptr != NULL) {
-        rc = refuse_shared(r, s, ctx, rc);
+        rc = explain_shared_write(r, s, ctx, rc);
     }
     if (!keeps) {
         kl_cat_release(ctx.cat);
@@ -226,11 +228,11 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
         (int)s->bound.plan->kind, kl_plan_kind_name(s->bound.plan->kind));
     r->x->under_policy |= is_under_policy(&s->session, s->bound.plan);
     s->bound.as_user = s->session.user;
-    if (s->session.agent != NULL && is_about_messages(s->bound.plan)) {
+    if (s->session.agent != NULL && is_topic_statement(s->bound.plan)) {
         /* the binder has already checked the agent's scope */
         s->session.role = s->session.agent->user_role;
     }
-    return s->step != NULL ? make_given(r, s) : KL_OK;
+    return s->step != NULL ? create_result_table(r, s) : KL_OK;
 }
 
 enum kl_rc kl__run_bind_if_stale(struct kl__run *r, struct kl__stmt *s, struct kl_plan_cache *cache) {
@@ -266,11 +268,11 @@ static bool changes_definitions(const struct kl_plan *p) {
 /* Returns true if a binding error may disappear once the request's earlier DDL has run. CREATE can supply a missing
  * name, and ALTER or DROP can also change columns and types. Inside a transaction any error can be deferred, because a
  * failure rolls everything back. */
-static bool may_be_mended(enum kl_rc rc, bool altered, bool inside) {
+static bool may_defer_error(enum kl_rc rc, bool altered, bool in_transaction) {
     if (rc == KL_E_COSTLY || rc == KL_E_TIMEOUT || rc == KL_E_CANCELLED) {
         return false;
     }
-    return inside || rc == KL_E_NOT_FOUND || (altered && rc != KL_E_INVALID_SQL);
+    return in_transaction || rc == KL_E_NOT_FOUND || (altered && rc != KL_E_INVALID_SQL);
 }
 
 /* Appends a copy of `s` to r->stmts. Fails if the request has too many statements or runs out of memory. */
@@ -329,7 +331,7 @@ static enum kl_rc add_text(struct kl__run *r, struct kl__stmt s) {
     s.n_steps = n;
     for (size_t i = 0; i < n; i++) {
         s.step = &steps[i];
-        s.place = i;
+        s.step_index = i;
         KL_TRY(add_statement(r, &s));
     }
     return n == 0 ? add_statement(r, &s) : KL_OK;
@@ -370,7 +372,8 @@ static enum kl_rc charge_plan(struct kl__run *r, struct plans *all, const struct
 
 enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
     struct kl_slice ns = r->x->session.ns;
-    bool ddl_before = false, altered_before = false, type_before = false, inside = r->open != NULL || r->x->transaction;
+    bool ddl_before = false, altered_before = false, type_before = false,
+         in_transaction = r->open != NULL || r->x->transaction;
     KL_TRY(kl__run_split(r, r->x->parts, r->x->n_parts));
     for (size_t i = 0; i < r->x->n_parts && r->x->session.connection == NULL; i++) {
         /* On a PostgreSQL connection, the Bind message has already checked the number of parameters. */
@@ -381,7 +384,8 @@ enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
     for (size_t i = 0; rc == KL_OK && i < r->n; i++) {
         struct kl__stmt *s = &r->stmts[i];
         rc = kl__run_bind(r, s, cache);
-        if (rc != KL_OK && ddl_before && may_be_mended(rc, altered_before, inside || type_before || s->piece > 0)) {
+        if (rc != KL_OK && ddl_before &&
+            may_defer_error(rc, altered_before, in_transaction || type_before || s->piece > 0)) {
             rc = KL_OK;
             continue;
         }
@@ -393,7 +397,7 @@ enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
                 /* Errors of agent tools have no position, so the message names the statement. */
                 kl_err_prefix(r->err, "Statement %zu failed", s->number);
             }
-            kl__run_keep_failed(r, s);
+            kl__run_set_failed_sql(r, s);
             break;
         }
         if (s->bound.plan->kind == KL_PLAN_USE) {
@@ -404,7 +408,8 @@ enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
                          s->bound.plan->kind == KL_PLAN_DROP_NAMESPACE || s->bound.plan->replace;
         type_before |= s->bound.plan->kind == KL_PLAN_CREATE_TYPE || s->bound.plan->kind == KL_PLAN_ALTER_TYPE;
         enum kl_plan_kind kind = s->bound.plan->kind;
-        inside = kind == KL_PLAN_BEGIN || (inside && kind != KL_PLAN_COMMIT && kind != KL_PLAN_ROLLBACK);
+        in_transaction =
+            kind == KL_PLAN_BEGIN || (in_transaction && kind != KL_PLAN_COMMIT && kind != KL_PLAN_ROLLBACK);
     }
     if (plans.charged > 0) {
         kl_charge_sub(r->x->charge, plans.charged);
@@ -415,7 +420,7 @@ enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
 
 /* Statements are counted as well as bytes, because many short statements delay the event loop as much as one long
  * text. */
-bool kl__binds_long(const struct kl__run *r) {
+bool kl__must_bind_in_pool(const struct kl__run *r) {
     size_t bytes = 0, semicolons = r->x->n_parts - 1;
     for (size_t p = 0; p < r->x->n_parts; p++) {
         struct kl_slice sql = r->x->parts[p].sql;

@@ -7,23 +7,23 @@ static bool is_query(const struct kl_plan *p) { return p->kind == KL_PLAN_SELECT
 
 enum kl__row_locking kl__row_locking(const struct kl__stmt *s) {
     static const char *const strengths[] = {"update", "share", "no", "key"};
-    enum kl__row_locking how = KL__LOCKS_NONE;
+    enum kl__row_locking mode = KL__LOCKS_NONE;
     struct kl_lexer scan;
     struct kl_tok t;
     kl_sql__scan_init(&scan, s->inner);
     for (bool after_for = false; kl_sql__scan(&scan, &t), t.kind != KL_TOK_END;) {
         for (size_t i = 0; after_for && i < KL_LEN(strengths); i++) {
-            how = kl_slice_ieq_str(t.text, strengths[i]) ? KL__LOCKS_WAIT : how;
+            mode = kl_slice_ieq_str(t.text, strengths[i]) ? KL__LOCKS_WAIT : mode;
         }
-        how = how == KL__LOCKS_WAIT && kl_slice_ieq_str(t.text, "nowait") ? KL__LOCKS_NOWAIT : how;
+        mode = mode == KL__LOCKS_WAIT && kl_slice_ieq_str(t.text, "nowait") ? KL__LOCKS_NOWAIT : mode;
         after_for = t.kind == KL_TOK_WORD && kl_slice_ieq_str(t.text, "for");
     }
-    return how;
+    return mode;
 }
 
-static bool can_be_taken_back(const struct kl_plan *p) {
-    return kl__is_definition(p) || p->kind == KL_PLAN_ACK || p->kind == KL_PLAN_PUBLISH ||
-           ((kl__is_dml(p) || p->kind == KL_PLAN_COPY) && kl__txn_keeps_rows(p->table));
+static bool can_roll_back(const struct kl_plan *p) {
+    return kl__is_transactional_ddl(p) || p->kind == KL_PLAN_ACK || p->kind == KL_PLAN_PUBLISH ||
+           ((kl__is_dml(p) || p->kind == KL_PLAN_COPY) && kl__table_is_transactional(p->table));
 }
 
 /* Returns true if a statement in a transaction block requires an open transaction in the engine. */
@@ -38,7 +38,7 @@ static bool needs_open(const struct kl_exec_block *b, const struct kl__stmt *s) 
     if (p->kind == KL_PLAN_SET_CONSTRAINTS) {
         return !b->read_only; /* it affects only later writes */
     }
-    if (s->step != NULL || can_be_taken_back(p) || (p->kind >= KL_PLAN_SAVEPOINT && p->kind <= KL_PLAN_RELEASE)) {
+    if (s->step != NULL || can_roll_back(p) || (p->kind >= KL_PLAN_SAVEPOINT && p->kind <= KL_PLAN_RELEASE)) {
         return true;
     }
     return !b->implicit && kl_plan_is_write(p); /* the open transaction rejects such a write with a specific error */

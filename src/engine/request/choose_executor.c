@@ -12,13 +12,13 @@
  *
  * Plans with steps have a cost budget instead. On the loop it equals the cost of such a scan, and in the pool it is
  * DuckDB's estimated cost. A wrong estimate therefore costs at most twice as much as the better choice
- * (docs/adr/065). */
+ * (ADR 065). */
 #include "engine/index/vector.h"
 #include "engine/request/read_parquet.h"
 #include "engine/request/read_steps.h"
 #include "sql/exec/stages.h"
 
-#define LOOP_BUDGET (KL__LOOP_SCAN_ROWS * KL_PRICE_STORED_ENTRY)
+#define LOOP_BUDGET (KL__LOOP_SCAN_ROWS * KL_COST_STORED_ENTRY)
 /* a larger plan has too many expressions per row to run on the event loop */
 #define LOOP_PLAN_BYTES ((size_t)256 << 10)
 #define STORED_ROW 3      /* cost of one row in a scan of the store or of files */
@@ -30,23 +30,23 @@
 #define GROUPED_ROWS 8000 /* number of rows from which DuckDB groups faster than the native executor */
 #define DUCKDB_GROUPS 8   /* number of in-memory rows that DuckDB scans while the native executor groups one row */
 /* cost factor for correlated subqueries, which DuckDB evaluates by hashing and sorting all rows */
-#define TIED_FACTOR 4
-#define LEVELS_FACTOR 100 /* cost factor for recursive queries, whose tables DuckDB reads again at each level */
+#define CORRELATED_FACTOR 4
+#define RECURSION_FACTOR 100 /* cost factor for recursive queries, whose tables DuckDB reads again at each level */
 
-/* ---- cost estimates, in the units of enum kl_price ---- */
+/* ---- cost estimates, in the units of enum kl_cost ---- */
 
-struct kl_table_prices kl__table_prices(const struct kl__run *r, const struct kl_table *t) {
+struct kl_table_costs kl__table_costs(const struct kl__run *r, const struct kl_table *t) {
     if (!kl_table_is_stored(t) || t->id >= KL_ROWS_TABLE_BASE) {
-        return (struct kl_table_prices){KL_PRICE_LOOKUP, KL_PRICE_ENTRY, KL_PRICE_ENTRY, .is_copied = true};
+        return (struct kl_table_costs){KL_COST_LOOKUP, KL_COST_ENTRY, KL_COST_ENTRY, .is_copied = true};
     }
     struct kl_slice user = r->ctx.session->user;
     bool is_own = r->writer != NULL && (r->writer->kind != KL__PRIVATE || kl__txn_has_written(r->writer, t, user));
     if (!is_own && kl__cached_partition_size(r->e->partition_cache, t, user) > 0) {
-        return (struct kl_table_prices){KL_PRICE_LOOKUP, KL_PRICE_ENTRY, KL_PRICE_ROW, .in_memory = true};
+        return (struct kl_table_costs){KL_COST_LOOKUP, KL_COST_ENTRY, KL_COST_ROW, .in_memory = true};
     }
-    bool archived = kl__cold_any(r->e, t->id);
-    return (struct kl_table_prices){
-        KL_PRICE_STORED_LOOKUP, archived ? ARCHIVED_ENTRY : KL_PRICE_STORED_ENTRY, STORED_ROW, .in_files = archived};
+    bool archived = kl__may_have_segments(r->e, t->id);
+    return (struct kl_table_costs){
+        KL_COST_STORED_LOOKUP, archived ? ARCHIVED_ENTRY : KL_COST_STORED_ENTRY, STORED_ROW, .in_files = archived};
 }
 
 /* Estimates the number of rows in a partition from its primary key index, which has entries for archived rows too. */
@@ -63,7 +63,7 @@ static uint64_t count_rows(struct kl__run *r, struct kl_table *t, const struct k
     bool is_all = n < COUNTED_ROWS && kl_iter_status(it, NULL) == KL_OK;
     kl_iter_free(it);
     to = from;
-    if (is_all || r->here || !kl_key_next_prefix(&to)) {
+    if (is_all || r->on_loop || !kl_key_next_prefix(&to)) {
         return is_all ? n : UNCOUNTED_ROWS;
     }
     uint64_t bytes = kl_store_range_bytes(store, KL_CF_PK, kl_key_view(&from), kl_key_view(&to));
@@ -72,7 +72,7 @@ static uint64_t count_rows(struct kl__run *r, struct kl_table *t, const struct k
 
 /* Estimates the number of rows in the caller's partition from the partition cache, the archived segments, or the
  * primary key index. */
-static uint64_t find_rows(struct kl__run *r, struct kl_table *t) {
+static uint64_t estimate_rows(struct kl__run *r, struct kl_table *t) {
     if (t->id >= KL_ROWS_TABLE_BASE) {
         return r->no_rows ? 0 : r->stmts[t->id - KL_ROWS_TABLE_BASE].rows->n;
     }
@@ -86,8 +86,9 @@ static uint64_t find_rows(struct kl__run *r, struct kl_table *t) {
     if (cached > 0) {
         return cached;
     }
-    bool knows = !r->here && kl__cold_any(r->e, t->id) && kl__archived_rows(&at, &archived, &ignored) == KL_OK;
-    return knows && archived >= COUNTED_ROWS ? archived : count_rows(r, t, &at.scope);
+    bool has_archived_count =
+        !r->on_loop && kl__may_have_segments(r->e, t->id) && kl__archived_rows(&at, &archived, &ignored) == KL_OK;
+    return has_archived_count && archived >= COUNTED_ROWS ? archived : count_rows(r, t, &at.scope);
 }
 
 uint64_t kl__table_rows(struct kl__run *r, struct kl__table_sizes *known, struct kl_table *t) {
@@ -96,7 +97,7 @@ uint64_t kl__table_rows(struct kl__run *r, struct kl__table_sizes *known, struct
             return known->of[i].rows;
         }
     }
-    uint64_t rows = find_rows(r, t);
+    uint64_t rows = estimate_rows(r, t);
     if (known->n < KL_LEN(known->of)) {
         known->of[known->n].table = t->id;
         known->of[known->n++].rows = rows;
@@ -105,41 +106,41 @@ uint64_t kl__table_rows(struct kl__run *r, struct kl__table_sizes *known, struct
 }
 
 /* Estimates how many times DuckDB passes over the rows of the plan's tables. */
-static uint64_t passes_of(const struct kl_plan *p) {
-    uint64_t passes = p->n_queries > 0 ? TIED_FACTOR : 1;
+static uint64_t estimate_passes(const struct kl_plan *p) {
+    uint64_t passes = p->n_queries > 0 ? CORRELATED_FACTOR : 1;
     for (size_t i = 0; i < p->n_steps; i++) {
         const struct kl_step *s = p->steps[i];
         if (s->is_recursive && s->more[0]->n_steps > 0) {
-            return LEVELS_FACTOR;
+            return RECURSION_FACTOR;
         }
-        passes = s->n_given > 0 ? TIED_FACTOR : passes;
+        passes = s->n_outer_params > 0 ? CORRELATED_FACTOR : passes;
     }
     return passes;
 }
 
 /* A query that advances a sequence has no budget in the query pool, because it must not restart. */
 uint64_t kl__native_budget(struct kl__run *r, struct kl__table_sizes *known, const struct kl_plan *p) {
-    if (r->here) {
+    if (r->on_loop) {
         return LOOP_BUDGET;
     }
     if (p->query == NULL || p->uses & KL_USES_SEQUENCE || r->no_rows) {
         return UINT64_MAX;
     }
-    uint64_t price = 0;
+    uint64_t cost = 0;
     for (size_t i = 0; i < p->query->duck->n_scans; i++) {
         const struct kl_plan_scan *s = &p->query->duck->scans[i];
-        uint64_t each = kl__cold_any(r->e, s->table->id) ? KL_PRICE_ROW : kl__table_prices(r, s->table).scan;
-        price += s->access.pk != NULL ? KL_PRICE_STORED_LOOKUP : kl__table_rows(r, known, s->table) * each;
+        uint64_t each = kl__may_have_segments(r->e, s->table->id) ? KL_COST_ROW : kl__table_costs(r, s->table).scan;
+        cost += s->access.pk != NULL ? KL_COST_STORED_LOOKUP : kl__table_rows(r, known, s->table) * each;
     }
-    uint64_t passes = passes_of(p);
+    uint64_t passes = estimate_passes(p);
     /* DuckDB at least joins or groups the rows that it scans */
-    price = passes > 1 ? price * passes : price + price / 2;
-    return KL_PRICE_DUCKDB * p->query->duck->n_scans + price;
+    cost = passes > 1 ? cost * passes : cost + cost / 2;
+    return KL_COST_DUCKDB * p->query->duck->n_scans + cost;
 }
 
 /* Returns true if a DISTINCT is faster in the native executor. DuckDB reads all rows even if a LIMIT could stop early,
  * and is slow to find the first row of each DISTINCT ON group. */
-static bool is_distinct_quicker(const struct kl_select *sel) {
+static bool is_native_distinct_faster(const struct kl_select *sel) {
     const struct kl_stages *s = sel->stages;
     return s != NULL && !s->grouped && s->n_windows == 0 &&
            ((sel->limit != NULL && sel->n_order == 0) || s->distinct.n_order < sel->n_order);
@@ -147,28 +148,28 @@ static bool is_distinct_quicker(const struct kl_select *sel) {
 
 static bool may_group_many(struct kl__run *r, const struct kl_plan *p) {
     const struct kl_access_path *a = &p->access;
-    return kl_access_reads_all(a) && !(a->ordered && p->select->limit != NULL) && !is_distinct_quicker(p->select) &&
-           find_rows(r, p->table) >= GROUPED_ROWS;
+    return kl_access_reads_all(a) && !(a->ordered && p->select->limit != NULL) &&
+           !is_native_distinct_faster(p->select) && estimate_rows(r, p->table) >= GROUPED_ROWS;
 }
 
 /* For a cached table with a filter, the native executor tries first: it filters faster, and the number of matching rows
  * is known only after running the filter. */
 uint64_t kl__groups_budget(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev) {
-    if (p->table == NULL || p->query == NULL || p->uses & KL_USES_SEQUENCE || r->no_rows || r->here) {
+    if (p->table == NULL || p->query == NULL || p->uses & KL_USES_SEQUENCE || r->no_rows || r->on_loop) {
         return UINT64_MAX;
     }
     uint64_t budget = UINT64_MAX;
     if (may_group_many(r, p)) {
-        bool tries = p->select->filter != NULL && kl__table_prices(r, p->table).in_memory;
-        budget = tries ? GROUPED_ROWS + find_rows(r, p->table) / DUCKDB_GROUPS : 0;
+        bool tries = p->select->filter != NULL && kl__table_costs(r, p->table).in_memory;
+        budget = tries ? GROUPED_ROWS + estimate_rows(r, p->table) / DUCKDB_GROUPS : 0;
     }
-    const uint64_t ways[] = {budget, 0, UINT64_MAX, (uint64_t)1 << kl_eval_pick(ev, 10, 0)};
-    return ways[kl_eval_pick(ev, KL_LEN(ways), 0)];
+    const uint64_t choices[] = {budget, 0, UINT64_MAX, (uint64_t)1 << kl_eval_pick(ev, 10, 0)};
+    return choices[kl_eval_pick(ev, KL_LEN(choices), 0)];
 }
 
 /* ---- choosing the executor ---- */
 
-static bool may_read_here(const struct kl_table *t) {
+static bool may_read_on_loop(const struct kl_table *t) {
     if (t->type == KL_TABLE_STREAM) {
         /* A scan copies all rows of the partition, and a shared STREAM table holds the rows of all users. */
         return !kl_table_is_shared(t);
@@ -181,11 +182,11 @@ static bool has_short_steps(const struct kl__run *r, const struct kl_plan *p) {
     const struct kl_select *sel = p->select;
     for (size_t i = 0; i < p->n_steps; i++) {
         const struct kl_step *s = p->steps[i];
-        if (s->table != NULL && (!may_read_here(s->table) || s->path->nearest != NULL)) {
+        if (s->table != NULL && (!may_read_on_loop(s->table) || s->path->nearest != NULL)) {
             return false;
         }
     }
-    const struct kl_step *first = sel->n_steps > 0 && sel->other == NULL ? sel->steps : NULL;
+    const struct kl_step *first = sel->n_steps > 0 && sel->alternative == NULL ? sel->steps : NULL;
     bool scans = first != NULL && first->table != NULL && kl_access_reads_all(first->path) &&
                  (sel->limit == NULL || sel->n_order > 0) && kl_table_is_stored(first->table);
     return !(p->uses & KL_USES_SEQUENCE) && (!scans || kl__cached_partition_size(r->e->partition_cache, first->table,
@@ -205,9 +206,9 @@ static bool is_short(const struct kl__run *r, const struct kl_plan *p) {
         return true;
     }
     if (!kl_table_is_stored(p->table)) {
-        return may_read_here(p->table);
+        return may_read_on_loop(p->table);
     }
-    if (a->nearest != NULL && kl__vector_knows(r->e, p->table, a->nearest->index_id, r->ctx.session->user)) {
+    if (a->nearest != NULL && kl__vector_has_graph(r->e, p->table, a->nearest->index_id, r->ctx.session->user)) {
         return false; /* a vector index graph may block its readers, and exists only for large partitions */
     }
     return !kl_access_reads_all(a) || a->ordered ||
@@ -219,12 +220,12 @@ static bool is_short(const struct kl__run *r, const struct kl_plan *p) {
 static bool has_many_archived(struct kl__run *r, const struct kl_bound *b, struct kl_arena *scratch) {
     const struct kl_plan *p = b->plan;
     const struct kl_access_path *a = &p->access;
-    bool few = p->guard != NULL || a->search != NULL || a->nearest != NULL || a->pk != NULL ||
+    bool few = p->policy_filter != NULL || a->search != NULL || a->nearest != NULL || a->pk != NULL ||
                kl_access_reads_entries(a) || (a->ordered && p->select->limit != NULL);
     struct kl_eval ev;
     uint64_t rows;
     if (p->table == NULL || !kl_table_is_stored(p->table) || few || r->e->o.executor != KL_EXECUTOR_AUTO ||
-        !kl__cold_any(r->e, p->table->id) ||
+        !kl__may_have_segments(r->e, p->table->id) ||
         kl__cached_partition_size(r->e->partition_cache, p->table, r->ctx.session->user) > 0) {
         return false;
     }
@@ -249,7 +250,7 @@ enum kl__reader kl__choose_executor(struct kl__run *r, const struct kl_bound *b,
         return KL__READ_NATIVE;
     }
     if (on_loop) {
-        return is_short(r, b->plan) ? KL__READ_HERE : KL__READ_NATIVE;
+        return is_short(r, b->plan) ? KL__READ_ON_LOOP : KL__READ_NATIVE;
     }
     return has_many_archived(r, b, scratch) ? KL__READ_DUCKDB : KL__READ_NATIVE;
 }

@@ -53,7 +53,7 @@ static struct kl__columns cluster_columns(enum kl_cluster_action action) {
     }
 }
 
-struct kl__columns kl__own_columns(const struct kl_bound *b) {
+struct kl__columns kl__fixed_columns(const struct kl_bound *b) {
     if (b->explain != KL_EXPLAIN_NONE) {
         return COLUMNS(explain);
     }
@@ -83,8 +83,8 @@ struct kl__columns kl__own_columns(const struct kl_bound *b) {
     }
 }
 
-enum kl_rc kl__begin_own_rows(const struct kl__run *r, struct kl_sink *to, struct kl_err *err) {
-    const struct kl__columns c = kl__own_columns(&r->stmts[r->i].bound);
+enum kl_rc kl__begin_fixed_result(const struct kl__run *r, struct kl_sink *to, struct kl_err *err) {
+    const struct kl__columns c = kl__fixed_columns(&r->stmts[r->i].bound);
     KL_ASSERT(c.n > 0);
     return to->begin(to, c.list, c.n, err);
 }

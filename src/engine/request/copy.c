@@ -13,75 +13,75 @@
  * Rows that cannot be inserted are either skipped and reported, or the first one ends the import. The progress of the
  * import is stored under the request's Idempotency-Key (import_position.c). */
 #include "engine/request/copy.h"
-#include "engine/request/once.h"
+#include "engine/request/idempotency.h"
 
 #include <stdlib.h>
 
-#define PIECE_MAX ((size_t)4 << 20)
+#define CHUNK_MAX ((size_t)4 << 20)
 /* Rows per batch. A batch takes about 4 ms of the writer's time while other writes are waiting, and otherwise 16 ms,
  * which needs fewer syncs. */
-#define ROWS_AMONG_OTHERS 2000
-#define ROWS_ALONE 8000
+#define ROWS_CONTENDED 2000
+#define ROWS_UNCONTENDED 8000
 
 struct kl__copy {
     struct kl__run *r;
     struct kl_bound insert; /* the INSERT inside the COPY statement's plan, from which it is borrowed */
     /* fields owned by the event loop */
-    struct kl_buf pieces[2]; /* [0] is being received or has arrived, and [1] is being parsed */
+    struct kl_buf chunks[2]; /* [0] is being received or has arrived, and [1] is being parsed */
     bool reading, arrived, last;
-    bool filling_now, writing_now;
-    enum kl_rc rc;     /* error that ends the import early, with details in r->err */
-    enum kl_rc filled; /* last result of kl__copy_parse_batch; initially KL_E_AGAIN */
-    bool deciding;
+    bool parsing, writing_now;
+    enum kl_rc rc;       /* error that ends the import early, with details in r->err */
+    enum kl_rc parse_rc; /* last result of kl__copy_parse_batch; initially KL_E_AGAIN */
+    bool scheduling;
     struct kl_plan *plan; /* the plan from the first binding, which the parser uses; holds a reference */
     struct kl__copy_batch batches[2], *filling, *writing;
     unsigned retries;
-    bool others_before; /* true if other writes were waiting for the writer during the previous commit */
+    bool was_contended; /* true if other writes were waiting for the writer during the previous commit */
     /* fields owned by the query pool while `parsing` is true */
-    struct kl_turn turn;
-    struct kl__copy_text text;
-    struct kl_err text_err;
+    struct kl_fair_task turn;
+    struct kl__copy_parser parser;
+    struct kl_err parse_err;
     bool claimed; /* true once the Idempotency-Key has been claimed */
     /* fields owned by the thread that is writing the batch while writing_now is true */
-    struct kl__beside beside;
+    struct kl__optimistic optimistic;
     struct kl__txn_shard shard;
-    struct kl__refusals refusals;
-    struct kl__import_position place;
-    bool others; /* true if other writes were also waiting for the writer */
-    struct {     /* the import position as of the last commit */
+    struct kl__rejected_rows refusals;
+    struct kl__import_position position;
+    bool contended; /* true if other writes were also waiting for the writer */
+    struct {        /* the import position as of the last commit */
         uint64_t end, rows;
-        size_t n_left_out;
+        size_t n_skipped;
     } done;
 };
 
-static void go_on(struct kl__copy *c);
+static void advance(struct kl__copy *c);
 
 /* ---- ending the import ---- */
 
-static const struct kl_sink_col left_out_columns[] = {
+static const struct kl_sink_col skipped_columns[] = {
     {KL_S("row"), {.id = KL_T_BIGINT}, KL_COL_NOT_NULL},
     {KL_S("line"), {.id = KL_T_BIGINT}, KL_COL_NOT_NULL},
     {KL_S("reason"), {.id = KL_T_TEXT}, KL_COL_NOT_NULL},
 };
 
 static int by_row(const void *a, const void *b) {
-    const struct kl__left_out *x = a, *y = b;
+    const struct kl__skipped_row *x = a, *y = b;
     return x->row < y->row ? -1 : x->row > y->row;
 }
 
 /* Sends the skipped rows as a second result, if there are any. */
-static enum kl_rc tell_left_out(struct kl__copy *c, struct kl_err *err) {
+static enum kl_rc send_skipped_rows(struct kl__copy *c, struct kl_err *err) {
     struct kl_sink *to = c->r->x->sink;
     uint64_t n = 0;
-    if (c->place.left_out.n == 0) {
+    if (c->position.skipped.n == 0) {
         return KL_OK;
     }
-    qsort(c->place.left_out.all, c->place.left_out.n, sizeof(*c->place.left_out.all), by_row);
-    KL_TRY(to->begin(to, left_out_columns, KL_LEN(left_out_columns), err));
-    for (size_t i = 0; i < c->place.left_out.n; i++) {
-        const struct kl__left_out *l = &c->place.left_out.all[i];
+    qsort(c->position.skipped.all, c->position.skipped.n, sizeof(*c->position.skipped.all), by_row);
+    KL_TRY(to->begin(to, skipped_columns, KL_LEN(skipped_columns), err));
+    for (size_t i = 0; i < c->position.skipped.n; i++) {
+        const struct kl__skipped_row *l = &c->position.skipped.all[i];
         const struct kl_val row[] = {
-            kl_val_i64((int64_t)l->row), kl_val_i64((int64_t)l->line), kl_val_text(kl_slice_str(l->why))};
+            kl_val_i64((int64_t)l->row), kl_val_i64((int64_t)l->line), kl_val_text(kl_slice_str(l->reason))};
         if (l->row > c->r->x->feed->rows_before) {
             KL_TRY(to->row(to, row, err));
             n++;
@@ -96,24 +96,24 @@ static void end_copy(struct kl__copy *c) {
     struct kl__run *r = c->r;
     if (c->rc == KL_OK) {
         kl__run_message(r, c->done.rows, "Copied %llu row(s)", (unsigned long long)c->done.rows);
-        c->rc = tell_left_out(c, r->err);
+        c->rc = send_skipped_rows(c, r->err);
     } else if (r->err->hint[0] == '\0' && c->done.rows > 0) {
         kl_err_hint(r->err, "%llu rows have already been inserted%s.", (unsigned long long)c->done.rows,
-            c->place.kept ? "; send the same request again to continue after them" : "");
+            c->position.is_stored ? "; send the same request again to continue after them" : "");
     }
     r->rc = c->rc;
     r->copy = NULL;
     for (size_t i = 0; i < 2; i++) {
-        kl_buf_deinit(&c->pieces[i]);
+        kl_buf_deinit(&c->chunks[i]);
         kl__copy_batch_deinit(&c->batches[i]);
     }
-    kl__copy_text_deinit(&c->text);
-    kl__refusals_clear(&c->refusals);
+    kl__copy_parser_deinit(&c->parser);
+    kl__rejected_rows_clear(&c->refusals);
     free(c->refusals.all);
-    kl__import_position_deinit(&c->place);
+    kl__import_position_deinit(&c->position);
     kl_plan_unref(c->plan);
     free(c);
-    r->go_on(r);
+    r->resume(r);
 }
 
 /* Records the error that ends the import. Only the first error is kept. */
@@ -129,7 +129,7 @@ static void fail_copy(struct kl__copy *c, enum kl_rc rc, const struct kl_err *er
 
 /* ---- receiving input ---- */
 
-static void take_piece(struct kl_feed *f, bool last, enum kl_rc rc, const struct kl_err *err) {
+static void receive_chunk(struct kl_feed *f, bool last, enum kl_rc rc, const struct kl_err *err) {
     struct kl__copy *c = f->reader;
     c->reading = false;
     c->arrived = rc == KL_OK;
@@ -137,88 +137,89 @@ static void take_piece(struct kl_feed *f, bool last, enum kl_rc rc, const struct
     if (rc != KL_OK) {
         fail_copy(c, rc, err);
     }
-    go_on(c);
+    advance(c);
 }
 
 /* ---- parsing input into rows ---- */
 
-static void filled(struct kl_task *t) {
+static void parse_done(struct kl_task *t) {
     struct kl__copy *c = KL_CONTAINER_OF(t, struct kl__copy, turn.task);
-    c->filling_now = false;
-    go_on(c);
+    c->parsing = false;
+    advance(c);
 }
 
-static bool is_empty(const struct kl__copy_batch *b) { return b->rows->n == 0 && b->faults.n == 0; }
+static bool is_empty(const struct kl__copy_batch *b) { return b->rows->n == 0 && b->parse_errors.n == 0; }
 
 /* Parses the pending chunk into the next batch, claims the Idempotency-Key if necessary, and returns to the event loop.
  * Runs in the query pool. */
-static void fill_in_pool(struct kl_task *t) {
+static void parse_in_pool(struct kl_task *t) {
     struct kl__copy *c = KL_CONTAINER_OF(t, struct kl__copy, turn.task);
-    c->filled = kl__copy_text_add(&c->text, kl_buf_view(&c->pieces[1]), &c->text_err);
-    kl_buf_clear(&c->pieces[1]);
-    c->filled = c->filled == KL_OK ? kl__copy_fill(&c->text, c->filling, &c->text_err) : c->filled;
-    if (c->place.kept && !c->claimed && !is_empty(c->filling)) {
+    c->parse_rc = kl__copy_parser_add(&c->parser, kl_buf_view(&c->chunks[1]), &c->parse_err);
+    kl_buf_clear(&c->chunks[1]);
+    c->parse_rc = c->parse_rc == KL_OK ? kl__copy_parse_batch(&c->parser, c->filling, &c->parse_err) : c->parse_rc;
+    if (c->position.is_stored && !c->claimed && !is_empty(c->filling)) {
         /* Claim the Idempotency-Key before the first row is written, so that no other request can use it. */
         const struct kl__run *r = c->r;
         struct kl_err err;
-        enum kl_rc rc = kl__once_claim(r, r->stmts[r->i].session.user, &err);
+        enum kl_rc rc = kl__idempotency_claim(r, r->stmts[r->i].session.user, &err);
         c->claimed = rc == KL_OK;
         if (rc != KL_OK) {
-            c->filled = rc;
-            c->text_err = err;
+            c->parse_rc = rc;
+            c->parse_err = err;
             kl__copy_batch_clear(c->filling);
         }
     }
-    c->turn.task.run = filled;
+    c->turn.task.run = parse_done;
     kl_loop_post(c->r->l->loop, &c->turn.task);
 }
 
 /* Starts parsing the next batch in the query pool. Switches to the next chunk if the previous one has no complete row
  * left. */
-static void fill_batch(struct kl__copy *c) {
-    size_t left_out = c->done.n_left_out + c->filling->faults.n + (c->writing_now ? c->writing->faults.n : 0);
-    if (c->filled == KL_E_AGAIN) {
-        struct kl_buf empty = c->pieces[1];
-        c->pieces[1] = c->pieces[0];
-        c->pieces[0] = empty;
+static void start_parsing(struct kl__copy *c) {
+    size_t n_skipped =
+        c->done.n_skipped + c->filling->parse_errors.n + (c->writing_now ? c->writing->parse_errors.n : 0);
+    if (c->parse_rc == KL_E_AGAIN) {
+        struct kl_buf empty = c->chunks[1];
+        c->chunks[1] = c->chunks[0];
+        c->chunks[0] = empty;
         c->arrived = false;
-        c->text.in.ended = c->last;
+        c->parser.in.ended = c->last;
     }
-    c->text.may_refuse = c->plan->copy->may_refuse - KL_MIN(left_out, (size_t)c->plan->copy->may_refuse);
-    c->text.batch_rows = c->done.rows == 0 || c->others_before ? ROWS_AMONG_OTHERS : ROWS_ALONE;
-    c->filling_now = true;
-    c->turn = (struct kl_turn){.task.run = fill_in_pool};
+    c->parser.skips_left = c->plan->copy->max_rejected - KL_MIN(n_skipped, (size_t)c->plan->copy->max_rejected);
+    c->parser.batch_rows = c->done.rows == 0 || c->was_contended ? ROWS_CONTENDED : ROWS_UNCONTENDED;
+    c->parsing = true;
+    c->turn = (struct kl_fair_task){.task.run = parse_in_pool};
     kl_engine_pool_post_for(c->r->e, &c->turn, c->r->x->session.actor);
 }
 
 /* ---- inserting rows ---- */
 
-static void note_left_out(struct kl__copy *c, const struct kl__copy_batch *b, uint64_t end) {
-    const struct kl__refusals *f = &c->refusals;
-    for (size_t i = 0; i < b->faults.n; i++) {
-        const struct kl__left_out *l = &b->faults.all[i];
+static void record_skipped_rows(struct kl__copy *c, const struct kl__copy_batch *b, uint64_t end) {
+    const struct kl__rejected_rows *f = &c->refusals;
+    for (size_t i = 0; i < b->parse_errors.n; i++) {
+        const struct kl__skipped_row *l = &b->parse_errors.all[i];
         if (l->row <= end) {
-            kl__left_outs_add(&c->place.left_out, l->row, l->line, l->why);
+            kl__skipped_rows_add(&c->position.skipped, l->row, l->line, l->reason);
         }
     }
     for (size_t i = 0; i < f->n - f->ended; i++) {
         size_t at = f->all[i].row;
-        kl__left_outs_add(&c->place.left_out, b->places[at].row, b->places[at].line, f->all[i].why);
+        kl__skipped_rows_add(&c->position.skipped, b->positions[at].row, b->positions[at].line, f->all[i].message);
     }
 }
 
 /* Updates the import position and stores it with the rows. Called once the rows are in the batch of a workspace or, for
  * a STREAM table, of the writer. */
-static enum kl_rc keep_place(struct kl__write *x, struct kl__writer *w, struct kl__shard *s, struct kl_err *err) {
+static enum kl_rc save_position(struct kl__write *x, struct kl__writer *w, struct kl__shard *s, struct kl_err *err) {
     struct kl__copy *c = KL_CONTAINER_OF(x, struct kl__run, write)->copy;
     const struct kl__copy_batch *b = c->writing;
-    const struct kl__refusals *f = &c->refusals;
-    kl__left_outs_cut(&c->place.left_out, c->done.n_left_out); /* the write may be a retry */
-    c->others = w->kind == KL__ON_WRITER && (w->first != NULL || kl_mailbox_count(&w->box) > 0);
-    c->place.end = f->ended ? b->places[f->all[f->n - 1].row].row - 1 : b->end;
-    c->place.rows = c->done.rows + x->affected;
-    note_left_out(c, b, c->place.end);
-    return c->place.kept ? kl__import_position_move(&c->place, c->done.end, w, s, err) : KL_OK;
+    const struct kl__rejected_rows *f = &c->refusals;
+    kl__skipped_rows_truncate(&c->position.skipped, c->done.n_skipped); /* the write may be a retry */
+    c->contended = w->kind == KL__ON_WRITER && (w->first != NULL || kl_mailbox_count(&w->box) > 0);
+    c->position.end = f->ended ? b->positions[f->all[f->n - 1].row].row - 1 : b->end;
+    c->position.rows = c->done.rows + x->affected;
+    record_skipped_rows(c, b, c->position.end);
+    return c->position.is_stored ? kl__import_position_advance(&c->position, c->done.end, w, s, err) : KL_OK;
 }
 
 static void write_batch(struct kl__copy *c);
@@ -233,7 +234,7 @@ static enum kl_rc bind_again(struct kl__copy *c) {
     }
     r->binding = (struct kl_sql_budget){.cpu_ns = KL_SQL_LOOP_ONLY_NS};
     KL_TRY(kl__run_bind(r, s, r->l->cache));
-    return kl__copy_columns_same(&c->text.columns, s->bound.plan)
+    return kl__copy_columns_same(&c->parser.columns, s->bound.plan)
                ? KL_OK
                : kl_fail(r->err, KL_E_EXEC, "the columns of the table changed during COPY");
 }
@@ -251,38 +252,38 @@ static void end_batch(struct kl__copy *c, enum kl_rc rc, const struct kl_err *er
     }
     c->writing_now = false;
     if (rc == KL_OK) {
-        const struct kl__refusals *f = &c->refusals;
-        c->done.end = c->place.end;
-        c->done.rows = c->place.rows;
-        c->done.n_left_out = c->place.left_out.n;
-        c->others_before = c->others;
+        const struct kl__rejected_rows *f = &c->refusals;
+        c->done.end = c->position.end;
+        c->done.rows = c->position.rows;
+        c->done.n_skipped = c->position.skipped.n;
+        c->was_contended = c->contended;
         atomic_store_explicit(&c->r->x->rows_so_far, c->done.rows, memory_order_relaxed);
         if (f->ended) {
-            struct kl_err why;
-            uint64_t line = c->writing->places[f->all[f->n - 1].row].line;
-            kl_fail(&why, KL_E_CONSTRAINT, "line %llu: %s", (unsigned long long)line, f->all[f->n - 1].why);
-            fail_copy(c, KL_E_CONSTRAINT, &why);
+            struct kl_err reason;
+            uint64_t line = c->writing->positions[f->all[f->n - 1].row].line;
+            kl_fail(&reason, KL_E_CONSTRAINT, "line %llu: %s", (unsigned long long)line, f->all[f->n - 1].message);
+            fail_copy(c, KL_E_CONSTRAINT, &reason);
         }
     } else {
         fail_copy(c, rc, err);
     }
     kl__copy_batch_clear(c->writing);
-    go_on(c);
+    advance(c);
 }
 
 static enum kl_rc run_batch(struct kl__run *r, struct kl__workspace *ws, struct kl__worker *q, struct kl_err *err) {
-    return kl__write_beside(r, ws, &r->write, err);
+    return kl__write_in_workspace(r, ws, &r->write, err);
 }
 
 static enum kl_rc commit_batch(struct kl__run *r, struct kl__writer *w, struct kl_err *err) {
-    r->copy->others = w->first != NULL || kl_mailbox_count(&w->box) > 0;
-    return kl__workspace_commit(r->beside->ws, w, err);
+    r->copy->contended = w->first != NULL || kl_mailbox_count(&w->box) > 0;
+    return kl__workspace_commit(r->optimistic->ws, w, err);
 }
 
 static void batch_done(struct kl__run *r) {
     const struct kl__copy *c = r->copy;
-    kl__beside_end(r);
-    end_batch(r->copy, c->beside.rc, &c->beside.err);
+    kl__optimistic_end(r);
+    end_batch(r->copy, c->optimistic.rc, &c->optimistic.err);
 }
 
 static void stream_done(struct kl_task *t) {
@@ -298,9 +299,9 @@ static void write_batch(struct kl__copy *c) {
     r->ctx.until.deadline_ns = r->timeout_ms > 0 ? kl_clock_mono_ns() + r->timeout_ms * 1000000 : 0;
     r->ctx.now_us = r->ctx.statement_us = kl_clock_wall_us(); /* each batch is its own transaction */
     kl__write_init(r, &c->insert, &r->write);
-    r->write.given = c->writing->rows;
-    r->write.refusals = &c->refusals;
-    r->write.keep = keep_place;
+    r->write.input_rows = c->writing->rows;
+    r->write.rejected_rows = &c->refusals;
+    r->write.extend_batch = save_position;
     const struct kl_table *t = c->insert.plan->table;
     uint16_t shard = kl_table_scope(t, r->ctx.session->user, r->e->user_shards).shard;
     if (t->type == KL_TABLE_STREAM) {
@@ -311,27 +312,27 @@ static void write_batch(struct kl__copy *c) {
         return;
     }
     c->shard.shard = kl__shard(r->e, shard);
-    c->beside = (struct kl__beside){
+    c->optimistic = (struct kl__optimistic){
         .shards = &c->shard, .n_shards = 1, .write = run_batch, .commit = commit_batch, .done = batch_done};
-    kl__beside_start(r, &c->beside);
+    kl__optimistic_start(r, &c->optimistic);
 }
 
 /* ---- scheduling ---- */
 
 /* Starts writing a batch that is full or the last one. Fails the import if too many rows would be skipped, which can
  * happen because the batch may have been parsed before rows of the previous one were rejected. */
-static void hand_over(struct kl__copy *c) {
+static void submit_batch(struct kl__copy *c) {
     struct kl__copy_batch *full = c->filling;
-    size_t left = c->plan->copy->may_refuse - c->done.n_left_out; /* number of rows that may still be skipped */
-    if (full->faults.n > left) {
-        const struct kl__left_out *l = &full->faults.all[left];
-        struct kl_err why;
-        fail_copy(c, kl_fail(&why, KL_E_TYPE, "line %llu: %s", (unsigned long long)l->line, l->why), &why);
+    size_t left = c->plan->copy->max_rejected - c->done.n_skipped; /* number of rows that may still be skipped */
+    if (full->parse_errors.n > left) {
+        const struct kl__skipped_row *l = &full->parse_errors.all[left];
+        struct kl_err reason;
+        fail_copy(c, kl_fail(&reason, KL_E_TYPE, "line %llu: %s", (unsigned long long)l->line, l->reason), &reason);
         return;
     }
     c->filling = c->writing;
     c->writing = full;
-    c->refusals.most = left - full->faults.n;
+    c->refusals.max = left - full->parse_errors.n;
     c->writing_now = true;
     write_batch(c);
 }
@@ -347,15 +348,15 @@ static bool start_next(struct kl__copy *c) {
     if (!c->reading && !c->arrived && !c->last) {
         struct kl_feed *f = c->r->x->feed;
         c->reading = true;
-        f->read(f, &c->pieces[0]);
+        f->read(f, &c->chunks[0]);
         return true;
     }
-    if (!c->filling_now && (c->filled == KL_E_AGAIN ? c->arrived : c->filled == KL_OK && is_empty(c->filling))) {
-        fill_batch(c);
+    if (!c->parsing && (c->parse_rc == KL_E_AGAIN ? c->arrived : c->parse_rc == KL_OK && is_empty(c->filling))) {
+        start_parsing(c);
         return true;
     }
-    if (!c->filling_now && !c->writing_now && c->filled != KL_E_AGAIN && !is_empty(c->filling)) {
-        hand_over(c);
+    if (!c->parsing && !c->writing_now && c->parse_rc != KL_E_AGAIN && !is_empty(c->filling)) {
+        submit_batch(c);
         return true;
     }
     return false;
@@ -363,21 +364,21 @@ static bool start_next(struct kl__copy *c) {
 
 /* Starts all stages that are ready, and ends the import when it is complete or has failed. Called on the event loop
  * whenever a stage finishes. */
-static void go_on(struct kl__copy *c) {
-    if (c->deciding) { /* reentrant call from a read that completed immediately */
+static void advance(struct kl__copy *c) {
+    if (c->scheduling) { /* reentrant call from a read that completed immediately */
         return;
     }
-    c->deciding = true;
+    c->scheduling = true;
     while (start_next(c)) {
     }
-    c->deciding = false;
-    if (c->filling_now || c->writing_now) {
+    c->scheduling = false;
+    if (c->parsing || c->writing_now) {
         return;
     }
-    if (c->filled != KL_OK && c->filled != KL_E_AGAIN && c->filled != KL_E_END) {
-        fail_copy(c, c->filled, &c->text_err);
+    if (c->parse_rc != KL_OK && c->parse_rc != KL_E_AGAIN && c->parse_rc != KL_E_END) {
+        fail_copy(c, c->parse_rc, &c->parse_err);
     }
-    if (c->rc == KL_OK && c->filled != KL_E_END) {
+    if (c->rc == KL_OK && c->parse_rc != KL_E_END) {
         return;
     }
     if (c->reading) { /* the rest of the input is not needed */
@@ -388,20 +389,21 @@ static void go_on(struct kl__copy *c) {
 
 /* ---- starting the import ---- */
 
-static enum kl_rc find_place(struct kl__copy *c, struct kl_err *err) {
+/* Loads the stored progress of a resumable import. Fails if this request would leave a gap in the rows. */
+static enum kl_rc load_position(struct kl__copy *c, struct kl_err *err) {
     uint64_t before = c->r->x->feed->rows_before;
-    KL_TRY(kl__import_position_read(&c->place, c->r, err));
-    if (c->place.kept && before > c->place.end) {
+    KL_TRY(kl__import_position_read(&c->position, c->r, err));
+    if (c->position.is_stored && before > c->position.end) {
         return kl_fail(err, KL_E_INVALID_INPUT,
-            "this import has received %llu rows, so the rows up to %llu are missing", (unsigned long long)c->place.end,
-            (unsigned long long)before);
+            "this import has received %llu rows, so the rows up to %llu are missing",
+            (unsigned long long)c->position.end, (unsigned long long)before);
     }
-    c->place.end = KL_MAX(c->place.end, before);
-    c->done.end = c->place.end;
-    c->done.rows = c->place.rows;
-    c->done.n_left_out = c->place.left_out.n;
-    c->text.row = before;
-    c->text.taken = c->place.end;
+    c->position.end = KL_MAX(c->position.end, before);
+    c->done.end = c->position.end;
+    c->done.rows = c->position.rows;
+    c->done.n_skipped = c->position.skipped.n;
+    c->parser.row = before;
+    c->parser.resume_after = c->position.end;
     return KL_OK;
 }
 
@@ -410,24 +412,24 @@ void kl__copy_start(struct kl__run *r) {
     if (feed == NULL) {
         r->rc = kl_fail(r->err, KL_E_EXEC, "COPY .. FROM STDIN reads its rows from the body of POST /v1/api/copy");
         kl_err_hint(r->err, "Use `kalam import FILE TABLE` to send a file to that endpoint.");
-        r->go_on(r);
+        r->resume(r);
         return;
     }
     struct kl__copy *c = kl_xcalloc(1, sizeof(*c));
     c->r = r;
     c->plan = r->stmts[r->i].bound.plan;
     kl_plan_ref(c->plan);
-    c->filled = KL_E_AGAIN;
+    c->parse_rc = KL_E_AGAIN;
     for (size_t i = 0; i < 2; i++) {
-        kl_buf_init(&c->pieces[i], PIECE_MAX);
+        kl_buf_init(&c->chunks[i], CHUNK_MAX);
         kl__copy_batch_init(&c->batches[i], r->x->charge);
     }
     c->filling = &c->batches[0];
     c->writing = &c->batches[1];
-    kl__copy_text_init(&c->text, c->plan, r->x->charge);
-    feed->take = take_piece;
+    kl__copy_parser_init(&c->parser, c->plan, r->x->charge);
+    feed->take = receive_chunk;
     feed->reader = c;
     r->copy = c;
-    c->rc = find_place(c, r->err);
-    go_on(c);
+    c->rc = load_position(c, r->err);
+    advance(c);
 }

@@ -6,60 +6,61 @@
 #include "engine/request/run.h"
 
 /* ---- skipped rows ---- */
-struct kl__left_out {
+struct kl__skipped_row {
     uint64_t row, line; /* 1-based row number in the whole import, and 1-based line number in this request's input */
-    char *why;
+    char *reason;
 };
-struct kl__left_outs {
-    struct kl__left_out *all;
+struct kl__skipped_rows {
+    struct kl__skipped_row *all;
     size_t n, cap;
 };
 /* Appends a skipped row to the list. The reason is copied. */
-void kl__left_outs_add(struct kl__left_outs *l, uint64_t row, uint64_t line, const char *why);
-void kl__left_outs_cut(struct kl__left_outs *l, size_t n); /* Truncates the list to its first n entries. */
+void kl__skipped_rows_add(struct kl__skipped_rows *l, uint64_t row, uint64_t line, const char *reason);
+void kl__skipped_rows_truncate(struct kl__skipped_rows *l, size_t n); /* Truncates the list to its first n entries. */
 /* Empties the list and frees its memory. The list may already be empty. */
-void kl__left_outs_clear(struct kl__left_outs *l);
+void kl__skipped_rows_clear(struct kl__skipped_rows *l);
 
 /* ---- batches of rows that are committed together (copy_rows.c) ---- */
 struct kl__copy_batch {
     struct kl__rows *rows;
     struct { /* for each row, its number in the import and the input line on which it starts */
         uint64_t row, line;
-    } * places;
+    } * positions;
     size_t cap;
-    struct kl__left_outs faults; /* input rows that were skipped because they could not be parsed */
-    uint64_t end;                /* number of the last input row that has been processed once this batch is committed */
+    struct kl__skipped_rows parse_errors; /* input rows that were skipped because they could not be parsed */
+    uint64_t end; /* number of the last input row that has been processed once this batch is committed */
     struct kl_charge charge;
 };
 
 /* Parser state that turns the input text into batches of rows. Only one thread may use it at a time. */
-struct kl__copy_text {
+struct kl__copy_parser {
     const struct kl_plan_copy *o;
     struct kl_copy_input in;
     struct kl_copy_reader reader;
     struct kl_copy_columns columns; /* columns to write, which are the targets of the INSERT */
     struct kl_copy_columns names;   /* column names from the header line, if values are matched to columns by name */
-    uint16_t *places;        /* for each value of an input row, its index in `columns`; NULL if the order is the same */
+    uint16_t
+        *column_indexes;     /* for each value of an input row, its index in `columns`; NULL if the order is the same */
     struct kl_val *vals;     /* values of the row that is being parsed */
     struct kl_charge charge; /* accounts for the memory of the buffered input */
     size_t charged;
     bool begun;
-    uint64_t row;   /* number of the last row that was read */
-    uint64_t taken; /* rows up to this number were processed by an earlier request and are skipped */
-    size_t may_refuse;
+    uint64_t row;          /* number of the last row that was read */
+    uint64_t resume_after; /* rows up to this number were processed by an earlier request and are skipped */
+    size_t skips_left;
     size_t batch_rows; /* number of rows at which a batch is full */
 };
 /* Initializes a zeroed parser for the COPY plan p, which must outlive it. Memory is charged to the same budget and user
  * as `like`, which may be NULL. */
-void kl__copy_text_init(struct kl__copy_text *t, const struct kl_plan *p, const struct kl_charge *like);
+void kl__copy_parser_init(struct kl__copy_parser *t, const struct kl_plan *p, const struct kl_charge *like);
 /* Frees the parser's memory and ends its charge. */
-void kl__copy_text_deinit(struct kl__copy_text *t);
+void kl__copy_parser_deinit(struct kl__copy_parser *t);
 /* Appends the next chunk of input to the parser. Fails if the encoding cannot be decoded or the memory budget is
  * exceeded. */
-enum kl_rc kl__copy_text_add(struct kl__copy_text *t, struct kl_slice piece, struct kl_err *err);
+enum kl_rc kl__copy_parser_add(struct kl__copy_parser *t, struct kl_slice piece, struct kl_err *err);
 /* Parses rows into the batch. Returns KL_OK when the batch is full, KL_E_END at the end of the input, or KL_E_AGAIN if
  * more input is needed. Any other result ends the import after the rows that are already in the batch. */
-enum kl_rc kl__copy_fill(struct kl__copy_text *t, struct kl__copy_batch *b, struct kl_err *err);
+enum kl_rc kl__copy_parse_batch(struct kl__copy_parser *t, struct kl__copy_batch *b, struct kl_err *err);
 /* Initializes a zeroed batch. Memory is charged to the same budget and user as `like`, which may be NULL. */
 void kl__copy_batch_init(struct kl__copy_batch *b, const struct kl_charge *like);
 /* Removes the rows and parse errors from a batch so that it can be reused. */
@@ -71,19 +72,19 @@ bool kl__copy_columns_same(const struct kl_copy_columns *columns, const struct k
 
 /* ---- progress of an import (import_position.c) ---- */
 struct kl__import_position {
-    bool kept; /* true if the position is stored, which requires an Idempotency-Key */
+    bool is_stored; /* true if the position is stored, which requires an Idempotency-Key */
     struct kl_key key;
-    uint8_t asked[32];
+    uint8_t request_digest[32];
     uint64_t end;  /* number of the last input row that has been processed */
     uint64_t rows; /* number of processed rows that were inserted into the table */
-    struct kl__left_outs left_out;
+    struct kl__skipped_rows skipped;
 };
 /* Loads the position that is stored under the request's Idempotency-Key. Leaves *p unchanged if the request has no key.
  * Returns KL_E_KEY_REUSED if the key was used for a different request. */
 enum kl_rc kl__import_position_read(struct kl__import_position *p, struct kl__run *r, struct kl_err *err);
 /* Writes the new position into the workspace batch that holds the imported rows. Returns KL_E_OVERLOADED if the stored
  * position is no longer was_end, which means that another request is running the same import. */
-enum kl_rc kl__import_position_move(const struct kl__import_position *p, uint64_t was_end, struct kl__writer *w,
+enum kl_rc kl__import_position_advance(const struct kl__import_position *p, uint64_t was_end, struct kl__writer *w,
     struct kl__shard *s, struct kl_err *err);
 /* Frees the position's list of skipped rows. */
 void kl__import_position_deinit(struct kl__import_position *p);

@@ -12,21 +12,21 @@
 
 /* ---- skipped rows ---- */
 
-void kl__left_outs_add(struct kl__left_outs *l, uint64_t row, uint64_t line, const char *why) {
+void kl__skipped_rows_add(struct kl__skipped_rows *l, uint64_t row, uint64_t line, const char *reason) {
     KL_GROW(l->all, l->cap, l->n + 1);
-    l->all[l->n++] = (struct kl__left_out){row, line, kl_xstrdup(why)};
+    l->all[l->n++] = (struct kl__skipped_row){row, line, kl_xstrdup(reason)};
 }
 
-void kl__left_outs_cut(struct kl__left_outs *l, size_t n) {
+void kl__skipped_rows_truncate(struct kl__skipped_rows *l, size_t n) {
     while (l->n > n) {
-        free(l->all[--l->n].why);
+        free(l->all[--l->n].reason);
     }
 }
 
-void kl__left_outs_clear(struct kl__left_outs *l) {
-    kl__left_outs_cut(l, 0);
+void kl__skipped_rows_clear(struct kl__skipped_rows *l) {
+    kl__skipped_rows_truncate(l, 0);
     free(l->all);
-    *l = (struct kl__left_outs){0};
+    *l = (struct kl__skipped_rows){0};
 }
 
 /* ---- batches ---- */
@@ -44,19 +44,19 @@ void kl__copy_batch_init(struct kl__copy_batch *b, const struct kl_charge *like)
 
 void kl__copy_batch_clear(struct kl__copy_batch *b) {
     kl__rows_clear(b->rows);
-    kl__left_outs_clear(&b->faults);
+    kl__skipped_rows_clear(&b->parse_errors);
 }
 
 void kl__copy_batch_deinit(struct kl__copy_batch *b) {
     kl__rows_free(b->rows);
-    kl__left_outs_clear(&b->faults);
-    free(b->places);
+    kl__skipped_rows_clear(&b->parse_errors);
+    free(b->positions);
     kl_charge_end(&b->charge);
 }
 
 /* ---- columns ---- */
 
-void kl__copy_text_init(struct kl__copy_text *t, const struct kl_plan *p, const struct kl_charge *like) {
+void kl__copy_parser_init(struct kl__copy_parser *t, const struct kl_plan *p, const struct kl_charge *like) {
     const struct kl_plan_insert *insert = p->query->insert;
     t->o = p->copy;
     t->in = (struct kl_copy_input){.name = "the input", .line = 1};
@@ -74,20 +74,20 @@ void kl__copy_text_init(struct kl__copy_text *t, const struct kl_plan *p, const 
     }
 }
 
-void kl__copy_text_deinit(struct kl__copy_text *t) {
+void kl__copy_parser_deinit(struct kl__copy_parser *t) {
     kl_copy_reader_deinit(&t->reader);
     kl_copy_input_deinit(&t->in);
     kl_charge_end(&t->charge);
     kl_copy_columns_free(&t->columns);
     kl_copy_columns_free(&t->names);
-    free(t->places);
+    free(t->column_indexes);
     free(t->vals);
 }
 
 #define UTF8_GROWTH 3 /* one byte of Windows-1252 can expand to three bytes of UTF-8 */
 
 /* Buffered input is charged to the user, because an unterminated line can grow without bound. */
-enum kl_rc kl__copy_text_add(struct kl__copy_text *t, struct kl_slice piece, struct kl_err *err) {
+enum kl_rc kl__copy_parser_add(struct kl__copy_parser *t, struct kl_slice piece, struct kl_err *err) {
     if (t->o->encoding != NULL && t->in.decoder == NULL) {
         KL_TRY(kl_copy_decode_from(&t->in, t->o->encoding, err));
     }
@@ -114,14 +114,14 @@ bool kl__copy_columns_same(const struct kl_copy_columns *columns, const struct k
 }
 
 /* Reads the header line and maps each of its names to a target column. */
-static enum kl_rc read_names(struct kl__copy_text *t, struct kl_err *err) {
+static enum kl_rc read_names(struct kl__copy_parser *t, struct kl_err *err) {
     t->reader.names = &t->names;
     enum kl_rc rc = kl_copy_csv_header(&t->reader, err);
     if (rc != KL_OK) {
         t->reader.names = &t->columns;
         return rc;
     }
-    t->places = kl_xcalloc(t->names.n + 1, sizeof(*t->places));
+    t->column_indexes = kl_xcalloc(t->names.n + 1, sizeof(*t->column_indexes));
     kl_autofree bool *seen = kl_xcalloc(t->columns.n + 1, sizeof(*seen));
     for (size_t i = 0; i < t->names.n; i++) {
         const char *name = t->names.all[i].name;
@@ -133,18 +133,18 @@ static enum kl_rc read_names(struct kl__copy_text *t, struct kl_err *err) {
                 name);
         }
         seen[at] = true;
-        t->places[i] = (uint16_t)at;
+        t->column_indexes[i] = (uint16_t)at;
     }
     return KL_OK;
 }
 
-static enum kl_rc begin_text(struct kl__copy_text *t, struct kl_err *err) {
+static enum kl_rc begin_input(struct kl__copy_parser *t, struct kl_err *err) {
     struct kl_copy_row ignored;
     enum kl_rc rc = KL_OK;
     if (t->in.len < 3 && !t->in.ended) {
         return KL_E_AGAIN;
     }
-    kl_copy_skip_mark(&t->in);
+    kl_copy_skip_bom(&t->in);
     if (t->o->header == KL_HEADER_MATCH) {
         rc = read_names(t, err);
     } else if (t->o->header == KL_HEADER_YES) {
@@ -158,7 +158,7 @@ static enum kl_rc begin_text(struct kl__copy_text *t, struct kl_err *err) {
 
 /* Converts one input cell to a value of the column's type. A NULL cell becomes the empty string in a NOT NULL text
  * column. */
-static enum kl_rc read_value(struct kl__copy_text *t, const struct kl_copy_column *column,
+static enum kl_rc read_value(struct kl__copy_parser *t, const struct kl_copy_column *column,
     const struct kl_copy_cell *cell, struct kl_val *ret, struct kl_err *err) {
     bool is_text = column->type.id == KL_T_TEXT;
     if (cell->kind == KL_COPY_ABSENT || cell->kind == KL_COPY_NULL) {
@@ -182,15 +182,15 @@ static enum kl_rc read_value(struct kl__copy_text *t, const struct kl_copy_colum
 }
 
 /* Converts the cells of an input row into t->vals. Returns KL_E_TYPE, with the reason in err, if the row is invalid. */
-static enum kl_rc read_values(struct kl__copy_text *t, const struct kl_copy_row *row, struct kl_err *err) {
+static enum kl_rc read_values(struct kl__copy_parser *t, const struct kl_copy_row *row, struct kl_err *err) {
     if (row->fault != NULL) {
         return kl_fail(err, KL_E_TYPE, "%s", row->fault);
     }
-    for (size_t i = 0; t->places != NULL && i < t->columns.n; i++) {
+    for (size_t i = 0; t->column_indexes != NULL && i < t->columns.n; i++) {
         t->vals[i] = (struct kl_val){.type = t->columns.all[i].type.id, .null = true, .flags = KL_VAL_ABSENT};
     }
     for (size_t i = 0; i < t->reader.n_cells; i++) {
-        size_t at = t->places != NULL ? t->places[i] : i;
+        size_t at = t->column_indexes != NULL ? t->column_indexes[i] : i;
         const struct kl_copy_column *column = &t->columns.all[at];
         if (read_value(t, column, &row->cells[i], &t->vals[at], err) != KL_OK) {
             kl_err_prefix(err, "%s", column->name);
@@ -203,28 +203,28 @@ static enum kl_rc read_values(struct kl__copy_text *t, const struct kl_copy_row 
 /* Adds an input row to the batch. An invalid row is recorded as skipped if the limit allows it, and fails the import
  * otherwise. */
 static enum kl_rc add_row(
-    struct kl__copy_text *t, struct kl__copy_batch *b, const struct kl_copy_row *row, struct kl_err *err) {
-    struct kl_err why;
-    kl_err_clear(&why);
-    if (read_values(t, row, &why) != KL_OK) {
-        if (t->may_refuse == 0) {
-            *err = why;
+    struct kl__copy_parser *t, struct kl__copy_batch *b, const struct kl_copy_row *row, struct kl_err *err) {
+    struct kl_err reason;
+    kl_err_clear(&reason);
+    if (read_values(t, row, &reason) != KL_OK) {
+        if (t->skips_left == 0) {
+            *err = reason;
             kl_err_prefix(err, "line %llu", (unsigned long long)row->line);
             return KL_E_TYPE;
         }
-        t->may_refuse--;
-        kl__left_outs_add(&b->faults, t->row, row->line, why.msg);
+        t->skips_left--;
+        kl__skipped_rows_add(&b->parse_errors, t->row, row->line, reason.msg);
         return KL_OK;
     }
-    KL_GROW(b->places, b->cap, b->rows->n + 1);
-    b->places[b->rows->n].row = t->row;
-    b->places[b->rows->n].line = row->line;
+    KL_GROW(b->positions, b->cap, b->rows->n + 1);
+    b->positions[b->rows->n].row = t->row;
+    b->positions[b->rows->n].line = row->line;
     return b->rows->sink.row(&b->rows->sink, t->vals, err);
 }
 
-static enum kl_rc begin_batch(struct kl__copy_text *t, struct kl__copy_batch *b, struct kl_err *err) {
-    if (b->rows->n == 0 && b->faults.n == 0) {
-        b->end = KL_MAX(t->row, t->taken);
+static enum kl_rc begin_batch(struct kl__copy_parser *t, struct kl__copy_batch *b, struct kl_err *err) {
+    if (b->rows->n == 0 && b->parse_errors.n == 0) {
+        b->end = KL_MAX(t->row, t->resume_after);
     }
     if (b->rows->n_cols > 0 || t->columns.n == 0) {
         return KL_OK;
@@ -236,16 +236,16 @@ static enum kl_rc begin_batch(struct kl__copy_text *t, struct kl__copy_batch *b,
     return b->rows->sink.begin(&b->rows->sink, cols, t->columns.n, err);
 }
 
-enum kl_rc kl__copy_fill(struct kl__copy_text *t, struct kl__copy_batch *b, struct kl_err *err) {
+enum kl_rc kl__copy_parse_batch(struct kl__copy_parser *t, struct kl__copy_batch *b, struct kl_err *err) {
     struct kl_copy_row row;
     if (!t->begun) {
-        KL_TRY(begin_text(t, err));
+        KL_TRY(begin_input(t, err));
     }
     KL_TRY(begin_batch(t, b, err));
     while (b->rows->n < t->batch_rows && b->rows->arena.used < BATCH_BYTES) {
         KL_TRY(kl_copy_next(&t->reader, &row, err));
         t->row++;
-        if (t->row > t->taken) {
+        if (t->row > t->resume_after) {
             KL_TRY(add_row(t, b, &row, err));
             b->end = t->row;
         }

@@ -27,7 +27,7 @@ static void no_end(struct kl_sink *s, uint64_t n) {}
 #define GROUP_BYTES ((size_t)64 << 20) /* maximum size of a Parquet row group, which is built in memory */
 
 /* Builds the select list from the query's result columns. Duplicate column names have already been made unique. */
-static enum kl_rc take_columns(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
+static enum kl_rc build_select_list(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct copy *c = KL_CONTAINER_OF(s, struct copy, sink);
     for (size_t i = 0; i < n; i++) {
         /* Use forms that other programs can read: lists for embeddings (see kl_duck_copy_select), hex strings such as
@@ -36,7 +36,7 @@ static enum kl_rc take_columns(struct kl_sink *s, const struct kl_sink_col *cols
         const char *form = "%sc%zu AS ";
         if (cols[i].type.id == KL_T_EMBEDDING) {
             form = "%sCAST(c%zu AS FLOAT[]) AS ";
-        } else if (kl_duck_lacks(cols[i].type.id)) {
+        } else if (kl_duck_lacks_type(cols[i].type.id)) {
             form = "%sCAST(c%zu AS VARCHAR) AS ";
         } else if (text && cols[i].type.id == KL_T_BYTES) {
             form = "%s'\\x' || lower(hex(c%zu)) AS ";
@@ -49,7 +49,7 @@ static enum kl_rc take_columns(struct kl_sink *s, const struct kl_sink_col *cols
 }
 
 static enum kl_rc find_columns(struct copy *c, const struct kl_bound *q, struct kl__worker *w, struct kl_err *err) {
-    c->sink = (struct kl_sink){take_columns, no_row, no_end, NULL};
+    c->sink = (struct kl_sink){build_select_list, no_row, no_end, NULL};
     kl__data_files_wrap(c->files, "SELECT * FROM (", ") LIMIT 0");
     KL_TRY(kl__read(c->run, q, &c->sink, w, err));
     return c->n > 0 ? KL_OK : kl_fail(err, KL_E_INTERNAL, "could not determine the columns of the query");
@@ -65,19 +65,19 @@ static void put_options(const struct kl_plan_file *f, size_t memory, struct kl_b
             KL_MIN(GROUP_BYTES, KL_MAX(memory / 8, (size_t)1 << 20)), f->compression != NULL ? f->compression : "zstd");
         return;
     }
-    const char *packed = "none";
-    if (f->packed[0] != '\0') {
-        packed = strcmp(f->packed, ".gz") == 0 ? "gzip" : "zstd";
+    const char *compression = "none";
+    if (f->compression_suffix[0] != '\0') {
+        compression = strcmp(f->compression_suffix, ".gz") == 0 ? "gzip" : "zstd";
     }
     if (f->format == KL_DATA_JSON) {
-        kl_buf_printf(out, "FORMAT json, ARRAY %s, COMPRESSION %s", f->lines ? "false" : "true", packed);
+        kl_buf_printf(out, "FORMAT json, ARRAY %s, COMPRESSION %s", f->lines ? "false" : "true", compression);
         return;
     }
     kl_buf_printf(out, "FORMAT csv, HEADER %s, DELIMITER '%s%c', COMPRESSION %s",
-        f->header == KL_HEADER_NO ? "false" : "true", f->delimiter == '\'' ? "'" : "", f->delimiter, packed);
+        f->header == KL_HEADER_NO ? "false" : "true", f->delimiter == '\'' ? "'" : "", f->delimiter, compression);
 }
 
-static enum kl_rc take_count(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
+static enum kl_rc receive_count(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
     KL_CONTAINER_OF(s, struct copy, sink)->rows = (uint64_t)vals[0].i;
     return KL_OK;
 }
@@ -90,7 +90,7 @@ static enum kl_rc no_begin(struct kl_sink *s, const struct kl_sink_col *cols, si
  * c->rows. */
 static enum kl_rc write_rows(struct copy *c, const struct kl_bound *q, struct kl__worker *w, struct kl_err *err) {
     struct kl_buf before = {0}, after = {0};
-    c->sink = (struct kl_sink){no_begin, take_count, no_end, NULL};
+    c->sink = (struct kl_sink){no_begin, receive_count, no_end, NULL};
     kl_buf_printf(&before, "COPY (SELECT %.*s FROM (", KL_FMT(kl_buf_view(&c->select)));
     kl_buf_puts(&after, ") AS kl_rows(");
     for (size_t i = 0; i < c->n; i++) {
@@ -138,7 +138,8 @@ static enum kl_rc copy_rows(
     struct copy *c, const struct kl_bound *q, struct kl__worker *w, struct kl_blob *b, struct kl_err *err) {
     KL_TRY(check_free(c, b, err));
     KL_TRY(kl__data_files_open(c->run, q, &c->files, err));
-    snprintf(c->file, sizeof(c->file), "%s/out%s%s", kl__data_files_folder(c->files), c->to->ending, c->to->packed);
+    snprintf(c->file, sizeof(c->file), "%s/out%s%s", kl__data_files_dir(c->files), c->to->extension,
+        c->to->compression_suffix);
     c->run->files = c->files;
     enum kl_rc rc = find_columns(c, q, w, err);
     rc = rc == KL_OK ? write_rows(c, q, w, err) : rc;

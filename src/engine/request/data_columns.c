@@ -53,7 +53,7 @@ static void put_reader(const struct kl__data_reader *r, const struct columns *c,
     if (file->format == KL_DATA_CSV) { /* a quoted empty cell is an empty string, and an unquoted one is NULL */
         kl_buf_printf(out, ", allow_quoted_nulls = false, buffer_size = %d", CSV_BUFFER_BYTES);
         kl_buf_puts(out, file->all_text ? ", all_varchar = true" : "");
-        if (file->header != KL_HEADER_UNSAID) {
+        if (file->header != KL_HEADER_UNSPECIFIED) {
             kl_buf_puts(out, file->header == KL_HEADER_YES ? ", header = true" : ", header = false");
         }
         size_t n_text = 0;
@@ -158,7 +158,7 @@ static uint8_t classify(struct kl_slice type) {
 }
 
 /* Adds the column that a row of DuckDB's DESCRIBE output describes. The row starts with the name and the type. */
-static enum kl_rc take_column(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
+static enum kl_rc add_column(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
     struct columns *c = KL_CONTAINER_OF(s, struct columns, sink);
     struct kl_slice name = kl_arena_dup(&c->arena, kl_val_slice(&vals[0]));
     if (c->n == KL_DUCK_MAX_COLS || name.ptr == NULL) {
@@ -173,7 +173,7 @@ static enum kl_rc describe(const struct kl__data_reader *r, struct columns *c, s
     struct kl_buf sql = {0};
     kl_buf_puts(&sql, "DESCRIBE SELECT * FROM ");
     put_reader(r, c, &sql);
-    c->sink.row = take_column;
+    c->sink.row = add_column;
     return run_query(r, 0, &sql, c, err);
 }
 

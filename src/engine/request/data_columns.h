@@ -12,7 +12,7 @@ struct kl__data_reader {
     struct kl_slice files; /* paths of the files, written as an SQL list */
     bool has_several;      /* true if there are several files; their columns are then matched by name */
     uint64_t plan_id;      /* plan ID that no other query on the DuckDB instance uses */
-    struct kl_until until;
+    struct kl_deadline until;
 };
 /* Appends a subquery in DuckDB's SQL that returns the rows of the files. Called in the query pool. */
 enum kl_rc kl__data_relation(const struct kl__data_reader *r, struct kl_buf *out, struct kl_err *err);

@@ -20,14 +20,14 @@
 
 struct kl__data_files {
     struct kl__run *run;
-    char *folder;
-    const char *folders[4]; /* directories that the instance may access */
+    char *dir;
+    const char *allowed_dirs[4]; /* directories that the instance may access */
     struct kl__data_list list;
     struct kl_duck *duck;
     struct kl_buf relations[KL_PLAN_FILES_MAX];
     size_t n_relations;
     const char *before, *after;
-    uint64_t texts; /* number of plan IDs assigned so far */
+    uint64_t last_plan_id; /* number of plan IDs assigned so far */
 };
 
 /* ---- subqueries that read the files ---- */
@@ -50,7 +50,7 @@ static enum kl_rc describe_files(
         .file = file,
         .files = kl_buf_view(&files),
         .has_several = f->list.n - from > 1,
-        .plan_id = ++f->texts,
+        .plan_id = ++f->last_plan_id,
         .until = f->run->ctx.until};
     enum kl_rc rc = KL_OK;
     if (file->format == KL_DATA_PARQUET) {
@@ -60,7 +60,7 @@ static enum kl_rc describe_files(
         rc = kl__data_relation(&reader, out, err);
     }
     kl_buf_deinit(&files);
-    return kl__data_files_explain(f, rc, err);
+    return kl__data_files_translate_error(f, rc, err);
 }
 
 /* ---- opening ---- */
@@ -85,14 +85,14 @@ static enum kl_rc open_instance(struct kl__data_files *f, bool reads, struct kl_
     const struct kl_engine *e = f->run->e;
     struct kl_duck_options o = {.memory_bytes = e->o.query_memory_bytes,
         .temp_dir = e->o.temp_dir,
-        .folders = f->folders,
-        .n_folders = 1,
+        .directories = f->allowed_dirs,
+        .n_directories = 1,
         .groups_by_bytes = true};
     size_t n = 0;
-    const char *const *cold = kl__cold_folders(e, &n);
-    f->folders[0] = f->folder;
-    for (size_t i = 0; !reads && i < n && o.n_folders < KL_LEN(f->folders); i++) {
-        f->folders[o.n_folders++] = cold[i];
+    const char *const *cold = kl__cold_dirs(e, &n);
+    f->allowed_dirs[0] = f->dir;
+    for (size_t i = 0; !reads && i < n && o.n_directories < KL_LEN(f->allowed_dirs); i++) {
+        f->allowed_dirs[o.n_directories++] = cold[i];
     }
     kl_sql_duck_natives(&o.natives, &o.n_natives);
     return kl_duck_new(&o, &f->duck, err);
@@ -103,11 +103,11 @@ static enum kl_rc open_instance(struct kl__data_files *f, bool reads, struct kl_
 static enum kl_rc open_all(struct kl__data_files *f, const struct kl_bound *b, struct kl_err *err) {
     const struct kl_plan_duck *p = b->plan->duck;
     size_t from[KL_PLAN_FILES_MAX + 1] = {0};
-    KL_TRY(kl_dir_make(f->folder, 0700, err));
+    KL_TRY(kl_dir_create(f->dir, 0700, err));
     for (size_t i = 0; i < p->n_files; i++) {
         struct kl_slice path;
         KL_TRY(path_of(&p->files[i], b, &path, err));
-        KL_TRY(kl__data_add(f->run, &p->files[i], path, f->folder, &f->list, err));
+        KL_TRY(kl__data_add(f->run, &p->files[i], path, f->dir, &f->list, err));
         from[i + 1] = f->list.n;
     }
     KL_TRY(open_instance(f, p->n_files > 0, err));
@@ -129,7 +129,7 @@ enum kl_rc kl__data_files_open(
     struct kl__data_files *f = kl_xcalloc(1, sizeof(*f));
     f->run = r;
     f->before = f->after = "";
-    f->folder = kl_xprintf("%s/files-%016llx", r->e->o.temp_dir, (unsigned long long)kl_random_u64());
+    f->dir = kl_xprintf("%s/files-%016llx", r->e->o.temp_dir, (unsigned long long)kl_random_u64());
     enum kl_rc rc = open_all(f, b, err);
     if (rc != KL_OK) {
         kl__data_files_close(f);
@@ -148,12 +148,12 @@ void kl__data_files_close(struct kl__data_files *f) {
     for (size_t i = 0; i < f->n_relations; i++) {
         kl_buf_deinit(&f->relations[i]);
     }
-    kl_dir_remove(f->folder);
-    free(f->folder);
+    kl_dir_remove(f->dir);
+    free(f->dir);
     free(f);
 }
 
-const char *kl__data_files_folder(const struct kl__data_files *f) { return f->folder; }
+const char *kl__data_files_dir(const struct kl__data_files *f) { return f->dir; }
 
 /* ---- running a query over the files ---- */
 
@@ -162,7 +162,7 @@ void kl__data_files_wrap(struct kl__data_files *f, const char *before, const cha
     f->after = after;
 }
 
-enum kl_rc kl__data_files_text(struct kl__data_files *f, struct kl_arena *arena, struct kl_slice *sql,
+enum kl_rc kl__data_files_rewrite_sql(struct kl__data_files *f, struct kl_arena *arena, struct kl_slice *sql,
     struct kl_duck **ret, uint64_t *ret_id, struct kl_err *err) {
     struct kl_slice relations[KL_PLAN_FILES_MAX];
     struct kl_buf text = {0};
@@ -176,7 +176,7 @@ enum kl_rc kl__data_files_text(struct kl__data_files *f, struct kl_arena *arena,
     bool ok = !text.failed && sql->ptr != NULL;
     kl_buf_deinit(&text);
     *ret = f->duck;
-    *ret_id = ++f->texts;
+    *ret_id = ++f->last_plan_id;
     return ok ? KL_OK : kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
 }
 
@@ -184,9 +184,9 @@ enum kl_rc kl__data_files_text(struct kl__data_files *f, struct kl_arena *arena,
 
 /* Appends `msg` to `out` with local file names replaced by storage paths, so that '/data/tmp/files-1f/0.csv' becomes
  * '2026/may.csv', for example. */
-static void put_known_names(const struct kl__data_files *f, const char *msg, struct kl_buf *out) {
-    size_t len = strlen(f->folder);
-    for (const char *at; (at = strstr(msg, f->folder)) != NULL;) {
+static void put_with_storage_paths(const struct kl__data_files *f, const char *msg, struct kl_buf *out) {
+    size_t len = strlen(f->dir);
+    for (const char *at; (at = strstr(msg, f->dir)) != NULL;) {
         char *number = (char *)at + len + (at[len] == '/'), *end = number;
         kl_buf_append(out, msg, (size_t)(at - msg));
         size_t i = strtoul(number, &end, 10);
@@ -196,12 +196,12 @@ static void put_known_names(const struct kl__data_files *f, const char *msg, str
             continue;
         }
         kl_buf_puts(out, f->list.all[i].path);
-        msg = end + KL_MIN(strlen(end), strlen(f->list.all[i].ending) + strlen(f->list.all[i].packed));
+        msg = end + KL_MIN(strlen(end), strlen(f->list.all[i].extension) + strlen(f->list.all[i].compression_suffix));
     }
     kl_buf_puts(out, msg);
 }
 
-enum kl_rc kl__data_files_explain(const struct kl__data_files *f, enum kl_rc rc, struct kl_err *err) {
+enum kl_rc kl__data_files_translate_error(const struct kl__data_files *f, enum kl_rc rc, struct kl_err *err) {
     if (rc == KL_OK || rc == KL_E_END || err == NULL) {
         return rc;
     }
@@ -209,11 +209,11 @@ enum kl_rc kl__data_files_explain(const struct kl__data_files *f, enum kl_rc rc,
         return kl_fail(err, KL_E_EXEC, "a file that the statement reads is corrupt");
     }
     rc = rc == KL_E_IO && f->list.n > 0 ? KL_E_EXEC : rc;
-    if (strstr(err->msg, f->folder) != NULL) {
-        struct kl_buf said = {0};
-        put_known_names(f, err->msg, &said);
-        kl_fail(err, rc, "%.*s", KL_FMT(kl_buf_view(&said)));
-        kl_buf_deinit(&said);
+    if (strstr(err->msg, f->dir) != NULL) {
+        struct kl_buf message = {0};
+        put_with_storage_paths(f, err->msg, &message);
+        kl_fail(err, rc, "%.*s", KL_FMT(kl_buf_view(&message)));
+        kl_buf_deinit(&message);
     }
     return err->rc = rc;
 }

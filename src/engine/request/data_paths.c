@@ -19,8 +19,8 @@
 
 static bool is_pattern(const char *path) { return strpbrk(path, "*?") != NULL; }
 
-static enum kl_rc clean_path(struct kl_slice given, char ret[KL__DATA_PATH_BYTES], struct kl_err *err) {
-    struct kl_slice path = given.len > 0 && given.ptr[0] == '/' ? kl_slice_from(given, 1) : given;
+static enum kl_rc clean_path(struct kl_slice input, char ret[KL__DATA_PATH_BYTES], struct kl_err *err) {
+    struct kl_slice path = input.len > 0 && input.ptr[0] == '/' ? kl_slice_from(input, 1) : input;
     if (path.len == 0 || path.len > KL_BLOB_PATH_MAX || memchr(path.ptr, 0, path.len) != NULL) {
         return kl_fail(err, KL_E_INVALID_INPUT, "file path must be 1 to %d bytes long and must not contain NUL bytes",
             KL_BLOB_PATH_MAX);
@@ -30,24 +30,24 @@ static enum kl_rc clean_path(struct kl_slice given, char ret[KL__DATA_PATH_BYTES
     return KL_OK;
 }
 
-static enum kl_rc is_own(
+static enum kl_rc is_reserved(
     const struct kl_engine *e, const char *storage_id, const char *path, bool *ret, struct kl_err *err) {
     struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
     const struct kl_storage *s = kl_cat_storage(cat, kl_slice_str(storage_id));
-    *ret = s != NULL && kl__storage_path_is_own(e, cat, s, path);
+    *ret = s != NULL && kl__storage_path_is_reserved(e, cat, s, path);
     kl_cat_release(cat);
     return s != NULL ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "Storage '%s' does not exist", storage_id);
 }
 
-enum kl_rc kl__data_path(const struct kl_engine *e, const char *storage_id, struct kl_slice given,
+enum kl_rc kl__data_path(const struct kl_engine *e, const char *storage_id, struct kl_slice input,
     char ret[KL__DATA_PATH_BYTES], struct kl_err *err) {
-    bool own;
-    KL_TRY(clean_path(given, ret, err));
+    bool reserved;
+    KL_TRY(clean_path(input, ret, err));
     if (is_pattern(ret)) {
         return kl_fail(err, KL_E_INVALID_INPUT, "the path of an output file must not contain * or ?");
     }
-    KL_TRY(is_own(e, storage_id, ret, &own, err));
-    if (own) {
+    KL_TRY(is_reserved(e, storage_id, ret, &reserved, err));
+    if (reserved) {
         kl_fail(err, KL_E_INVALID_INPUT, "path \"%.200s\" in storage \"%s\" is reserved for the server's own files",
             ret, storage_id);
         kl_err_hint(err, "Choose another directory, or use CREATE STORAGE to create a storage for such files.");
@@ -94,17 +94,19 @@ static bool matches(const char *pattern, const char *path, unsigned *steps) {
 static enum kl_rc add_one(
     const char *path, const struct kl_plan_file *file, struct kl__data_list *list, struct kl_err *err) {
     struct kl_plan_file named;
-    if (!kl_data_file_name(kl_slice_str(path), &named) || named.format != file->format) {
-        static const char *const endings[] = {".parquet", ".csv or .tsv", ".json, .jsonl or .ndjson"};
+    if (!kl_data_file_parse_name(kl_slice_str(path), &named) || named.format != file->format) {
+        static const char *const extensions[] = {".parquet", ".csv or .tsv", ".json, .jsonl or .ndjson"};
         return kl_fail(err, KL_E_INVALID_INPUT, "file name \"%.200s\" does not end in %s%s", path,
-            endings[file->format], file->format == KL_DATA_PARQUET ? "" : ", optionally followed by .gz or .zst");
+            extensions[file->format], file->format == KL_DATA_PARQUET ? "" : ", optionally followed by .gz or .zst");
     }
     if (list->n == KL__DATA_FILES_MAX) {
         return kl_fail(err, KL_E_TOO_LARGE, "a statement can read at most %d files", KL__DATA_FILES_MAX);
     }
     KL_GROW(list->all, list->cap, list->n + 1);
-    list->all[list->n++] =
-        (struct kl__data_file){.path = kl_xstrdup(path), .fd = -1, .ending = named.ending, .packed = named.packed};
+    list->all[list->n++] = (struct kl__data_file){.path = kl_xstrdup(path),
+        .fd = -1,
+        .extension = named.extension,
+        .compression_suffix = named.compression_suffix};
     return KL_OK;
 }
 
@@ -119,16 +121,16 @@ static enum kl_rc add_match(void *ctx, const struct kl_blob_item *item, struct k
     const struct search *s = ctx;
     struct kl_plan_file named;
     unsigned steps = MATCH_STEPS;
-    bool own;
+    bool reserved;
     bool fits = matches(s->pattern, item->path, &steps);
     if (steps == 0) {
         return kl_fail(err, KL_E_INVALID_INPUT, "pattern \"%.200s\" has too many wildcards", s->pattern);
     }
-    if (!fits || !kl_data_file_name(kl_slice_str(item->path), &named) || named.format != s->file->format) {
+    if (!fits || !kl_data_file_parse_name(kl_slice_str(item->path), &named) || named.format != s->file->format) {
         return KL_OK;
     }
-    KL_TRY(is_own(s->run->e, s->file->storage.ptr, item->path, &own, err));
-    return own ? KL_OK : add_one(item->path, s->file, s->list, err);
+    KL_TRY(is_reserved(s->run->e, s->file->storage.ptr, item->path, &reserved, err));
+    return reserved ? KL_OK : add_one(item->path, s->file, s->list, err);
 }
 
 static int by_path(const void *a, const void *b) {
@@ -183,7 +185,7 @@ static enum kl_rc fetch_file(
     return KL_OK;
 }
 
-static enum kl_rc add_from(struct search *s, struct kl_blob *b, const char *folder, struct kl_err *err) {
+static enum kl_rc add_from(struct search *s, struct kl_blob *b, const char *dir, struct kl_err *err) {
     struct kl__data_list *list = s->list;
     size_t from = list->n;
     if (is_pattern(s->pattern)) {
@@ -193,23 +195,23 @@ static enum kl_rc add_from(struct search *s, struct kl_blob *b, const char *fold
     }
     for (size_t i = from; i < list->n; i++) {
         struct kl__data_file *f = &list->all[i];
-        f->name = kl_xprintf("%s/%zu%s%s", folder, i, f->ending, f->packed);
+        f->name = kl_xprintf("%s/%zu%s%s", dir, i, f->extension, f->compression_suffix);
         KL_TRY(fetch_file(s->run, b, f, list, err));
     }
     return KL_OK;
 }
 
-enum kl_rc kl__data_add(struct kl__run *r, const struct kl_plan_file *file, struct kl_slice given, const char *folder,
+enum kl_rc kl__data_add(struct kl__run *r, const struct kl_plan_file *file, struct kl_slice input, const char *dir,
     struct kl__data_list *list, struct kl_err *err) {
     struct kl__open_storage *o;
     char path[KL__DATA_PATH_BYTES];
     struct search s = {r, file, path, list};
-    KL_TRY(clean_path(given, path, err));
+    KL_TRY(clean_path(input, path, err));
     /* opening the storage ensures that its directory exists */
     KL_TRY(kl__archive_open(r->e, file->storage.ptr, &o, err));
-    enum kl_rc rc = is_pattern(path) ? KL_OK : kl__data_path(r->e, file->storage.ptr, given, path, err);
+    enum kl_rc rc = is_pattern(path) ? KL_OK : kl__data_path(r->e, file->storage.ptr, input, path, err);
     kl_pool_wait_begin();
-    rc = rc == KL_OK ? add_from(&s, kl__archive_blob(o), folder, err) : rc;
+    rc = rc == KL_OK ? add_from(&s, kl__archive_blob(o), dir, err) : rc;
     kl_pool_wait_end();
     kl__archive_close(r->e, o);
     return rc;

@@ -11,7 +11,7 @@
 #include "engine/request/describe.h"
 #include "types/pg_type.h"
 
-static const char any_text[] = "1", any_moment[] = "2000-01-01";
+static const char placeholder_text[] = "1", placeholder_date[] = "2000-01-01";
 
 static enum kl_rc fail_memory(struct kl_err *err) {
     return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
@@ -24,7 +24,7 @@ static void unwrap(struct kl__run *r, struct kl__stmt *s) {
     struct kl_slice user, inner;
     const struct kl_params params = {s->part->params, s->part->n_params};
     if (kl_sql_execute_as(s->text.text, params, r->x->arena, &user, &inner, NULL) == KL_OK && user.ptr != NULL &&
-        kl_slice_eq_str(user, any_text)) {
+        kl_slice_eq_str(user, placeholder_text)) {
         s->text.text = inner;
     }
 }
@@ -41,18 +41,18 @@ static enum kl_rc bind_steps(struct kl__run *r, struct kl_plan_cache *cache) {
 static enum kl_rc bind_query(
     struct kl__run *r, struct kl_plan_cache *cache, struct kl_type *types, struct kl_val *vals) {
     size_t n = r->x->describe->n_params;
-    bool any_open = false;
+    bool any_untyped = false;
     for (size_t i = 0; i < n; i++) {
-        any_open = any_open || types[i].id == KL_T_NULL;
+        any_untyped = any_untyped || types[i].id == KL_T_NULL;
         vals[i] = kl_pg_null(types[i]);
     }
     r->inferred = types;
-    enum kl_rc rc = any_open ? bind_steps(r, cache) : KL_OK;
+    enum kl_rc rc = any_untyped ? bind_steps(r, cache) : KL_OK;
     r->inferred = NULL;
     for (size_t i = 0; i < n; i++) {
         /* An array parameter must not be NULL, so that `= ANY($1)` is bound as the IN list that it will be at run
          * time. */
-        vals[i] = kl_pg_is_array(types[i]) ? kl_pg_open_text(types[i], KL_S("{NULL}")) : kl_pg_null(types[i]);
+        vals[i] = kl_pg_is_array(types[i]) ? kl_pg_untyped_text(types[i], KL_S("{NULL}")) : kl_pg_null(types[i]);
     }
     return rc == KL_OK ? bind_steps(r, cache) : rc;
 }
@@ -62,7 +62,7 @@ static enum kl_rc bind_command(struct kl__run *r, struct kl_plan_cache *cache, s
     enum kl_rc rc = bind_steps(r, cache);
     if (rc == KL_E_INVALID_SQL && r->x->describe->n_params > 0) {
         for (size_t i = 0; i < r->x->describe->n_params; i++) {
-            vals[i] = kl_pg_open_text(KL_TYPE(TEXT), kl_slice_str(any_moment));
+            vals[i] = kl_pg_untyped_text(KL_TYPE(TEXT), kl_slice_str(placeholder_date));
         }
         rc = bind_steps(r, cache);
     }
@@ -90,7 +90,7 @@ enum kl_rc kl__describe_prepare(struct kl__run *r, struct kl_plan_cache *cache) 
     }
     for (size_t i = 0; i < n; i++) {
         types[i] = i < d->n_params ? d->params[i] : KL_TYPE(NULL);
-        vals[i] = kl_pg_open_text(KL_TYPE(TEXT), kl_slice_str(any_text));
+        vals[i] = kl_pg_untyped_text(KL_TYPE(TEXT), kl_slice_str(placeholder_text));
     }
     *d = (struct kl_description){.params = types, .n_params = n};
     *part = (struct kl_exec_part){r->x->parts[0].sql, vals, n};
@@ -120,20 +120,20 @@ struct column_sink {
 };
 
 /* Copies the result columns into the description, and returns KL_E_END to stop the result before its first row. */
-static enum kl_rc keep_columns(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
+static enum kl_rc copy_columns(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct kl_exec *x = KL_CONTAINER_OF(s, struct column_sink, sink)->x;
-    struct kl_sink_col *kept = KL_ARENA_ARRAY(x->arena, struct kl_sink_col, n + 1);
-    bool fits = kept != NULL;
+    struct kl_sink_col *copy = KL_ARENA_ARRAY(x->arena, struct kl_sink_col, n + 1);
+    bool fits = copy != NULL;
     for (size_t i = 0; fits && i < n; i++) {
-        kept[i] = cols[i];
-        kept[i].name = kl_arena_dup(x->arena, cols[i].name);
-        fits = kept[i].name.ptr != NULL;
+        copy[i] = cols[i];
+        copy[i].name = kl_arena_dup(x->arena, cols[i].name);
+        fits = copy[i].name.ptr != NULL;
     }
     if (!fits) {
         return fail_memory(err);
     }
     x->describe->has_rows = true;
-    x->describe->cols = kept;
+    x->describe->cols = copy;
     x->describe->n_cols = n;
     return KL_E_END;
 }
@@ -142,8 +142,8 @@ static enum kl_rc keep_columns(struct kl_sink *s, const struct kl_sink_col *cols
  * returns no rows. */
 static enum kl_rc send_columns(struct kl__run *r, const struct kl_bound *b, struct kl_sink *to) {
     const struct kl_plan *p = b->plan;
-    if (kl__own_columns(b).n > 0) {
-        return kl__begin_own_rows(r, to, r->err);
+    if (kl__fixed_columns(b).n > 0) {
+        return kl__begin_fixed_result(r, to, r->err);
     }
     switch (p->kind) {
     case KL_PLAN_SELECT:
@@ -163,7 +163,7 @@ static enum kl_rc send_columns(struct kl__run *r, const struct kl_bound *b, stru
 }
 
 static void find_columns(struct kl__run *r) {
-    struct column_sink c = {.sink.begin = keep_columns, .x = r->x};
+    struct column_sink c = {.sink.begin = copy_columns, .x = r->x};
     r->rc = send_columns(r, &r->stmts[r->i].bound, &c.sink);
     if (r->x->describe->has_rows) {
         r->rc = KL_OK;

@@ -28,7 +28,7 @@ static void count_message(struct kl_sink *s, uint64_t rows, struct kl_slice mess
 /* ---- counting the rows that each policy allows ---- */
 
 struct policy_counts {
-    const struct kl_guard *guard;
+    const struct kl_policy_filter *policy_filter;
     const struct kl_select *select; /* only rows that pass this query's filter are counted; NULL counts all rows */
     uint64_t rows, passed, by_part[KL_POLICIES_MAX + 1];
 };
@@ -37,7 +37,7 @@ struct policy_counts {
  * _deleted. */
 static enum kl_rc count_policies_row(
     struct policy_counts *c, struct kl_eval ev, struct kl_val *row, struct kl_err *err) {
-    const struct kl_guard *g = c->guard;
+    const struct kl_policy_filter *g = c->policy_filter;
     size_t n_cols = g->table->n_cols;
     bool passes = true;
     if (c->select != NULL) {
@@ -57,7 +57,7 @@ static enum kl_rc count_policies_row(
         KL_TRY(kl_expr_test_row(g->parts[i].test, &ev, &passes, err));
         c->by_part[i] += passes;
     }
-    KL_TRY(kl_guard_test(g, &ev, &passes, err));
+    KL_TRY(kl_policy_filter_test(g, &ev, &passes, err));
     c->rows++;
     c->passed += passes;
     return KL_OK;
@@ -67,7 +67,7 @@ static enum kl_rc count_policies_row(
  * hidden rows. */
 static enum kl_rc count_policies(
     struct kl__run *r, struct policy_counts *c, const struct kl_eval *ev, struct kl_err *err) {
-    struct kl_table *t = (struct kl_table *)c->guard->table;
+    struct kl_table *t = (struct kl_table *)c->policy_filter->table;
     int16_t *slots = KL_ARENA_ARRAY(ev->arena, int16_t, t->n_cols + 2);
     struct kl_val *row = KL_ARENA_ARRAY(ev->arena, struct kl_val, t->n_cols + 2 + (c->select ? c->select->n_slots : 0));
     struct kl_source *source;
@@ -85,12 +85,12 @@ static enum kl_rc count_policies(
         .slots = slots,
         .n_slots = t->n_cols + 2,
         .arena = ev->arena,
-        .sees_all = true};
+        .bypass_policies = true};
     KL_TRY(kl_engine_scan(r->e, &scan, &source, err));
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
     enum kl_rc rc;
     do {
-        rc = kl_until_check(&r->ctx.until, err);
+        rc = kl_deadline_check(&r->ctx.until, err);
         rc = rc == KL_OK ? source->next(source, row, err) : rc;
         rc = rc == KL_OK ? count_policies_row(c, *ev, row, err) : rc;
         kl_arena_rewind(ev->arena, mark);
@@ -100,18 +100,18 @@ static enum kl_rc count_policies(
 }
 
 /* Appends the number of rows that a table's policies allow, in total and for each policy. */
-static enum kl_rc put_policies(struct kl__run *r, const struct kl_bound *b, const struct kl_guard *g,
+static enum kl_rc put_policies(struct kl__run *r, const struct kl_bound *b, const struct kl_policy_filter *g,
     struct kl__worker *w, struct kl_buf *out, struct kl_err *err) {
     const struct kl_plan *p = b->plan;
-    struct policy_counts c = {.guard = g, .select = p->table != NULL && p->select->filter ? p->select : NULL};
-    struct kl_guarding guarding;
+    struct policy_counts c = {.policy_filter = g, .select = p->table != NULL && p->select->filter ? p->select : NULL};
+    struct kl_policy_state policy_state;
     struct kl_eval ev;
     kl__worker_begin(w, r->ctx.charge);
     kl__eval_init(r, b, &w->scratch, &ev);
-    kl_guarding_init(&guarding, r->e, p, &ev);
-    guarding.moment.until = &r->ctx.until;
+    kl_policy_state_init(&policy_state, r->e, p, &ev);
+    policy_state.base_scan.until = &r->ctx.until;
     enum kl_rc rc = count_policies(r, &c, &ev, err);
-    kl_guarding_deinit(&guarding);
+    kl_policy_state_deinit(&policy_state);
     kl__worker_end(w);
     kl_buf_printf(out, "\nPolicies of %s let through %llu of %llu rows%s", g->table->qualified.ptr,
         (unsigned long long)c.passed, (unsigned long long)c.rows, c.select ? " that meet the filter" : "");
@@ -128,20 +128,20 @@ static enum kl_rc explain_policies(
     struct kl__run *r, const struct kl_bound *b, struct kl__worker *w, struct kl_buf *out, struct kl_err *err) {
     const struct kl_plan *p = b->plan;
     size_t before = out->len;
-    if (p->guard != NULL) {
-        KL_TRY(put_policies(r, b, p->guard, w, out, err));
+    if (p->policy_filter != NULL) {
+        KL_TRY(put_policies(r, b, p->policy_filter, w, out, err));
     }
     for (size_t i = 0; p->kind == KL_PLAN_DUCK && i < p->duck->n_scans; i++) {
-        const struct kl_guard *g = p->duck->scans[i].guard;
+        const struct kl_policy_filter *g = p->duck->scans[i].policy_filter;
         for (size_t k = 0; k < i; k++) { /* scans of the same table share one policy filter */
-            g = p->duck->scans[k].guard == g ? NULL : g;
+            g = p->duck->scans[k].policy_filter == g ? NULL : g;
         }
         if (g != NULL) {
             KL_TRY(put_policies(r, b, g, w, out, err));
         }
     }
     for (size_t i = 0; i < p->n_steps; i++) {
-        const struct kl_guard *g = p->steps[i]->guard;
+        const struct kl_policy_filter *g = p->steps[i]->policy_filter;
         for (size_t k = 0; g != NULL && k < i; k++) {
             g = p->steps[k]->table == p->steps[i]->table ? NULL : g;
         }
@@ -150,7 +150,7 @@ static enum kl_rc explain_policies(
         }
     }
     if (out->len == before) {
-        kl_buf_puts(out, kl_auth_passes_policies(r->ctx.session)
+        kl_buf_puts(out, kl_auth_bypasses_policies(r->ctx.session)
                              ? "\nPolicies: this role bypasses them. Try EXECUTE AS USER 'name' (EXPLAIN (POLICIES) ..)"
                              : "\nPolicies: no table of this statement has row-level security");
     }
@@ -162,7 +162,7 @@ static enum kl_rc explain_policies(
 static enum kl_rc send_lines(const struct kl__run *r, struct kl_slice text, struct kl_err *err) {
     struct kl_sink *sink = r->x->sink;
     uint64_t n = 0;
-    KL_TRY(kl__begin_own_rows(r, sink, err));
+    KL_TRY(kl__begin_fixed_result(r, sink, err));
     while (text.len > 0) {
         const char *end = memchr(text.ptr, '\n', text.len);
         size_t len = end ? (size_t)(end - text.ptr) : text.len;
@@ -175,7 +175,7 @@ static enum kl_rc send_lines(const struct kl__run *r, struct kl_slice text, stru
     return KL_OK;
 }
 
-static enum kl_rc answer_lines(struct kl__run *r, struct kl_buf *text, struct kl_err *err) {
+static enum kl_rc send_buffer(struct kl__run *r, struct kl_buf *text, struct kl_err *err) {
     return text->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : send_lines(r, kl_buf_view(text), err);
 }
 
@@ -183,7 +183,7 @@ enum kl_rc kl__explain(struct kl__run *r, const struct kl_bound *b, struct kl_er
     struct kl_buf text;
     kl_buf_init(&text, 0);
     kl_sql_explain(b->plan, &text);
-    enum kl_rc rc = answer_lines(r, &text, err);
+    enum kl_rc rc = send_buffer(r, &text, err);
     kl_buf_deinit(&text);
     return rc;
 }
@@ -195,28 +195,29 @@ static void put_executor(
     bool hides = false;
     const struct kl_table *t;
     for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
-        hides |= kl_auth_is_guarded(r->ctx.session, t);
+        hides |= kl_auth_has_policy_filter(r->ctx.session, t);
     }
-    if (p->kind != KL_PLAN_SELECT || (r->gave_up == 0 && (p->n_steps == 0 || a->budget == UINT64_MAX))) {
+    if (p->kind != KL_PLAN_SELECT || (r->fallback_cost == 0 && (p->n_steps == 0 || a->budget == UINT64_MAX))) {
         return;
     }
-    if (r->gave_up == 0) {
+    if (r->fallback_cost == 0) {
         kl_buf_puts(out, "\nNot taken: DuckDB");
-    } else if (r->gave_up == KL__AT_ONCE) {
+    } else if (r->fallback_cost == KL__IMMEDIATE_FALLBACK) {
         kl_buf_puts(out, "\nRun by DuckDB instead, for its many rows");
     } else {
         kl_buf_puts(out, "\nGave up, then DuckDB");
     }
     if (!hides && p->n_steps > 0) {
-        kl_buf_printf(out, " (%s %.0f of a budget of %llu)", r->gave_up == KL__AT_ONCE ? "expected" : "spent",
-            r->gave_up == KL__AT_ONCE ? a->expected : (double)a->spent, (unsigned long long)a->budget);
+        kl_buf_printf(out, " (%s %.0f of a budget of %llu)",
+            r->fallback_cost == KL__IMMEDIATE_FALLBACK ? "expected" : "spent",
+            r->fallback_cost == KL__IMMEDIATE_FALLBACK ? a->expected : (double)a->spent, (unsigned long long)a->budget);
     }
 }
 
 enum kl_rc kl__explain_analyze(struct kl__run *r, const struct kl_bound *b, struct kl__worker *w, struct kl_err *err) {
     struct counting out = {.sink = {count_begin, count_row, count_end, count_message}};
-    struct kl_ways ways = {0};
-    struct kl__scanned scanned = {.ways = &ways};
+    struct kl_path_stats_list path_stats = {0};
+    struct kl__scanned scanned = {.path_stats = &path_stats};
     struct kl__analysis analysis = {0};
     uint64_t files = 0;
     struct kl_buf text;
@@ -242,7 +243,7 @@ enum kl_rc kl__explain_analyze(struct kl__run *r, const struct kl_bound *b, stru
         KL_TRY(kl__cold_count(r->e, reads[i].table, reads[i].user, &files, err));
     }
     kl_buf_init(&text, 0);
-    kl_sql_explain_run(b->plan, r->gave_up != KL__AT_ONCE ? analysis.steps : NULL, &ways, &text);
+    kl_sql_explain_run(b->plan, r->fallback_cost != KL__IMMEDIATE_FALLBACK ? analysis.steps : NULL, &path_stats, &text);
     put_executor(r, b->plan, &analysis, &text);
     kl_buf_printf(&text, "\nRows read: %llu\nRows returned: %llu", (unsigned long long)scanned.rows,
         (unsigned long long)out.rows);
@@ -251,7 +252,7 @@ enum kl_rc kl__explain_analyze(struct kl__run *r, const struct kl_bound *b, stru
     }
     kl_buf_printf(&text, "\nTime: %lld.%03lld ms", (long long)(us / 1000), (long long)(us % 1000));
     rc = b->explain == KL_EXPLAIN_POLICIES ? explain_policies(r, b, w, &text, err) : KL_OK;
-    rc = rc == KL_OK ? answer_lines(r, &text, err) : rc;
+    rc = rc == KL_OK ? send_buffer(r, &text, err) : rc;
     kl_buf_deinit(&text);
     return rc;
 }

@@ -10,29 +10,29 @@
  *   number of the last processed row, varint | number of inserted rows, varint | then for each skipped row:
  *   row number, varint | line number, varint | reason, varint length and text */
 #include "engine/request/copy.h"
-#include "engine/request/once.h"
+#include "engine/request/idempotency.h"
 
-#define WHY_BYTES 200 /* reasons are truncated to this length to keep the record small */
+#define REASON_BYTES 200 /* reasons are truncated to this length to keep the record small */
 
 /* Decodes a stored record into *p, ignoring one that has expired. Returns KL_E_KEY_REUSED if it belongs to a different
  * request. */
-static enum kl_rc read_place(struct kl__import_position *p, struct kl_slice rec, struct kl_err *err) {
-    struct kl_slice asked, answer;
+static enum kl_rc decode_position(struct kl__import_position *p, struct kl_slice rec, struct kl_err *err) {
+    struct kl_slice digest, payload;
     struct kl_reader v;
-    if (!kl__once_read_record(rec, &asked, &answer)) {
+    if (!kl__idempotency_decode(rec, &digest, &payload)) {
         return KL_OK;
     }
-    if (!kl_slice_eq(asked, kl_slice((const char *)p->asked, KL__DIGEST_BYTES))) {
+    if (!kl_slice_eq(digest, kl_slice((const char *)p->request_digest, KL__DIGEST_BYTES))) {
         return kl_fail(err, KL_E_KEY_REUSED, "this Idempotency-Key was used for another request");
     }
-    kl_reader_init(&v, answer);
+    kl_reader_init(&v, payload);
     p->end = kl_read_varint(&v);
     p->rows = kl_read_varint(&v);
     while (!v.failed && v.ptr < v.end) {
         uint64_t row = kl_read_varint(&v), line = kl_read_varint(&v);
         struct kl_slice text = kl_read_lstr(&v);
-        kl_autofree char *why = kl_xprintf("%.*s", KL_FMT(text));
-        kl__left_outs_add(&p->left_out, row, line, why);
+        kl_autofree char *reason = kl_xprintf("%.*s", KL_FMT(text));
+        kl__skipped_rows_add(&p->skipped, row, line, reason);
     }
     return v.failed ? kl_fail(err, KL_E_CORRUPT, "the progress record of the import is corrupt") : KL_OK;
 }
@@ -42,32 +42,33 @@ enum kl_rc kl__import_position_read(struct kl__import_position *p, struct kl__ru
     const struct kl_table *t = s->bound.plan->table;
     char name[KL__DIGEST_BYTES];
     struct kl_pinned rec;
-    if (r->x->once_key.len == 0) {
+    if (r->x->idempotency_key.len == 0) {
         return KL_OK;
     }
     if (t->type == KL_TABLE_STREAM) {
         return kl_fail(err, KL_E_UNSUPPORTED,
             "COPY into a STREAM table cannot use an Idempotency-Key, because its rows are stored only in memory");
     }
-    if (!kl__once_digest(r->x, p->asked) || !kl__once_name(r->x, (uint8_t *)name)) {
+    if (!kl__idempotency_request_digest(r->x, p->request_digest) ||
+        !kl__idempotency_key_digest(r->x, (uint8_t *)name)) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
     const struct kl_scope scope = kl_table_scope(t, s->session.user, r->e->user_shards);
-    memcpy(name + KL__NAME_BYTES, &t->id, sizeof(t->id));
-    kl_key_pk(&p->key, &scope, KL_ANSWERS_ID, kl_slice(name, KL__NAME_BYTES + sizeof(t->id)));
-    p->kept = true;
+    memcpy(name + KL__KEY_DIGEST_BYTES, &t->id, sizeof(t->id));
+    kl_key_pk(&p->key, &scope, KL_IDEMPOTENCY_ID, kl_slice(name, KL__KEY_DIGEST_BYTES + sizeof(t->id)));
+    p->is_stored = true;
     enum kl_rc rc = kl_store_get(r->e->o.store, NULL, KL_CF_DEAD, kl_key_view(&p->key), &rec, err);
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
-    rc = read_place(p, rec.value, err);
+    rc = decode_position(p, rec.value, err);
     kl_pinned_release(&rec);
     return rc;
 }
 
 /* Checks that the stored position is still was_end, and adds the record to the read set. Returns KL_E_OVERLOADED if
  * another request has advanced it. */
-static enum kl_rc check_place(const struct kl__import_position *p, uint64_t was_end, struct kl__writer *w,
+static enum kl_rc check_position(const struct kl__import_position *p, uint64_t was_end, struct kl__writer *w,
     struct kl__shard *s, struct kl_err *err) {
     struct kl__import_position now = {0};
     struct kl_slice key = kl_key_view(&p->key);
@@ -76,9 +77,9 @@ static enum kl_rc check_place(const struct kl__import_position *p, uint64_t was_
         return rc;
     }
     struct kl_slice stored = rc == KL_OK ? kl_buf_view(&w->value) : KL_SLICE_NONE;
-    KL_TRY(kl__writer_read(w, s, KL_CF_DEAD, key, stored, err));
-    memcpy(now.asked, p->asked, sizeof(now.asked));
-    rc = rc == KL_OK ? read_place(&now, stored, err) : KL_OK;
+    KL_TRY(kl__writer_track_read(w, s, KL_CF_DEAD, key, stored, err));
+    memcpy(now.request_digest, p->request_digest, sizeof(now.request_digest));
+    rc = rc == KL_OK ? decode_position(&now, stored, err) : KL_OK;
     uint64_t end = now.end;
     kl__import_position_deinit(&now);
     KL_TRY(rc);
@@ -89,27 +90,27 @@ static enum kl_rc check_place(const struct kl__import_position *p, uint64_t was_
     return KL_OK;
 }
 
-enum kl_rc kl__import_position_move(const struct kl__import_position *p, uint64_t was_end, struct kl__writer *w,
+enum kl_rc kl__import_position_advance(const struct kl__import_position *p, uint64_t was_end, struct kl__writer *w,
     struct kl__shard *s, struct kl_err *err) {
     struct kl_buf rec = {0};
-    if (!p->kept) {
+    if (!p->is_stored) {
         return KL_OK;
     }
-    KL_TRY(check_place(p, was_end, w, s, err));
-    struct kl_buf answer = {0};
-    kl_buf_varint(&answer, p->end);
-    kl_buf_varint(&answer, p->rows);
-    for (size_t i = 0; i < p->left_out.n; i++) {
-        const struct kl__left_out *l = &p->left_out.all[i];
-        kl_buf_varint(&answer, l->row);
-        kl_buf_varint(&answer, l->line);
-        kl_buf_lstr(&answer, kl_utf8_cut(kl_slice_str(l->why), WHY_BYTES));
+    KL_TRY(check_position(p, was_end, w, s, err));
+    struct kl_buf payload = {0};
+    kl_buf_varint(&payload, p->end);
+    kl_buf_varint(&payload, p->rows);
+    for (size_t i = 0; i < p->skipped.n; i++) {
+        const struct kl__skipped_row *l = &p->skipped.all[i];
+        kl_buf_varint(&payload, l->row);
+        kl_buf_varint(&payload, l->line);
+        kl_buf_lstr(&payload, kl_utf8_cut(kl_slice_str(l->reason), REASON_BYTES));
     }
-    kl__once_put_record(p->asked, kl_buf_view(&answer), &rec);
-    kl_buf_deinit(&answer);
+    kl__idempotency_encode(p->request_digest, kl_buf_view(&payload), &rec);
+    kl_buf_deinit(&payload);
     kl_batch_put(s->batch, KL_CF_DEAD, kl_key_view(&p->key), kl_buf_view(&rec));
     kl_buf_deinit(&rec);
     return KL_OK;
 }
 
-void kl__import_position_deinit(struct kl__import_position *p) { kl__left_outs_clear(&p->left_out); }
+void kl__import_position_deinit(struct kl__import_position *p) { kl__skipped_rows_clear(&p->skipped); }

@@ -1,4 +1,4 @@
-/* Protects the rows of other users from migrations of USER tables (docs/adr/083).
+/* Protects the rows of other users from migrations of USER tables (ADR 083).
  *
  * DDL on a USER table affects the rows of all users, but DML and queries see only the caller's. A migration that is
  * correct in PostgreSQL (add a column, fill it, drop the old one) would therefore destroy everyone else's data.
@@ -126,7 +126,7 @@ static enum kl_rc add_write(const struct check *c, const struct kl__stmt *s) {
     if (!inserts || (p->insert->conflict != NULL && p->insert->conflict->update)) {
         KL_TRY(add_use(c, p->table, KL__USE_UPDATE));
     }
-    if (s->given != NULL && !inserts) { /* WITH moved AS (DELETE ... RETURNING ...) INSERT ... */
+    if (s->result_table != NULL && !inserts) { /* WITH moved AS (DELETE ... RETURNING ...) INSERT ... */
         KL_TRY(add_use(c, p->table, KL__USE_COPY));
     }
     if (p->write->query == NULL || p->kind == KL_PLAN_DELETE) {

@@ -9,7 +9,7 @@
 #define MESSAGE_BYTES 2000
 
 /* A sink that replaces the request's sink and combines the messages of the pieces. No piece returns rows. */
-struct kl__gathering {
+struct kl__piece_results {
     struct kl_sink sink;
     struct kl_sink *to;
     bool has_own_transaction;
@@ -17,8 +17,8 @@ struct kl__gathering {
     struct kl_buf messages;
 };
 
-static void gather(struct kl_sink *s, uint64_t row_count, struct kl_slice message) {
-    struct kl__gathering *g = KL_CONTAINER_OF(s, struct kl__gathering, sink);
+static void collect_message(struct kl_sink *s, uint64_t row_count, struct kl_slice message) {
+    struct kl__piece_results *g = KL_CONTAINER_OF(s, struct kl__piece_results, sink);
     g->rows += row_count;
     if (g->messages.len < MESSAGE_BYTES) {
         kl_buf_printf(&g->messages, "%s%.*s", g->messages.len > 0 ? "; " : "", KL_FMT(message));
@@ -26,27 +26,30 @@ static void gather(struct kl_sink *s, uint64_t row_count, struct kl_slice messag
 }
 
 enum kl_rc kl__pieces_begin(struct kl__run *r) {
-    struct kl__gathering *g = KL_ARENA_NEW(r->x->arena, struct kl__gathering);
+    struct kl__piece_results *g = KL_ARENA_NEW(r->x->arena, struct kl__piece_results);
     if (g == NULL) {
         return kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
     }
     if (r->e->follows) {
         return kl__fail_not_leader(r->e, r->err);
     }
-    *g = (struct kl__gathering){.sink.message = gather, .to = r->x->sink, .has_own_transaction = r->open == NULL};
+    *g = (struct kl__piece_results){
+        .sink.message = collect_message, .to = r->x->sink, .has_own_transaction = r->open == NULL};
     if (r->open == NULL) {
         KL_TRY(kl__open_begin(r->e, r->x->session.actor, r->x->session.connection != NULL, &r->open, r->err));
     }
-    r->gathering = g;
+    r->piece_results = g;
     r->x->sink = &g->sink;
     return KL_OK;
 }
 
-bool kl__pieces_must_commit(const struct kl__run *r) { return r->gathering->has_own_transaction && r->open != NULL; }
+bool kl__pieces_must_commit(const struct kl__run *r) {
+    return r->piece_results->has_own_transaction && r->open != NULL;
+}
 
 void kl__pieces_end(struct kl__run *r, bool done) {
-    struct kl__gathering *g = r->gathering;
-    r->gathering = NULL;
+    struct kl__piece_results *g = r->piece_results;
+    r->piece_results = NULL;
     r->x->sink = g->to;
     if (done) {
         g->to->message(g->to, g->rows, kl_buf_view(&g->messages));

@@ -37,36 +37,36 @@ static struct kl_batch *own_changes(const struct kl__run *r, const struct kl_tab
 }
 
 /* Sets the snapshot or batch at which `scan` reads the table. */
-static void set_moment(const struct kl__run *r, const struct kl_table *t, struct kl_scan *scan) {
+static void set_scan_snapshot(const struct kl__run *r, const struct kl_table *t, struct kl_scan *scan) {
     scan->until = &r->ctx.until;
     scan->view = kl_table_is_stored(t) ? r->view : NULL;
     scan->batch = own_changes(r, t, r->ctx.session->user);
-    scan->is_asked = r->snap != NULL;
+    scan->plan_checked = r->snap != NULL;
     if (scan->view != NULL) {
         scan->snap = scan->view->snap;
     } else {
         scan->snap = kl_table_is_stored(t) && scan->batch == NULL ? r->snap : NULL;
     }
-    scan->here = r->here;
+    scan->on_loop = r->on_loop;
 }
 
 /* Sets up the evaluation of the plan's policy filters, and makes their subqueries available in ev. Called after the
  * snapshot has been taken. */
-static void begin_guarding(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev, struct kl_guarding *g) {
-    kl_guarding_init(g, r->e, p, ev);
+static void begin_policies(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev, struct kl_policy_state *g) {
+    kl_policy_state_init(g, r->e, p, ev);
     g->writer = r->writer;
     /* The subqueries read SHARED tables, all at one snapshot, or through the transaction's batch if it has written to
      * any of them. */
-    for (size_t i = 0; i < p->n_subqueries && g->moment.batch == NULL; i++) {
-        set_moment(r, p->subqueries[i]->table, &g->moment);
+    for (size_t i = 0; i < p->n_subqueries && g->base_scan.batch == NULL; i++) {
+        set_scan_snapshot(r, p->subqueries[i]->table, &g->base_scan);
     }
-    r->guarding = g;
+    r->policy_state = g;
 }
 
-static void end_guarding(struct kl__run *r) {
-    if (r->guarding != NULL) {
-        kl_guarding_deinit(r->guarding);
-        r->guarding = NULL;
+static void end_policies(struct kl__run *r) {
+    if (r->policy_state != NULL) {
+        kl_policy_state_deinit(r->policy_state);
+        r->policy_state = NULL;
     }
 }
 
@@ -74,7 +74,7 @@ static void end_guarding(struct kl__run *r) {
 static enum kl_rc open_rows(struct kl__run *r, struct kl_table *t, const struct kl_access_path *path,
     struct kl_scan *scan, struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
     if (r->no_rows) {
-        *ret = kl__scan_nothing();
+        *ret = kl__scan_empty();
         return KL_OK;
     }
     if (t->id >= KL_ROWS_TABLE_BASE) {
@@ -86,16 +86,16 @@ static enum kl_rc open_rows(struct kl__run *r, struct kl_table *t, const struct 
     if (t->type == KL_TABLE_SYSTEM) {
         scan->filter_ranges = kl__path_ranges(r->e, t, path, ev, NULL);
         return kl__system_scan(
-            &(struct kl__system_reader){r->e, kl__run_catalog(r), r->ctx.session, r->others}, scan, ret, err);
+            &(struct kl__system_reader){r->e, kl__run_catalog(r), r->ctx.session, r->remote_rows}, scan, ret, err);
     }
     scan->user = r->ctx.session->user;
-    bool is_asked = scan->is_asked;
-    set_moment(r, t, scan);
-    scan->is_asked |= is_asked;
+    bool plan_checked = scan->plan_checked;
+    set_scan_snapshot(r, t, scan);
+    scan->plan_checked |= plan_checked;
     scan->scanned = r->scanned;
-    scan->sees_all = !kl_auth_is_guarded(r->ctx.session, t);
-    scan->guarding = r->guarding;
-    ev->subqueries = r->guarding != NULL ? &r->guarding->subqueries : NULL;
+    scan->bypass_policies = !kl_auth_has_policy_filter(r->ctx.session, t);
+    scan->policy_state = r->policy_state;
+    ev->subqueries = r->policy_state != NULL ? &r->policy_state->subqueries : NULL;
     if (r->as_of != NULL) {
         return kl__as_of_open(r->as_of, scan, path, ev, ret, err);
     }
@@ -157,18 +157,18 @@ static enum kl_rc check_plan(struct kl__run *r, const struct kl_plan *p) {
     if (r->writer != NULL || r->snap != NULL || r->no_rows) {
         return KL_OK;
     }
-    if (r->here && p->catalog_version != kl_catalog_version(r->e->o.catalog)) {
-        struct kl_cat *cat = kl_catalog_try(r->e->o.catalog);
+    if (r->on_loop && p->catalog_version != kl_catalog_version(r->e->o.catalog)) {
+        struct kl_cat *cat = kl_catalog_try_acquire(r->e->o.catalog);
         if (cat == NULL) {
             return KL_E_COSTLY;
         }
         kl_cat_release(cat);
     }
-    return kl__plan_holds_now(r->e, p) ? KL_OK : KL_E_STALE_PLAN;
+    return kl__plan_is_valid_now(r->e, p) ? KL_OK : KL_E_STALE_PLAN;
 }
 
 /* For an AS OF query, checks that every table has history for the timestamp, even a table that is never opened. */
-static enum kl_rc check_past(struct kl__run *r, const struct kl_plan *p, struct kl_err *err) {
+static enum kl_rc check_as_of(struct kl__run *r, const struct kl_plan *p, struct kl_err *err) {
     struct kl_table *t;
     for (size_t i = 0; r->as_of != NULL && (t = kl_plan_next_table(p, &i)) != NULL;) {
         KL_TRY(kl__as_of_check(r->as_of, t, r->view != NULL ? r->view->snap : r->snap, err));
@@ -183,8 +183,8 @@ static void note_reads(struct kl__run *r, const struct kl_bound *b, const struct
     struct kl_eval ev;
     if (r->reads != NULL) {
         kl__eval_init(r, b, arena, &ev);
-        ev.subqueries = r->guarding != NULL ? &r->guarding->subqueries : NULL;
-        kl_reads_note(&ev, t, path, step);
+        ev.subqueries = r->policy_state != NULL ? &r->policy_state->subqueries : NULL;
+        kl_reads_record(&ev, t, path, step);
     }
 }
 
@@ -200,7 +200,7 @@ static enum kl_rc run_select(
     struct kl_scan scan = {.slots = p->select->slots,
         .n_slots = p->select->n_slots,
         .tombstones = p->select->tombstones,
-        .guard = p->guard,
+        .policy_filter = p->policy_filter,
         .arena = scratch,
         .filter_ranges = &first};
     if (p->table == NULL) {
@@ -211,24 +211,24 @@ static enum kl_rc run_select(
         if (opened != KL_OK) {
             /* Opening a search already reads rows, and rows with a newer schema than the plan's appear to be
              * corrupt. */
-            enum kl_rc holds = opened == KL_E_CORRUPT ? check_plan(r, p) : KL_OK;
-            return holds == KL_OK ? opened : holds;
+            enum kl_rc plan_rc = opened == KL_E_CORRUPT ? check_plan(r, p) : KL_OK;
+            return plan_rc == KL_OK ? opened : plan_rc;
         }
     }
-    enum kl_rc holds = check_plan(r, p);
-    if (holds != KL_OK) {
+    enum kl_rc plan_rc = check_plan(r, p);
+    if (plan_rc != KL_OK) {
         src->close(src);
-        return holds;
+        return plan_rc;
     }
     struct kl_select_limits limits = {
-        .until = {.cancelled = r->ctx.until.cancelled, .deadline_ns = r->here ? 0 : r->ctx.until.deadline_ns},
-        .max_scan_rows = r->here ? KL__LOOP_SCAN_ROWS : 0,
-        .first = &first,
+        .until = {.cancelled = r->ctx.until.cancelled, .deadline_ns = r->on_loop ? 0 : r->ctx.until.deadline_ns},
+        .max_scan_rows = r->on_loop ? KL__LOOP_SCAN_ROWS : 0,
+        .top_n_range = &first,
     };
     struct kl_sink *sink = kl__limit_rows(r, to, p->select->limit != NULL, &limited);
     kl__eval_init(r, b, scratch, &ev);
-    struct kl_budget budget = {.most = r->gave_up == 0 ? kl__groups_budget(r, p, &ev) : UINT64_MAX};
-    ev.budget = budget.most != UINT64_MAX ? &budget : NULL;
+    struct kl_budget budget = {.limit = r->fallback_cost == 0 ? kl__groups_budget(r, p, &ev) : UINT64_MAX};
+    ev.budget = budget.limit != UINT64_MAX ? &budget : NULL;
     enum kl_rc rc = ev.budget != NULL ? kl__read_groups(r, p->select, src, sink, &ev, err)
                                       : kl_select_run(p->select, &ev, src, sink, &limits, err);
     src->close(src);
@@ -239,12 +239,12 @@ static enum kl_rc run_select(
  * cost as much to read. Returns false if no count is available. */
 static bool count_path(
     struct kl__run *r, struct kl_table *t, const struct kl_access_path *path, struct kl_eval *ev, uint64_t *ret) {
-    struct kl_scan scan = {.table = t, .user = r->ctx.session->user, .arena = ev->arena, .sees_all = true};
+    struct kl_scan scan = {.table = t, .user = r->ctx.session->user, .arena = ev->arena, .bypass_policies = true};
     if (r->no_rows || t->id >= KL_ROWS_TABLE_BASE || !kl_table_is_stored(t) || !kl_access_reads_entries(path)) {
         return false;
     }
-    set_moment(r, t, &scan);
-    scan.is_asked = true;
+    set_scan_snapshot(r, t, &scan);
+    scan.plan_checked = true;
     return kl__path_rows(r->e, &scan, path, ev, ret);
 }
 
@@ -256,22 +256,22 @@ static enum kl_rc run_steps(
         .open = open_counted,
         .count = count_path,
         .sink = kl__limit_rows(r, to, b->plan->select->limit != NULL, &limited),
-        .must_finish = r->gave_up != 0};
+        .must_finish = r->fallback_cost != 0};
     KL_TRY(check_plan(r, b->plan));
     kl__eval_init(r, b, scratch, &ev);
-    ev.subqueries = r->guarding != NULL ? &r->guarding->subqueries : NULL;
+    ev.subqueries = r->policy_state != NULL ? &r->policy_state->subqueries : NULL;
     return kl__limit_reached(in.sink, to, kl__read_steps(r, &in, &ev, err));
 }
 
 /* Runs a native SELECT at the current snapshot, with the plan's policy filters set up. */
 static enum kl_rc select_rows(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl_arena *scratch, struct kl_err *err) {
-    struct kl_guarding guarding;
+    struct kl_policy_state policy_state;
     struct kl_eval ev;
-    KL_TRY(check_past(r, b->plan, err));
-    if (b->plan->guard != NULL || kl_plan_has_steps(b->plan)) {
+    KL_TRY(check_as_of(r, b->plan, err));
+    if (b->plan->policy_filter != NULL || kl_plan_has_steps(b->plan)) {
         kl__eval_init(r, b, scratch, &ev);
-        begin_guarding(r, b->plan, &ev, &guarding);
+        begin_policies(r, b->plan, &ev, &policy_state);
     }
     enum kl_rc rc;
     if (kl_plan_has_steps(b->plan)) {
@@ -279,14 +279,14 @@ static enum kl_rc select_rows(
     } else {
         rc = run_select(r, b, to, scratch, err);
     }
-    end_guarding(r);
+    end_policies(r);
     return rc;
 }
 
-enum kl_rc kl__read_here(struct kl__run *r, const struct kl_bound *b, struct kl_err *err) {
+enum kl_rc kl__read_on_loop(struct kl__run *r, const struct kl_bound *b, struct kl_err *err) {
     const struct kl_plan *p = b->plan;
     struct kl__read_view view;
-    r->here = true;
+    r->on_loop = true;
     r->rows = r->l->rows;
     bool stored = p->table != NULL && kl_table_is_stored(p->table);
     if (p->n_steps > 0 || (stored && (p->access.pk == NULL || p->n_subqueries > 0))) {
@@ -297,7 +297,7 @@ enum kl_rc kl__read_here(struct kl__run *r, const struct kl_bound *b, struct kl_
     end_view(r);
     kl_arena_reset(&r->l->scratch);
     r->rows = NULL;
-    r->here = false;
+    r->on_loop = false;
     return rc;
 }
 
@@ -324,7 +324,7 @@ struct duck_read {
     struct kl__pg_catalog *catalog; /* PostgreSQL catalog emulation; NULL if the query does not use it */
 };
 
-static struct kl__partition place_at(void *ctx, const struct kl_plan_scan *s) {
+static struct kl__partition scan_partition(void *ctx, const struct kl_plan_scan *s) {
     const struct duck_read *d = ctx;
     struct kl__run *r = d->r;
     struct kl_eval ev;
@@ -345,9 +345,9 @@ static enum kl_rc duck_open(
     void *ctx, size_t n, const unsigned *needed, size_t n_needed, struct kl_source **ret, struct kl_err *err) {
     struct duck_read *d = ctx;
     const struct kl__direct_scan *direct = &d->direct.scans[n];
-    if (direct->marks_of >= 0 && d->direct.sql.len > 0) {
-        struct kl__partition p = place_at(d, &d->b->plan->duck->scans[direct->marks_of]);
-        *ret = kl__scan_marks(&p, direct->watermark);
+    if (direct->dead_rows_of >= 0 && d->direct.sql.len > 0) {
+        struct kl__partition p = scan_partition(d, &d->b->plan->duck->scans[direct->dead_rows_of]);
+        *ret = kl__scan_dead_rows(&p, direct->watermark);
         return KL_OK;
     }
     const struct kl_plan_scan *ps = &d->b->plan->duck->scans[n];
@@ -366,7 +366,7 @@ static enum kl_rc duck_open(
         .n_slots = n_needed,
         .arena = d->arena,
         .after_seq = direct->watermark,
-        .guard = ps->guard,
+        .policy_filter = ps->policy_filter,
     };
     enum kl_rc rc = open_table(d->r, d->b, ps->table, &ps->access, &scan, ret, err);
     if (rc == KL_E_STALE_PLAN) {
@@ -413,7 +413,7 @@ static enum kl_rc worker_duck(
         o.joins_as_written = many;
         o.deep_expressions = is_large(p);
         if (files) {
-            o.folders = kl__cold_folders(w->engine, &o.n_folders);
+            o.directories = kl__cold_dirs(w->engine, &o.n_directories);
         }
         KL_TRY(kl_duck_new(&o, d, err));
     }
@@ -423,14 +423,15 @@ static enum kl_rc worker_duck(
 
 /* Rewrites scans of many archived rows so that DuckDB reads their files directly, if the statement permits that. */
 static enum kl_rc read_directly(struct duck_read *d, struct kl__worker *w, struct kl_err *err) {
-    const struct kl__direct_input in = {.plan = d->b->plan, .partition = place_at, .ctx = d, .arena = &w->scratch};
+    const struct kl__direct_input in = {
+        .plan = d->b->plan, .partition = scan_partition, .ctx = d, .arena = &w->scratch};
     const struct kl_plan_duck *p = d->b->plan->duck;
     bool stored = !d->r->no_rows && d->r->as_of == NULL && p->n_files == 0 && !is_large(p) &&
                   (d->r->writer == NULL || d->r->writer->kind == KL__PRIVATE);
     for (size_t i = 0; stored && i < p->n_scans; i++) {
         /* rows read directly from files would bypass the policy filter */
         stored = own_changes(d->r, p->scans[i].table, d->r->ctx.session->user) == NULL &&
-                 !kl_auth_is_guarded(d->r->ctx.session, p->scans[i].table);
+                 !kl_auth_has_policy_filter(d->r->ctx.session, p->scans[i].table);
     }
     d->direct = (struct kl__direct){.n_scans = p->n_scans};
     return stored ? kl__direct(&in, &d->direct, err) : KL_OK;
@@ -458,7 +459,7 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
     struct kl__run *r = d->r;
     struct kl_duck *duck;
     KL_TRY(check_plan(r, d->b->plan));
-    KL_TRY(check_past(r, d->b->plan, err));
+    KL_TRY(check_as_of(r, d->b->plan, err));
     for (size_t i = 0; i < p->n_scans; i++) {
         note_reads(r, d->b, p->scans[i].table, &p->scans[i].access, KL_READ_NO_STEP, d->arena);
     }
@@ -467,7 +468,7 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
     struct kl_slice sql = direct ? d->direct.sql : p->sql;
     uint64_t id = direct ? d->direct.plan_id : text_id(p);
     if (d->files != NULL) {
-        KL_TRY(kl__data_files_text(d->files, &w->scratch, &sql, &duck, &id, err));
+        KL_TRY(kl__data_files_rewrite_sql(d->files, &w->scratch, &sql, &duck, &id, err));
     } else {
         KL_TRY(worker_duck(w, direct, p, &duck, err));
     }
@@ -507,7 +508,7 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
     };
     enum kl_rc rc = kl_duck_run(duck, &q, d->catalog != NULL ? kl__pg_catalog_result(d->catalog, to) : to, err);
     if (d->files != NULL) {
-        return kl__data_files_explain(d->files, rc, err);
+        return kl__data_files_translate_error(d->files, rc, err);
     }
     if (direct && rc == KL_E_IO) {
         return kl_fail(err, KL_E_CORRUPT, "could not read an archived file; STORAGE CHECK shows which one");
@@ -516,19 +517,19 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
 }
 
 /* Takes the statement's snapshot, and runs the DuckDB query at it with the row limit and the policy filters applied. */
-static enum kl_rc read_at_moment(struct duck_read *d, struct kl_sink *to, struct kl__worker *w, struct kl_err *err) {
+static enum kl_rc read_at_snapshot(struct duck_read *d, struct kl_sink *to, struct kl__worker *w, struct kl_err *err) {
     struct kl__run *r = d->r;
     const struct kl_plan_duck *p = d->b->plan->duck;
     struct kl__row_limit limited;
     struct kl__read_view view;
     begin_view(r, &view);
     struct kl_sink *sink = kl__limit_rows(r, to, p->limited, &limited);
-    struct kl_guarding guarding;
+    struct kl_policy_state policy_state;
     struct kl_eval ev;
     kl__eval_init(r, d->b, d->arena, &ev);
-    begin_guarding(r, d->b->plan, &ev, &guarding);
+    begin_policies(r, d->b->plan, &ev, &policy_state);
     enum kl_rc rc = run_duck(d, w, sink, err);
-    end_guarding(r);
+    end_policies(r);
     kl__direct_done(r->e, &d->direct);
     end_view(r);
     return kl__limit_reached(sink, to, rc);
@@ -545,7 +546,7 @@ static enum kl_rc read_duck(
         struct kl__system_reader by = {r->e, kl__run_catalog(r), r->ctx.session, NULL};
         d.catalog = kl__pg_catalog_new(&by, &r->ctx.until, r->ctx.charge);
     }
-    enum kl_rc rc = read_at_moment(&d, to, w, err);
+    enum kl_rc rc = read_at_snapshot(&d, to, w, err);
     kl__pg_catalog_free(d.catalog);
     if (d.files != r->files) {
         kl__data_files_close(d.files);
@@ -557,18 +558,18 @@ static enum kl_rc read_duck(
 
 /* Runs the DuckDB version of a native plan. Returns KL_E_DECLINED if DuckDB fails before it has begun the result, with
  * an error that the native executor might not have. */
-static enum kl_rc read_stand_in(
+static enum kl_rc read_fallback(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl__worker *w, struct kl_err *err) {
-    struct kl__stand_in stand_in;
+    struct kl__fallback_sink fallback;
     struct kl__row_limit limited;
     struct kl_bound duck;
     struct kl_sink *sink = kl__limit_rows(r, to, b->plan->select->limit != NULL, &limited);
-    kl__stand_in_init(&stand_in, b->plan->select, sink);
+    kl__fallback_sink_init(&fallback, b->plan->select, sink);
     enum kl_rc rc = kl_sql_query_values(b, b->plan->query, &w->scratch, &duck, err);
-    rc = rc == KL_OK ? read_duck(r, &duck, &stand_in.sink, w, err) : rc;
-    kl__stand_in_deinit(&stand_in);
+    rc = rc == KL_OK ? read_duck(r, &duck, &fallback.sink, w, err) : rc;
+    kl__fallback_sink_deinit(&fallback);
     bool ends = rc == KL_OK || rc == KL_E_CANCELLED || rc == KL_E_TIMEOUT || rc == KL_E_STALE_PLAN;
-    return ends || stand_in.has_begun ? kl__limit_reached(sink, to, rc) : KL_E_DECLINED;
+    return ends || fallback.has_begun ? kl__limit_reached(sink, to, rc) : KL_E_DECLINED;
 }
 
 /* Runs a native plan, and falls back to DuckDB if it exceeds its budget. If DuckDB cannot run the query either, runs
@@ -578,29 +579,29 @@ static enum kl_rc read_select(
     struct kl_eval ev;
     if (b->plan->query != NULL && w->duck == NULL) {
         /* Request a spare DuckDB instance, because a later execution may need it. */
-        kl__spare_duck_want(r->e);
+        kl__spare_duck_prepare(r->e);
     }
     kl__eval_init(r, b, &w->scratch, &ev);
-    r->gave_up = kl__groups_budget(r, b->plan, &ev) == 0 ? KL__AT_ONCE : 0;
-    enum kl_rc rc = r->gave_up == 0 ? read_native(r, b, to, &w->scratch, err) : KL_E_COSTLY;
-    if (rc != KL_E_COSTLY || r->gave_up == 0) {
+    r->fallback_cost = kl__groups_budget(r, b->plan, &ev) == 0 ? KL__IMMEDIATE_FALLBACK : 0;
+    enum kl_rc rc = r->fallback_cost == 0 ? read_native(r, b, to, &w->scratch, err) : KL_E_COSTLY;
+    if (rc != KL_E_COSTLY || r->fallback_cost == 0) {
         return rc;
     }
-    r->e->gave_up += r->gave_up != KL__AT_ONCE;
+    r->e->duck_fallbacks += r->fallback_cost != KL__IMMEDIATE_FALLBACK;
     kl_err_clear(err);
-    rc = read_stand_in(r, b, to, w, err);
+    rc = read_fallback(r, b, to, w, err);
     if (rc == KL_E_DECLINED) {
         kl_err_clear(err);
         rc = read_native(r, b, to, &w->scratch, err);
-        r->gave_up = 0;
+        r->fallback_cost = 0;
     }
     return rc;
 }
 
 enum kl_rc kl__read(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl__worker *w, struct kl_err *err) {
-    KL_ASSERT(!r->here && (b->plan->kind == KL_PLAN_SELECT || b->plan->kind == KL_PLAN_DUCK));
-    KL_TRY(kl_until_check(&r->ctx.until, err)); /* the statement may have timed out in the pool's queue */
+    KL_ASSERT(!r->on_loop && (b->plan->kind == KL_PLAN_SELECT || b->plan->kind == KL_PLAN_DUCK));
+    KL_TRY(kl_deadline_check(&r->ctx.until, err)); /* the statement may have timed out in the pool's queue */
     bool is_past = b->as_of_us != 0 && !r->no_rows;
     if (is_past && r->writer != NULL && r->writer->kind == KL__ON_WRITER) {
         return KL_E_COSTLY; /* AS OF needs a snapshot, so the transaction must run optimistically */

@@ -19,15 +19,15 @@
 
 /* ---- dead rows ---- */
 
-struct marks {
+struct dead_rows {
     struct kl_source source;
     struct kl_iter *it;
     int64_t watermark;
     bool started;
 };
 
-static enum kl_rc marks_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
-    struct marks *m = KL_CONTAINER_OF(source, struct marks, source);
+static enum kl_rc dead_rows_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
+    struct dead_rows *m = KL_CONTAINER_OF(source, struct dead_rows, source);
     if (m->started) {
         kl_iter_next(m->it);
     } else {
@@ -42,21 +42,21 @@ static enum kl_rc marks_next(struct kl_source *source, struct kl_val *row, struc
     return row[0].i <= m->watermark ? KL_OK : KL_E_END;
 }
 
-static void marks_close(struct kl_source *source) {
-    struct marks *m = KL_CONTAINER_OF(source, struct marks, source);
+static void dead_rows_close(struct kl_source *source) {
+    struct dead_rows *m = KL_CONTAINER_OF(source, struct dead_rows, source);
     kl_iter_free(m->it);
     free(m);
 }
 
-struct kl_source *kl__scan_marks(const struct kl__partition *p, int64_t watermark) {
-    struct marks *m = kl_xcalloc(1, sizeof(*m));
-    m->source = (struct kl_source){.next = marks_next, .close = marks_close};
+struct kl_source *kl__scan_dead_rows(const struct kl__partition *p, int64_t watermark) {
+    struct dead_rows *m = kl_xcalloc(1, sizeof(*m));
+    m->source = (struct kl_source){.next = dead_rows_next, .close = dead_rows_close};
     m->it = kl__partition_iter(p, KL_CF_DEAD);
     m->watermark = watermark;
     return &m->source;
 }
 
-static enum kl_rc has_marks(const struct kl__partition *p, bool *ret, struct kl_err *err) {
+static enum kl_rc has_dead_rows(const struct kl__partition *p, bool *ret, struct kl_err *err) {
     struct kl_key prefix;
     kl_key_partition(&prefix, &p->scope, p->table->id);
     struct kl_iter_options o = {.cf = KL_CF_DEAD, .prefix = kl_key_view(&prefix), .snap = p->snap};
@@ -73,7 +73,7 @@ enum kl_rc kl__archived_rows(const struct kl__partition *p, uint64_t *ret, struc
     kl_arena_init(&arena, (size_t)64 << 20);
     enum kl_rc rc = kl__segments(p, &arena, &list, &n, err);
     for (size_t i = 0; rc == KL_OK && i < n; i++) {
-        *ret += kl__segment_matters(p, &list[i]) ? list[i].rows : 0;
+        *ret += kl__segment_may_match(p, &list[i]) ? list[i].rows : 0;
     }
     kl_arena_deinit(&arena);
     return rc;
@@ -91,8 +91,9 @@ struct rewrite {
 };
 
 /* Returns true if the access path scans the whole partition instead of using a key or an index. */
-static bool is_scan(const struct kl__partition *at, const struct kl_access_path *p) {
-    bool nearest = p->nearest != NULL && kl__vector_knows(at->engine, at->table, p->nearest->index_id, at->scope.user);
+static bool is_full_scan(const struct kl__partition *at, const struct kl_access_path *p) {
+    bool nearest =
+        p->nearest != NULL && kl__vector_has_graph(at->engine, at->table, p->nearest->index_id, at->scope.user);
     return p->pk == NULL && !kl_access_reads_entries(p) && p->search == NULL && !nearest;
 }
 
@@ -105,14 +106,14 @@ static void put_hot(const struct kl_table *t, size_t n, struct kl_buf *out) {
 }
 
 /* Returns in *ret a local path at which the segment's file can be read until the statement ends. */
-static enum kl_rc take_file(struct rewrite *w, const struct kl__partition *p, const struct kl_segment *s,
+static enum kl_rc acquire_file(struct rewrite *w, const struct kl__partition *p, const struct kl_segment *s,
     const char **ret, struct kl_err *err) {
     struct kl__direct_file *f = KL_ARENA_NEW(w->in->arena, struct kl__direct_file);
     if (p->scanned != NULL) {
         kl_map_put(&p->scanned->files, kl_slice_str(s->path), p->scanned);
     }
     char path[KL__SEGMENT_PATH_BYTES];
-    enum kl_rc rc = kl__segment_whole(p->engine, s, p->until, path, err);
+    enum kl_rc rc = kl__segment_file_verified(p->engine, s, p->until, path, err);
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? kl__segment_missing(p->table, s, err) : rc;
     }
@@ -141,7 +142,7 @@ static enum kl_rc put_files(struct rewrite *w, const struct kl__partition *p, co
         return kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
     }
     for (size_t i = 0; i < n; i++) {
-        KL_TRY(take_file(w, p, &list[i], &files[i], err));
+        KL_TRY(acquire_file(w, p, &list[i], &files[i], err));
         w->hash = XXH3_64bits_withSeed(files[i], strlen(files[i]), w->hash ^ list[i].checksum);
     }
     for (size_t from = 0, to; from < n; from = to) {
@@ -160,12 +161,12 @@ static enum kl_rc choose_segments(struct rewrite *w, const struct kl__partition 
     size_t *ret_n, int64_t *ret_watermark, struct kl_err *err) {
     struct kl_segment *list;
     uint64_t rows = 0, copied = 0;
-    size_t n, kept = 0;
+    size_t n, n_chosen = 0;
     *ret = NULL;
     KL_TRY(kl__segments(p, w->in->arena, &list, &n, err));
     *ret_watermark = n > 0 ? list[n - 1].last_seq : 0;
     for (size_t i = 0; i < n; i++) {
-        if (list[i].rows == 0 || !kl__segment_matters(p, &list[i])) {
+        if (list[i].rows == 0 || !kl__segment_may_match(p, &list[i])) {
             continue;
         }
         if (!kl_cold_is_plain(p->table, &list[i])) {
@@ -173,10 +174,10 @@ static enum kl_rc choose_segments(struct rewrite *w, const struct kl__partition 
         }
         rows += list[i].rows;
         copied += strcmp(list[i].storage_id, "local") != 0 ? list[i].bytes : 0;
-        list[kept++] = list[i];
+        list[n_chosen++] = list[i];
     }
     *ret = rows >= KL__DIRECT_ROWS && copied <= p->engine->o.cache_dir_bytes ? list : NULL;
-    *ret_n = kept;
+    *ret_n = n_chosen;
     return KL_OK;
 }
 
@@ -194,7 +195,7 @@ static enum kl_rc replace_scan(struct rewrite *w, size_t n, struct kl_err *err) 
         return KL_OK;
     }
     struct kl__partition p = w->in->partition(w->in->ctx, s);
-    if (p.batch != NULL || !is_scan(&p, &s->access) || !kl__cold_any(p.engine, s->table->id)) {
+    if (p.batch != NULL || !is_full_scan(&p, &s->access) || !kl__may_have_segments(p.engine, s->table->id)) {
         return KL_OK;
     }
     if (kl__cached_partition_size(p.engine->partition_cache, s->table, p.scope.user) > 0) {
@@ -202,7 +203,7 @@ static enum kl_rc replace_scan(struct rewrite *w, size_t n, struct kl_err *err) 
     }
     KL_TRY(choose_segments(w, &p, &list, &n_files, &watermark, err));
     if (list != NULL) {
-        KL_TRY(has_marks(&p, &marked, err));
+        KL_TRY(has_dead_rows(&p, &marked, err));
     }
     if (list == NULL || (marked && w->d->n_scans == KL_DUCK_MAX_SCANS)) {
         return KL_OK;
@@ -213,7 +214,7 @@ static enum kl_rc replace_scan(struct rewrite *w, size_t n, struct kl_err *err) 
     w->d->scans[n].watermark = watermark;
     if (marked) {
         snprintf(name, sizeof(name), "kl_scan_%zu()", w->d->n_scans);
-        w->d->scans[w->d->n_scans++] = (struct kl__direct_scan){.watermark = watermark, .marks_of = (int64_t)n};
+        w->d->scans[w->d->n_scans++] = (struct kl__direct_scan){.watermark = watermark, .dead_rows_of = (int64_t)n};
     }
     w->hash ^= marked ? n + 1 : 0;
     enum kl_rc rc = put_files(w, &p, list, n_files, marked ? name : NULL, &text, err);
@@ -267,7 +268,7 @@ enum kl_rc kl__direct(const struct kl__direct_input *in, struct kl__direct *ret,
     struct kl_buf text = {0};
     *ret = (struct kl__direct){.n_scans = in->plan->duck->n_scans};
     for (size_t i = 0; i < KL_DUCK_MAX_SCANS; i++) {
-        ret->scans[i].marks_of = -1;
+        ret->scans[i].dead_rows_of = -1;
     }
     for (size_t i = 0; i < in->plan->duck->n_scans; i++) {
         KL_TRY(replace_scan(&w, i, err));

@@ -13,8 +13,8 @@ struct kl__direct {
     struct kl_slice sql; /* the statement with its scan names replaced by file reads; empty if no scan was replaced */
     uint64_t plan_id;
     struct kl__direct_scan {
-        int64_t watermark; /* the scan returns only rows with a _seq above this value; 0 for an ordinary scan */
-        int64_t marks_of;  /* for a scan of dead rows, the index of the scan whose table it covers; otherwise -1 */
+        int64_t watermark;    /* the scan returns only rows with a _seq above this value; 0 for an ordinary scan */
+        int64_t dead_rows_of; /* for a scan of dead rows, the index of the scan whose table it covers; otherwise -1 */
     } scans[KL_DUCK_MAX_SCANS];
     size_t n_scans; /* number of scans, including the dead-row scans that follow the statement's own */
     struct kl__direct_file {
@@ -40,7 +40,7 @@ void kl__direct_done(struct kl_engine *e, const struct kl__direct *d);
 void kl__replace_names(
     struct kl_slice sql, const char *name, const struct kl_slice *relations, size_t n, struct kl_buf *out);
 /* Opens a source that returns the _seq of each dead row at or below `watermark`. The caller closes the source. */
-struct kl_source *kl__scan_marks(const struct kl__partition *p, int64_t watermark);
+struct kl_source *kl__scan_dead_rows(const struct kl__partition *p, int64_t watermark);
 /* Counts the rows, including tombstones, in those segments of a partition that their statistics do not rule out for the
  * query. */
 enum kl_rc kl__archived_rows(const struct kl__partition *p, uint64_t *ret, struct kl_err *err);

@@ -8,7 +8,7 @@
 
 #include <stdlib.h>
 
-#define HELD_BYTES ((size_t)4 << 20)
+#define BUFFER_BYTES ((size_t)4 << 20)
 
 /* ---- tables ---- */
 
@@ -22,15 +22,16 @@ struct tables {
 static enum kl_rc open_step(struct kl_opener *o, const struct kl_step *step, const struct kl_access_path *path,
     struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
     const struct tables *t = KL_CONTAINER_OF(o, struct tables, opener);
-    struct kl_scan scan = {.slots = step->slots, .n_slots = step->n_slots, .guard = step->guard, .arena = ev->arena};
+    struct kl_scan scan = {
+        .slots = step->slots, .n_slots = step->n_slots, .policy_filter = step->policy_filter, .arena = ev->arena};
     /* The plan was valid when the snapshot was taken. A step may be opened much later, but an index that has been
      * dropped since is still complete in that snapshot. */
-    scan.is_asked = true;
+    scan.plan_checked = true;
     return t->in->open(t->run, step->table, path, &scan, ev, ret, err);
 }
 
-static void price_step(struct kl_opener *o, const struct kl_step *step, struct kl_table_prices *ret) {
-    *ret = kl__table_prices(KL_CONTAINER_OF(o, struct tables, opener)->run, step->table);
+static void step_costs(struct kl_opener *o, const struct kl_step *step, struct kl_table_costs *ret) {
+    *ret = kl__table_costs(KL_CONTAINER_OF(o, struct tables, opener)->run, step->table);
 }
 
 static uint64_t size_step(struct kl_opener *o, const struct kl_step *step) {
@@ -48,85 +49,85 @@ static bool count_step(struct kl_opener *o, const struct kl_step *step, const st
 
 /* ---- buffered rows ---- */
 
-struct held {
+struct row_buffer {
     struct kl_sink sink;
     struct kl_sink *to;
     struct kl_budget *budget;
-    bool on_loop, is_flowing;
+    bool on_loop, is_flushed;
     const struct kl_sink_col *cols;
     size_t n_cols;
-    struct kl_kept rows;
+    struct kl_materialized rows;
 };
 
 /* Sends the buffered rows and stops buffering. Also removes the budget, because the query can no longer restart. */
-static enum kl_rc let_flow(struct held *h, struct kl_err *err) {
-    h->is_flowing = true;
-    h->budget->most = UINT64_MAX;
+static enum kl_rc flush_rows(struct row_buffer *h, struct kl_err *err) {
+    h->is_flushed = true;
+    h->budget->limit = UINT64_MAX;
     KL_TRY(h->to->begin(h->to, h->cols, h->n_cols, err));
-    for (const struct kl_kept_row *row = h->rows.first; row != NULL; row = row->next) {
+    for (const struct kl_materialized_row *row = h->rows.first; row != NULL; row = row->next) {
         KL_TRY(h->to->row(h->to, row->vals, err));
     }
-    kl_kept_clear(&h->rows);
+    kl_materialized_clear(&h->rows);
     return KL_OK;
 }
 
-static enum kl_rc held_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
-    struct held *h = KL_CONTAINER_OF(s, struct held, sink);
+static enum kl_rc buffer_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
+    struct row_buffer *h = KL_CONTAINER_OF(s, struct row_buffer, sink);
     h->cols = cols;
     h->n_cols = n;
-    return h->budget->most == UINT64_MAX ? let_flow(h, err) : KL_OK;
+    return h->budget->limit == UINT64_MAX ? flush_rows(h, err) : KL_OK;
 }
 
 /* Buffers a row. If the buffer is full, a query on the event loop moves to the query pool. A query in the pool starts
  * sending instead, because it evidently finds rows about as fast as they can be sent. */
-static enum kl_rc held_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
-    struct held *h = KL_CONTAINER_OF(s, struct held, sink);
-    if (!h->is_flowing && h->rows.arena.used < (h->on_loop ? KL__HERE_BYTES : HELD_BYTES) &&
-        kl_kept_add(&h->rows, vals, h->n_cols, 0)) {
+static enum kl_rc buffer_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
+    struct row_buffer *h = KL_CONTAINER_OF(s, struct row_buffer, sink);
+    if (!h->is_flushed && h->rows.arena.used < (h->on_loop ? KL__LOOP_BYTES_MAX : BUFFER_BYTES) &&
+        kl_materialized_add(&h->rows, vals, h->n_cols, 0)) {
         return KL_OK;
     }
-    if (!h->is_flowing) {
+    if (!h->is_flushed) {
         if (h->on_loop) {
             return KL_E_COSTLY;
         }
-        KL_TRY(let_flow(h, err));
+        KL_TRY(flush_rows(h, err));
     }
     return h->to->row(h->to, vals, err);
 }
 
-static void held_end(struct kl_sink *s, uint64_t rows) {
-    struct held *h = KL_CONTAINER_OF(s, struct held, sink);
-    if (h->is_flowing) {
+static void buffer_end(struct kl_sink *s, uint64_t rows) {
+    struct row_buffer *h = KL_CONTAINER_OF(s, struct row_buffer, sink);
+    if (h->is_flushed) {
         h->to->end(h->to, rows);
     }
 }
 
 /* Runs one join order with its rows buffered, and sends them if it succeeds. `rows` is the source of a single-table
  * query, or NULL for a query with steps. */
-static enum kl_rc run_held(struct kl__run *r, const struct kl_select *order, struct kl_source *rows, struct kl_sink *to,
-    struct kl_eval *ev, struct kl_err *err) {
-    struct held h = {
-        .sink = {held_begin, held_row, held_end, NULL}, .to = to, .budget = ev->budget, .on_loop = r->here};
+static enum kl_rc run_buffered(struct kl__run *r, const struct kl_select *order, struct kl_source *rows,
+    struct kl_sink *to, struct kl_eval *ev, struct kl_err *err) {
+    struct row_buffer h = {
+        .sink = {buffer_begin, buffer_row, buffer_end, NULL}, .to = to, .budget = ev->budget, .on_loop = r->on_loop};
     struct kl_select_limits limits = {
-        .until = {.cancelled = r->ctx.until.cancelled, .deadline_ns = r->here ? 0 : r->ctx.until.deadline_ns}};
+        .until = {.cancelled = r->ctx.until.cancelled, .deadline_ns = r->on_loop ? 0 : r->ctx.until.deadline_ns}};
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
-    kl_kept_init(&h.rows, r->ctx.charge);
+    kl_materialized_init(&h.rows, r->ctx.charge);
     enum kl_rc rc = rows != NULL ? kl_select_run(order, ev, rows, &h.sink, &limits, err)
                                  : kl_joins_run(order, ev, &h.sink, &limits, err);
     size_t n = h.rows.n;
-    if (rc == KL_OK && !h.is_flowing && (rc = let_flow(&h, err)) == KL_OK) {
+    if (rc == KL_OK && !h.is_flushed && (rc = flush_rows(&h, err)) == KL_OK) {
         to->end(to, n);
     }
-    kl_kept_deinit(&h.rows);
+    kl_materialized_deinit(&h.rows);
     kl_arena_rewind(ev->arena, mark);
     return rc;
 }
 
 enum kl_rc kl__read_groups(struct kl__run *r, const struct kl_select *sel, struct kl_source *rows, struct kl_sink *to,
     struct kl_eval *ev, struct kl_err *err) {
-    enum kl_rc rc = ev->budget->most > 0 ? run_held(r, sel, rows, to, ev, err) : KL_E_COSTLY;
-    if (rc == KL_E_COSTLY && ev->budget->most != UINT64_MAX) {
-        r->gave_up = ev->budget->spent > ev->budget->most ? ev->budget->spent : KL__AT_ONCE;
+    enum kl_rc rc = ev->budget->limit > 0 ? run_buffered(r, sel, rows, to, ev, err) : KL_E_COSTLY;
+    if (rc == KL_E_COSTLY && ev->budget->limit != UINT64_MAX) {
+        r->fallback_cost = ev->budget->spent > ev->budget->limit ? ev->budget->spent : KL__IMMEDIATE_FALLBACK;
     }
     return rc;
 }
@@ -134,7 +135,7 @@ enum kl_rc kl__read_groups(struct kl__run *r, const struct kl_select *sel, struc
 /* ---- choosing the join order ---- */
 
 /* Returns the budget `most`, or sometimes a random one if execution.random_ways is set. */
-static uint64_t any_budget(const struct kl_eval *ev, uint64_t most) {
+static uint64_t randomize_budget(const struct kl_eval *ev, uint64_t most) {
     return most != UINT64_MAX && kl_eval_pick(ev, 4, 1) == 0 ? (uint64_t)1 << kl_eval_pick(ev, 14, 0) : most;
 }
 
@@ -145,35 +146,35 @@ static enum kl_rc run_orders(struct tables *t, struct kl_eval *ev, struct kl_err
     struct kl__run *r = t->run;
     const struct kl_select *sel = in->plan->select;
     struct kl_budget *budget = ev->budget;
-    struct kl_query_price best = {.select = sel}, safe = best;
-    uint64_t most = in->must_finish ? UINT64_MAX : any_budget(ev, kl__native_budget(r, &t->sizes, in->plan));
-    budget->most = most;
-    if (sel->other != NULL || (!r->here && most != UINT64_MAX)) {
-        kl_joins_price(sel, ev, &best, &safe);
+    struct kl_query_cost best = {.select = sel}, safe = best;
+    uint64_t most = in->must_finish ? UINT64_MAX : randomize_budget(ev, kl__native_budget(r, &t->sizes, in->plan));
+    budget->limit = most;
+    if (sel->alternative != NULL || (!r->on_loop && most != UINT64_MAX)) {
+        kl_joins_estimate_cost(sel, ev, &best, &safe);
     }
     if (r->analysis != NULL) {
         r->analysis->budget = most;
-        r->analysis->expected = best.hoped;
+        r->analysis->expected = best.best_case;
     }
-    if (kl_eval_pick(ev, 8, best.hoped <= (double)most) == 0 && most != UINT64_MAX) {
+    if (kl_eval_pick(ev, 8, best.best_case <= (double)most) == 0 && most != UINT64_MAX) {
         return KL_E_COSTLY;
     }
-    if (best.select != safe.select && safe.full < (double)most && !(in->plan->uses & KL_USES_SEQUENCE)) {
-        uint64_t trial = budget->spent + any_budget(ev, (uint64_t)safe.full + KL_PRICE_STORED_LOOKUP);
-        budget->most = KL_MIN(most, trial);
-        enum kl_rc rc = run_held(r, best.select, NULL, in->sink, ev, err);
-        if (rc != KL_E_COSTLY || budget->most == UINT64_MAX) {
+    if (best.select != safe.select && safe.worst_case < (double)most && !(in->plan->uses & KL_USES_SEQUENCE)) {
+        uint64_t trial = budget->spent + randomize_budget(ev, (uint64_t)safe.worst_case + KL_COST_STORED_LOOKUP);
+        budget->limit = KL_MIN(most, trial);
+        enum kl_rc rc = run_buffered(r, best.select, NULL, in->sink, ev, err);
+        if (rc != KL_E_COSTLY || budget->limit == UINT64_MAX) {
             return rc;
         }
         kl_err_clear(err);
-        budget->most = most == UINT64_MAX || r->here ? most : most + budget->spent;
+        budget->limit = most == UINT64_MAX || r->on_loop ? most : most + budget->spent;
         best = safe;
     }
-    return run_held(r, best.select, NULL, in->sink, ev, err);
+    return run_buffered(r, best.select, NULL, in->sink, ev, err);
 }
 
 enum kl_rc kl__read_steps(struct kl__run *r, const struct kl__steps_read *in, struct kl_eval *ev, struct kl_err *err) {
-    struct tables tables = {.opener = {open_step, price_step, size_step, count_step}, .run = r, .in = in};
+    struct tables tables = {.opener = {open_step, step_costs, size_step, count_step}, .run = r, .in = in};
     struct kl_budget budget = {0};
     struct kl_joins joins;
     enum kl_rc rc = kl_joins_init(&joins, in->plan, &tables.opener, r->ctx.charge, err);
@@ -181,8 +182,8 @@ enum kl_rc kl__read_steps(struct kl__run *r, const struct kl__steps_read *in, st
     ev->joins = &joins;
     ev->budget = &budget;
     rc = rc == KL_OK ? run_orders(&tables, ev, err) : rc;
-    if (rc == KL_E_COSTLY && !r->here && budget.most != UINT64_MAX) {
-        r->gave_up = budget.spent > budget.most ? budget.spent : KL__AT_ONCE;
+    if (rc == KL_E_COSTLY && !r->on_loop && budget.limit != UINT64_MAX) {
+        r->fallback_cost = budget.spent > budget.limit ? budget.spent : KL__IMMEDIATE_FALLBACK;
     }
     for (size_t i = 0; r->analysis != NULL && joins.steps != NULL && i < in->plan->n_steps; i++) {
         r->analysis->steps[i] = joins.steps[i] != NULL ? joins.steps[i]->stats : (struct kl_step_stats){0};
@@ -196,8 +197,8 @@ enum kl_rc kl__read_steps(struct kl__run *r, const struct kl__steps_read *in, st
 
 /* ---- the sink for a fallback to DuckDB ---- */
 
-static enum kl_rc stand_in_begin(struct kl_sink *sink, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
-    struct kl__stand_in *s = KL_CONTAINER_OF(sink, struct kl__stand_in, sink);
+static enum kl_rc fallback_begin(struct kl_sink *sink, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
+    struct kl__fallback_sink *s = KL_CONTAINER_OF(sink, struct kl__fallback_sink, sink);
     if (n != s->native->n_output) {
         return kl_fail(err, KL_E_INTERNAL, "the executors disagree on the columns of the query");
     }
@@ -208,8 +209,8 @@ static enum kl_rc stand_in_begin(struct kl_sink *sink, const struct kl_sink_col 
     return s->to->begin(s->to, s->native->cols, n, err);
 }
 
-static enum kl_rc stand_in_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
-    struct kl__stand_in *s = KL_CONTAINER_OF(sink, struct kl__stand_in, sink);
+static enum kl_rc fallback_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
+    struct kl__fallback_sink *s = KL_CONTAINER_OF(sink, struct kl__fallback_sink, sink);
     if (s->row == NULL) {
         return s->to->row(s->to, vals, err);
     }
@@ -224,17 +225,18 @@ static enum kl_rc stand_in_row(struct kl_sink *sink, const struct kl_val *vals, 
     return s->to->row(s->to, s->row, err);
 }
 
-static void stand_in_end(struct kl_sink *sink, uint64_t rows) {
-    struct kl__stand_in *s = KL_CONTAINER_OF(sink, struct kl__stand_in, sink);
+static void fallback_end(struct kl_sink *sink, uint64_t rows) {
+    struct kl__fallback_sink *s = KL_CONTAINER_OF(sink, struct kl__fallback_sink, sink);
     s->to->end(s->to, rows);
 }
 
-void kl__stand_in_init(struct kl__stand_in *s, const struct kl_select *native, struct kl_sink *to) {
-    *s = (struct kl__stand_in){.sink = {stand_in_begin, stand_in_row, stand_in_end, NULL}, .to = to, .native = native};
+void kl__fallback_sink_init(struct kl__fallback_sink *s, const struct kl_select *native, struct kl_sink *to) {
+    *s = (struct kl__fallback_sink){
+        .sink = {fallback_begin, fallback_row, fallback_end, NULL}, .to = to, .native = native};
     kl_arena_init(&s->arena, 0);
 }
 
-void kl__stand_in_deinit(struct kl__stand_in *s) {
+void kl__fallback_sink_deinit(struct kl__fallback_sink *s) {
     free(s->row);
     kl_arena_deinit(&s->arena);
 }

@@ -8,7 +8,7 @@
 
 /* ---- choose_executor.c ---- */
 /* Returns the estimated costs of accessing the caller's partition of a table. */
-struct kl_table_prices kl__table_prices(const struct kl__run *r, const struct kl_table *t);
+struct kl_table_costs kl__table_costs(const struct kl__run *r, const struct kl_table *t);
 /* Cache of the table sizes that one statement has estimated. It must be zeroed before use. */
 struct kl__table_sizes {
     struct {
@@ -58,7 +58,7 @@ enum kl_rc kl__read_groups(struct kl__run *r, const struct kl_select *sel, struc
 
 /* A sink that gives DuckDB's result the columns of the native plan that it replaces, because the client may already
  * have received a description of those columns. */
-struct kl__stand_in {
+struct kl__fallback_sink {
     struct kl_sink sink;
     struct kl_sink *to;
     const struct kl_select *native;
@@ -67,8 +67,8 @@ struct kl__stand_in {
     struct kl_arena arena;
 };
 /* Initializes a sink that converts rows to the column types of `native` and forwards them to `to`. */
-void kl__stand_in_init(struct kl__stand_in *s, const struct kl_select *native, struct kl_sink *to);
+void kl__fallback_sink_init(struct kl__fallback_sink *s, const struct kl_select *native, struct kl_sink *to);
 /* Frees the sink's conversion buffers. */
-void kl__stand_in_deinit(struct kl__stand_in *s);
+void kl__fallback_sink_deinit(struct kl__fallback_sink *s);
 
 #endif

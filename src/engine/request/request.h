@@ -4,7 +4,7 @@
 
 #include "duck/duck.h"
 #include "engine/shard/shard.h"
-#include "sql/plan/guard.h"
+#include "sql/plan/policy_filter.h"
 
 /* ---- a request of one or more statements ---- */
 /* One SQL text of a request, with its own parameters. */
@@ -55,10 +55,10 @@ struct kl_exec_block {
 /* A hook that writes additional records in the caller's scope, which are committed atomically with a transaction's
  * rows. */
 struct kl__writer;
-struct kl_exec_rider {
+struct kl_exec_commit_hook {
     /* Called on the writer thread after the last statement. An error rolls back the transaction. `matched` is the
      * number of rows that the transaction's writes changed or found to have the new values already. */
-    enum kl_rc (*apply)(struct kl_exec_rider *rider, struct kl__writer *w, uint64_t matched, struct kl_err *err);
+    enum kl_rc (*apply)(struct kl_exec_commit_hook *hook, struct kl__writer *w, uint64_t matched, struct kl_err *err);
 };
 
 struct kl_exec {
@@ -76,7 +76,7 @@ struct kl_exec {
      * sink is not called. */
     struct kl_description *describe;
     struct kl_feed *feed; /* input data for the request's only statement, which must be a COPY; NULL if there is none */
-    struct kl_exec_rider *rider; /* optional commit hook; requires `transaction` and at least one write */
+    struct kl_exec_commit_hook *commit_hook; /* optional commit hook; requires `transaction` and at least one write */
     struct kl_exec_block block;
     struct kl_slice role; /* if not empty, every statement runs as this user, as if it were inside EXECUTE AS USER */
     bool sets_timeout;    /* true if timeout_ms overrides the server's statement timeout */
@@ -84,16 +84,16 @@ struct kl_exec {
     /* The Idempotency-Key, or empty. A request that is sent again with the same key within a day receives the first
      * response instead of running again. A key requires get_response and set_response, which may be called on any
      * thread. */
-    struct kl_slice once_key;
+    struct kl_slice idempotency_key;
     /* true if another node forwarded the request; it fails with KL_E_NOT_LEADER unless this node is the leader */
-    bool passed_on;
+    bool forwarded;
     int64_t max_staleness_ms; /* in a cluster, how far reads may lag behind the latest commit; -1 means no limit */
-    bool brings_files;        /* true if the request includes files that kl_engine_upload has stored */
+    bool has_uploads;         /* true if the request includes files that kl_engine_upload has stored */
     /* if not empty, identifies the request for idempotency instead of its SQL text, which may differ between retries */
-    struct kl_slice once_asked;
-    struct kl_slice (*answered)(struct kl_exec *x); /* Returns everything that the sink has received, as text. */
+    struct kl_slice idempotency_content;
+    struct kl_slice (*get_response)(struct kl_exec *x); /* Returns everything that the sink has received, as text. */
     /* Uses text that get_response returned earlier as the response, instead of all results. */
-    void (*answer)(struct kl_exec *x, struct kl_slice answered);
+    void (*set_response)(struct kl_exec *x, struct kl_slice response);
     struct kl_sink *sink;     /* receives one result set (begin to end) or one message per statement, in order */
     struct kl_arena *arena;   /* the request's arena, used by whichever thread is running the request */
     struct kl_charge *charge; /* accounts for the request's memory; NULL if it is not accounted for */
@@ -119,7 +119,7 @@ struct kl_exec {
     struct kl_err err;
     struct kl_slice failed_sql; /* text of the statement that failed */
     char failed_table[64 + 1];  /* target table of the failed statement after a constraint violation; otherwise empty */
-    struct kl__lent *lent;      /* topic messages that the response delivers to a consumer group, or NULL */
+    struct kl__deliveries *deliveries; /* topic messages that the response delivers to a consumer group, or NULL */
     /* private to the engine */
     void *run;
 };
@@ -129,14 +129,14 @@ void kl_engine_exec(struct kl_engine_loop *l, struct kl_exec *x);
 /* Appends the PostgreSQL command tag of the current statement, such as "INSERT 0 3" or "DROP TABLE". Must be called
  * from the sink's `end` or `message` callback. */
 void kl_engine_command_tag(const struct kl_exec *x, uint64_t row_count, struct kl_buf *out);
-/* Sets and returns the error for a request whose read barrier (kl_cluster_when_read) has failed. */
-enum kl_rc kl_engine_not_fresh(struct kl_engine *e, bool passed_on, struct kl_err *err);
+/* Sets and returns the error for a request whose read barrier (kl_cluster_read_barrier) has failed. */
+enum kl_rc kl_engine_read_barrier_error(struct kl_engine *e, bool forwarded, struct kl_err *err);
 #define KL_TRANSACTION_LOST "the transaction was lost with the node that was running it; retry the transaction"
 /* Returns false if the SQL text certainly contains no statement that commits an open transaction. */
 bool kl_engine_may_commit(struct kl_slice sql);
 /* Releases the topic messages in x->deliveries for immediate redelivery, because the response did not reach the client.
  * Called on the event loop after `done`. Calling it twice is harmless. */
-void kl_engine_exec_unread(struct kl_engine_loop *l, struct kl_exec *x);
+void kl_engine_exec_undelivered(struct kl_engine_loop *l, struct kl_exec *x);
 
 /* ---- a query outside a request ---- */
 /* The arguments for one execution of a query plan. */

@@ -2,7 +2,7 @@
  * loop, the query pool and the writer threads, and ends with one response.
  *
  * engine/exec.c decides which statement runs next, and statements return to it through r->resume. */
-#include "engine/request/once.h"
+#include "engine/request/idempotency.h"
 #include "engine/shard/sequence.h"
 #include "engine/txn/open.h"
 #include "engine/users/audit.h"
@@ -12,7 +12,7 @@
 
 #define FAILED_SQL_BYTES 4000 /* maximum length of a failed statement's text after its values have been redacted */
 
-struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*go_on)(struct kl__run *r)) {
+struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*resume)(struct kl__run *r)) {
     struct kl__run *r = KL_ARENA_NEW(x->arena, struct kl__run);
     x->failed_sql = KL_SLICE_NONE;
     x->failed_table[0] = '\0';
@@ -24,7 +24,7 @@ struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*
     r->err = &x->err;
     r->l = l;
     r->e = l->engine;
-    r->go_on = go_on;
+    r->resume = resume;
     r->query.session = &x->session;
     r->query.sql = x->parts[0].sql;
     r->query.rows = &x->rows_so_far;
@@ -33,9 +33,9 @@ struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*
     r->executor = r->e->o.executor;
     r->binding.cpu_ns = KL__TURN_NS;
     r->timeout_ms = x->sets_timeout ? x->timeout_ms : r->e->o.statement_timeout_ms;
-    r->timeout_given = x->sets_timeout;
+    r->timeout_is_explicit = x->sets_timeout;
     r->ctx = (struct kl__context){
-        .session = &x->session, .charge = x->charge, .until.cancelled = &x->cancelled, .brings_files = x->brings_files};
+        .session = &x->session, .charge = x->charge, .until.cancelled = &x->cancelled, .has_uploads = x->has_uploads};
     r->ctx.last_ids =
         x->session.connection != NULL ? (struct kl_last_ids *)&x->session.connection->last_ids : &r->last_ids;
     x->run = r;
@@ -48,7 +48,7 @@ struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*
 
 /* Replaces the error with the memory budget's own if the budget rejected an allocation. Running out of memory can cause
  * many different errors, but only the budget's explains what to do. */
-static enum kl_rc name_refusal(struct kl__run *r, enum kl_rc rc) {
+static enum kl_rc prefer_memory_error(struct kl__run *r, enum kl_rc rc) {
     const struct kl_charge *c = r->x->charge;
     return rc != KL_OK && rc != KL_E_CANCELLED && c != NULL && c->refused > 0 ? kl_charge_error(c, r->err) : rc;
 }
@@ -60,9 +60,9 @@ void kl__run_release_statements(struct kl__run *r) {
             kl_bound_release(&s->bound);
             s->is_bound = false;
         }
-        kl_table_unref(s->given);
+        kl_table_unref(s->result_table);
         kl__rows_free(s->rows);
-        s->given = NULL;
+        s->result_table = NULL;
         s->rows = NULL;
     }
 }
@@ -77,21 +77,21 @@ static void end_run(struct kl__run *r, enum kl_rc rc) {
         r->l->plans_counted = plans;
     }
     kl__counters_release(&r->counters);
-    if (r->gathering != NULL) {
+    if (r->piece_results != NULL) {
         kl__pieces_end(r, false);
     }
-    rc = r->open != NULL ? kl__run_leave_open(r, rc) : rc;
-    rc = rc != KL_OK && r->once != NULL ? kl__once_failed(r, rc) : rc;
+    rc = r->open != NULL ? kl__run_detach_open(r, rc) : rc;
+    rc = rc != KL_OK && r->idempotency != NULL ? kl__idempotency_after_failure(r, rc) : rc;
     kl__run_release_statements(r);
     kl__running_leave(r->e->queries, &r->query.running);
     x->rc = x->err.rc = rc;
     x->done(x);
 }
 
-void kl__run_end(struct kl__run *r, enum kl_rc rc) { end_run(r, name_refusal(r, rc)); }
+void kl__run_end(struct kl__run *r, enum kl_rc rc) { end_run(r, prefer_memory_error(r, rc)); }
 
 /* Error responses end up in logs and tickets, so they must not repeat passwords or credentials. */
-void kl__run_keep_failed(struct kl__run *r, const struct kl__stmt *s) {
+void kl__run_set_failed_sql(struct kl__run *r, const struct kl__stmt *s) {
     struct kl_buf text = {0};
     r->x->failed_sql = s->text.text;
     if (kl_sql_has_secret(s->text.text)) {
@@ -121,9 +121,9 @@ static bool has_changed_something(const struct kl__run *r) {
 void kl__run_fail(struct kl__run *r, enum kl_rc rc) {
     const struct kl__stmt *s = &r->stmts[r->i];
     if (rc == KL_E_CANCELLED) { /* use the same message regardless of which component noticed the cancellation */
-        kl_until_fail(rc, r->err);
+        kl_deadline_fail(rc, r->err);
     }
-    rc = name_refusal(r, rc);
+    rc = prefer_memory_error(r, rc);
     if (rc == KL_E_NOT_LEADER && has_changed_something(r)) {
         /* KL_E_NOT_LEADER would cause the whole request to be sent again. */
         rc = kl_fail(r->err, KL_E_COMMIT_UNKNOWN,
@@ -142,7 +142,7 @@ void kl__run_fail(struct kl__run *r, enum kl_rc rc) {
     if (rc == KL_E_CONSTRAINT && s->is_bound && s->bound.plan->table != NULL) {
         snprintf(r->x->failed_table, sizeof(r->x->failed_table), "%s", s->bound.plan->table->name);
     }
-    kl__run_keep_failed(r, s);
+    kl__run_set_failed_sql(r, s);
     end_run(r, rc);
 }
 
@@ -162,9 +162,9 @@ void kl__run_begin_statement(struct kl__run *r, size_t i) {
     const struct kl__stmt *s = &r->stmts[i];
     KL_ASSERT(i < r->n && s->is_bound);
     r->i = i;
-    r->gave_up = 0;
+    r->fallback_cost = 0;
     r->ctx.session = &s->session;
-    if (s->place == 0 && s->piece == 0) { /* all steps and pieces of a statement share one timestamp */
+    if (s->step_index == 0 && s->piece == 0) { /* all steps and pieces of a statement share one timestamp */
         r->ctx.statement_us = kl_clock_wall_us();
     }
     r->ctx.now_us = transaction_start_us(r);
@@ -182,8 +182,8 @@ void kl__run_message(struct kl__run *r, uint64_t rows, const char *fmt, ...) {
 }
 
 void kl__eval_init(struct kl__run *r, const struct kl_bound *b, struct kl_arena *arena, struct kl_eval *ret) {
-    bool others_wait = r->here || (r->writer != NULL && !kl__writer_may_wait(r->writer));
-    r->ctx.steps = others_wait ? kl_steps_brief() : kl_steps_until(r->ctx.until);
+    bool others_wait = r->on_loop || (r->writer != NULL && !kl__writer_may_wait(r->writer));
+    r->ctx.steps = others_wait ? kl_steps_brief() : kl_steps_with_deadline(r->ctx.until);
     *ret = (struct kl_eval){
         .params = b->vals,
         .n_params = b->n_vals,
@@ -193,12 +193,12 @@ void kl__eval_init(struct kl__run *r, const struct kl_bound *b, struct kl_arena 
         .ids = r->e->o.ids,
         .arena = arena,
         .steps = &r->ctx.steps,
-        .turns_us = r->turns_us,
+        .until_change_us = r->turns_us,
         .reads = r->reads,
     };
-    if (r->e->o.random_ways != 0) {
-        r->dice = r->dice != 0 ? r->dice : (r->e->o.random_ways << 32) + r->e->statements;
-        ret->dice = &r->dice;
+    if (r->e->o.random_path_seed != 0) {
+        r->random_state = r->random_state != 0 ? r->random_state : (r->e->o.random_path_seed << 32) + r->e->statements;
+        ret->rng_state = &r->random_state;
     }
 }
 
@@ -215,7 +215,7 @@ void kl__run_audit(struct kl__run *r, const struct kl__stmt *s) {
     /* true if the statement runs under EXECUTE AS USER */
     bool wrapped = s->inner.ptr != s->text.text.ptr || r->x->role.len > 0;
     if (wrapped) {
-        kl_engine_acted(r->e, &s->session, s->bound.plan->kind, r->x->arena);
+        kl_engine_audit_act_as(r->e, &s->session, s->bound.plan->kind, r->x->arena);
     }
     if (changes_nothing(s->bound.plan->kind) && kl__audit_of(s->bound.plan, &s->session, r->x->arena, &e)) {
         if (wrapped) {
@@ -234,7 +234,7 @@ enum kl_rc kl__run_check_audit(struct kl__run *r) {
             return kl__fail_not_leader(r->e, r->err);
         }
         if (changes_nothing(kind) && kind != KL_PLAN_KILL_QUERY && kind != KL_PLAN_KILL_LIVE) {
-            KL_TRY(kl_engine_may_record(r->e, r->err));
+            KL_TRY(kl_engine_check_can_audit(r->e, r->err));
         }
     }
     return KL_OK;
@@ -259,18 +259,18 @@ void kl__run_to_loop(struct kl__run *r, void (*step)(struct kl__run *r)) {
     kl_loop_post(r->l->loop, &r->task);
 }
 
-void kl__run_when_fresh(struct kl__run *r, void (*step)(struct kl__run *r)) {
+void kl__run_after_read_barrier(struct kl__run *r, void (*step)(struct kl__run *r)) {
     r->step = step;
     r->task.run = run_step;
-    kl_cluster_when_read(r->e->cluster, r->l->loop, &r->task, r->x->passed_on, &r->is_fresh);
+    kl_cluster_read_barrier(r->e->cluster, r->l->loop, &r->task, r->x->forwarded, &r->is_caught_up);
 }
 
 enum kl_rc kl__run_to_pool(struct kl__run *r, void (*step)(struct kl__run *r)) {
     r->step = step;
     r->query.waits = true;
-    r->turn = (struct kl_turn){
+    r->turn = (struct kl_fair_task){
         .task.run = run_step, .owner = kl_slice_hash(r->x->session.actor), .deadline_ns = r->ctx.until.deadline_ns};
-    return r->e->stopping ? KL_E_SHUTTING_DOWN : kl_pool_post_turn(r->e->pool, &r->turn);
+    return r->e->stopping ? KL_E_SHUTTING_DOWN : kl_pool_post_fair(r->e->pool, &r->turn);
 }
 
 static void send_in_pool(struct kl__run *r) {
@@ -279,10 +279,10 @@ static void send_in_pool(struct kl__run *r) {
 }
 
 void kl__run_send(struct kl__run *r, size_t bytes, void (*send)(struct kl__run *r), void (*sent)(struct kl__run *r)) {
-    if (bytes > KL__HERE_BYTES) {
-        if (r->beside != NULL) { /* Release the hold, so that other writes do not wait for the query pool. */
-            kl__txn_hold_end(r->beside->hold);
-            r->beside->hold = NULL;
+    if (bytes > KL__LOOP_BYTES_MAX) {
+        if (r->optimistic != NULL) { /* Release the hold, so that other writes do not wait for the query pool. */
+            kl__txn_hold_end(r->optimistic->hold);
+            r->optimistic->hold = NULL;
         }
         r->send = send;
         r->sent = sent;

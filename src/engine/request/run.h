@@ -11,12 +11,12 @@
 #define KL__LOOP_SCAN_ROWS 512 /* a scan of more rows than this moves from the event loop to the query pool */
 /* time that a request may spend binding or running short statements before it yields the event loop */
 #define KL__TURN_NS 5000000
-#define KL__AT_ONCE UINT64_MAX
+#define KL__IMMEDIATE_FALLBACK UINT64_MAX
 
 struct kl__copy;
 struct kl__data_files;
 struct kl__ddl;
-struct kl__once;
+struct kl__idempotency;
 struct kl__open_txn;
 struct kl__txn;
 
@@ -28,12 +28,12 @@ struct kl__stmt {
     /* If the statement was split into steps (sql/statement/data_cte.c), the step that this entry represents; otherwise
      * NULL. */
     const struct kl_sql_step *step;
-    size_t place, n_steps; /* index of this step, and the total number of steps */
+    size_t step_index, n_steps; /* index of this step, and the total number of steps */
     /* If the statement was split into pieces that run one by one (sql/command/pieces.c), the index of this piece and
      * the total number of pieces; otherwise both are 0. */
     size_t piece, n_pieces;
     /* table definition through which later steps read this step's RETURNING rows; holds a reference, or is NULL */
-    struct kl_table *given;
+    struct kl_table *result_table;
     struct kl__rows *rows;     /* the RETURNING rows, after the step has run */
     struct kl_slice inner;     /* text to bind: the whole statement, or the statement inside EXECUTE AS USER */
     struct kl_session session; /* session in which the statement runs */
@@ -48,8 +48,8 @@ struct kl__stmt {
  * it to another thread. */
 struct kl__run {
     union {
-        struct kl_task task; /* used to post the run to the event loop */
-        struct kl_turn turn; /* used to post the run to the query pool; starts with the same task */
+        struct kl_task task;      /* used to post the run to the event loop */
+        struct kl_fair_task turn; /* used to post the run to the query pool; starts with the same task */
     };
     void (*step)(struct kl__run *r); /* function that the posted task calls */
     struct kl_exec *x;
@@ -58,24 +58,25 @@ struct kl__run {
     struct kl_engine_loop *l;
     struct kl_engine *e;
     /* Continues the request after an asynchronous step has finished and set rc. Called on the event loop. */
-    void (*go_on)(struct kl__run *r);
+    void (*resume)(struct kl__run *r);
     struct kl__stmt *stmts;
     size_t n, cap, i;
-    size_t n_final;                  /* number of leading statements that a later error can no longer roll back */
-    struct kl__open_txn *open;       /* the open transaction (txn/open.h) in which the statements run, or NULL */
-    struct kl_catalog_state defined; /* catalog state of a transaction with DDL while it commits; otherwise zero */
-    struct kl__once *once;           /* idempotency state (idempotency.h), or NULL if no Idempotency-Key applies */
-    enum kl_executor executor;       /* executor for which statements are bound */
-    struct kl_type *inferred;        /* receives inferred parameter types; see struct kl_sql_ctx */
-    int64_t timeout_ms;              /* statement timeout; 0 means no timeout */
-    bool timeout_given; /* true if the client set the timeout; otherwise COPY .. TO STORAGE has no time limit */
+    size_t n_final;                      /* number of leading statements that a later error can no longer roll back */
+    struct kl__open_txn *open;           /* the open transaction (txn/open.h) in which the statements run, or NULL */
+    struct kl_catalog_state defined;     /* catalog state of a transaction with DDL while it commits; otherwise zero */
+    struct kl__idempotency *idempotency; /* idempotency state (idempotency.h), or NULL if no Idempotency-Key applies */
+    enum kl_executor executor;           /* executor for which statements are bound */
+    struct kl_type *inferred;            /* receives inferred parameter types; see struct kl_sql_ctx */
+    int64_t timeout_ms;                  /* statement timeout; 0 means no timeout */
+    bool timeout_is_explicit; /* true if the client set the timeout; otherwise COPY .. TO STORAGE has no time limit */
     struct kl_sequence_calls sequences;
     struct kl__held_counters counters; /* sequence counters that were changed outside an open transaction */
     struct kl_last_ids last_ids;       /* values for currval() and lastval() if the request has no connection */
-    struct kl__gathering *gathering;   /* collects the results of the pieces of the current statement, or is NULL */
-    int64_t txn_started_us;            /* the value of now() while kl__txn_run is running; otherwise 0 */
-    struct kl_sql_budget binding;      /* binding budget for the current turn on the event loop */
-    size_t bind_until; /* if not 0, the statements from i up to this index must be bound in the query pool */
+    struct kl__piece_results
+        *piece_results;           /* collects the results of the pieces of the current statement, or is NULL */
+    int64_t txn_started_us;       /* the value of now() while kl__txn_run is running; otherwise 0 */
+    struct kl_sql_budget binding; /* binding budget for the current turn on the event loop */
+    size_t bind_until;            /* if not 0, the statements from i up to this index must be bound in the query pool */
     /* statements before this index were just bound in the query pool, and are not bound again before they start */
     size_t bound_until;
     void (*send)(struct kl__run *r), (*sent)(struct kl__run *r); /* callbacks passed to kl__run_send */
@@ -87,28 +88,29 @@ struct kl__run {
     enum kl_rc rc;           /* the statement's result code; the details are in *err */
     /* data sources of the current statement */
     /* in a cluster, true if this node has applied everything that was committed when the request arrived */
-    bool is_fresh;
-    struct kl__other_rows *others; /* system table rows fetched from other cluster nodes; see other_nodes.h */
-    void (*with_others)(struct kl__run *r);
-    bool here;                    /* true while reading on the event loop, where nothing may block */
-    struct kl__row_cache *rows;   /* the event loop's row cache while reading on the loop; otherwise NULL */
-    struct kl__scanned *scanned;  /* scan statistics for EXPLAIN ANALYZE; otherwise NULL */
-    struct kl__writer *writer;    /* the writer through which a transaction is currently running; otherwise NULL */
-    struct kl_snapshot *snap;     /* the snapshot that a transaction reads; otherwise NULL */
-    struct kl__read_view *view;   /* the read view (snapshot) of the current statement, or NULL */
-    struct kl__as_of *as_of;      /* state of a running SELECT .. AS OF; otherwise NULL */
-    struct kl_guarding *guarding; /* policy evaluation state if the current query has policy filters; otherwise NULL */
+    bool is_caught_up;
+    struct kl__remote_rows *remote_rows; /* system table rows fetched from other cluster nodes; see other_nodes.h */
+    void (*after_remote_rows)(struct kl__run *r);
+    bool on_loop;                /* true while reading on the event loop, where nothing may block */
+    struct kl__row_cache *rows;  /* the event loop's row cache while reading on the loop; otherwise NULL */
+    struct kl__scanned *scanned; /* scan statistics for EXPLAIN ANALYZE; otherwise NULL */
+    struct kl__writer *writer;   /* the writer through which a transaction is currently running; otherwise NULL */
+    struct kl_snapshot *snap;    /* the snapshot that a transaction reads; otherwise NULL */
+    struct kl__read_view *view;  /* the read view (snapshot) of the current statement, or NULL */
+    struct kl__as_of *as_of;     /* state of a running SELECT .. AS OF; otherwise NULL */
+    struct kl_policy_state
+        *policy_state; /* policy evaluation state if the current query has policy filters; otherwise NULL */
     int64_t *turns_us; /* passed to struct kl_eval, which reports when a time-dependent result expires; may be NULL */
     /* passed to struct kl_eval, which records the rows that a live query depends on; may be NULL */
     struct kl_reads *reads;
-    uint64_t dice; /* random state for struct kl_eval, used when execution.random_ways is set */
+    uint64_t random_state; /* random state for struct kl_eval, used when execution.random_ways is set */
     /* native cost spent before the statement fell back to DuckDB; KL__IMMEDIATE_FALLBACK if it fell back without
      * trying; 0 if it did not fall back */
-    uint64_t gave_up;
+    uint64_t fallback_cost;
     struct kl__analysis *analysis; /* execution statistics for EXPLAIN ANALYZE; otherwise NULL */
     bool no_rows;                  /* makes tables appear empty, because only the query's result columns are needed */
     struct kl__copy *copy;         /* state of a running COPY .. FROM STDIN */
-    struct kl__beside *beside;     /* state of a running optimistic execution, or NULL */
+    struct kl__optimistic *optimistic; /* state of a running optimistic execution, or NULL */
     /* data files opened by COPY .. TO STORAGE; if NULL, a query that needs files opens them itself */
     struct kl__data_files *files;
     union {
@@ -120,14 +122,14 @@ struct kl__run {
 
 /* ---- lifecycle of a run (run.c) ---- */
 /* Allocates a run in the request's arena. Returns NULL if the request's memory is exhausted. */
-struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*go_on)(struct kl__run *r));
+struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*resume)(struct kl__run *r));
 /* Ends the request with the result rc and calls its `done` callback. The run is invalid afterwards. Called on the event
  * loop. */
 void kl__run_end(struct kl__run *r, enum kl_rc rc);
 /* Ends the request with the error of statement r->i. The run is invalid afterwards. Called on the event loop. */
 void kl__run_fail(struct kl__run *r, enum kl_rc rc);
 /* Stores the statement's text in x->failed_sql for the error response, with secrets redacted. */
-void kl__run_keep_failed(struct kl__run *r, const struct kl__stmt *s);
+void kl__run_set_failed_sql(struct kl__run *r, const struct kl__stmt *s);
 /* Makes statement i the current one, and sets its user, timestamps and result index. May be called on any thread. */
 void kl__run_begin_statement(struct kl__run *r, size_t i);
 /* Registers the request in system.queries. Called when the request leaves the event loop. */
@@ -136,9 +138,9 @@ void kl__run_enter(struct kl__run *r);
 void kl__run_to_loop(struct kl__run *r, void (*step)(struct kl__run *r));
 /* Posts `step` to the event loop after a cluster read barrier, that is, once this node has applied everything committed
  * so far. r->is_caught_up reports whether the barrier succeeded. */
-void kl__run_when_fresh(struct kl__run *r, void (*step)(struct kl__run *r));
+void kl__run_after_read_barrier(struct kl__run *r, void (*step)(struct kl__run *r));
 /* Posts r->resume to the request's event loop. May be called on any thread. */
-static inline void kl__run_resume(struct kl__run *r) { kl__run_to_loop(r, r->go_on); }
+static inline void kl__run_resume(struct kl__run *r) { kl__run_to_loop(r, r->resume); }
 /* Posts `step` to the query pool, which schedules users fairly and runs a task promptly once its deadline has passed so
  * that it can fail. Returns an error if the pool is full or the server is shutting down. */
 enum kl_rc kl__run_to_pool(struct kl__run *r, void (*step)(struct kl__run *r)) KL_MUST_CHECK;
@@ -155,7 +157,7 @@ enum kl_rc kl__run_check_audit(struct kl__run *r);
 void kl__run_message(struct kl__run *r, uint64_t rows, const char *fmt, ...) KL_PRINTF(3, 4);
 /* Initializes *ret for evaluating the expressions of b. Their results are allocated in the arena. */
 void kl__eval_init(struct kl__run *r, const struct kl_bound *b, struct kl_arena *arena, struct kl_eval *ret);
-#define KL__ONE_REQUEST                                                                                                \
+#define KL__ONE_REQUEST_HINT                                                                                           \
     "Send BEGIN, the statements and COMMIT in one request, separated by semicolons, or set \"keep_transaction\" in "   \
     "each request."
 /* Logs the statement that has just ended if it exceeded the slow statement threshold. Defined in slow_log.c. */
@@ -165,7 +167,7 @@ void kl__slow_check(struct kl__run *r, const struct kl__stmt *s, enum kl_rc rc);
 /* Checks the request's SQL texts and parameters against the configured limits. */
 enum kl_rc kl__run_check_limits(struct kl__run *r);
 /* Returns true if the request has so much text or so many statements that it must be bound in the query pool. */
-bool kl__binds_long(const struct kl__run *r);
+bool kl__must_bind_in_pool(const struct kl__run *r);
 /* Splits the parts into statements and appends them to r->stmts. */
 enum kl_rc kl__run_split(struct kl__run *r, const struct kl_exec_part *parts, size_t n_parts);
 /* Splits the request and binds every statement, so that an error in any statement is found before the first one has an
@@ -191,23 +193,23 @@ struct kl_catalog *kl__run_catalog(const struct kl__run *r);
 bool kl__is_dml(const struct kl_plan *p); /* Returns true for an INSERT, UPDATE or DELETE plan. */
 /* Returns true if the plan is valid in `cat`: its tables have the schema versions that it was bound with, and its
  * indexes are ready. Defined in plan_validity.c. */
-bool kl__plan_holds(const struct kl_cat *cat, const struct kl_plan *p);
+bool kl__plan_is_valid(const struct kl_cat *cat, const struct kl_plan *p);
 /* Returns true if the plan is valid in the newest catalog. Costs one atomic read if the catalog has not changed. */
-bool kl__plan_holds_now(struct kl_engine *e, const struct kl_plan *p);
+bool kl__plan_is_valid_now(struct kl_engine *e, const struct kl_plan *p);
 
 /* ---- reading (choose_executor.c, read.c) ---- */
 /* The executor and thread that run a SELECT. */
 enum kl__reader {
-    KL__READ_HERE,   /* the native executor, directly on the event loop */
-    KL__READ_NATIVE, /* the native executor, in the query pool */
-    KL__READ_DUCKDB, /* DuckDB, in the query pool */
+    KL__READ_ON_LOOP, /* the native executor, directly on the event loop */
+    KL__READ_NATIVE,  /* the native executor, in the query pool */
+    KL__READ_DUCKDB,  /* DuckDB, in the query pool */
 };
 /* Chooses the executor for a query. On the event loop, `scratch` must be NULL, and the result only decides whether the
  * query stays on the loop (KL__READ_ON_LOOP). */
 enum kl__reader kl__choose_executor(struct kl__run *r, const struct kl_bound *b, struct kl_arena *scratch);
 /* Runs a short query on the event loop. Returns KL_E_COSTLY or KL_E_ARCHIVED, without having sent anything, if the
  * query must move to the query pool after all. */
-enum kl_rc kl__read_here(struct kl__run *r, const struct kl_bound *b, struct kl_err *err);
+enum kl_rc kl__read_on_loop(struct kl__run *r, const struct kl_bound *b, struct kl_err *err);
 /* Runs a query and sends its rows to `to`. b is the current statement or the query inside it. Called in the query pool,
  * or on a writer (with r->writer set), where rows are read through the batches of their shards. */
 enum kl_rc kl__read(
@@ -226,9 +228,9 @@ struct kl__columns {
 };
 /* Returns the fixed result columns of a statement. The count is 0 if the statement returns no rows or its plan defines
  * the columns. */
-struct kl__columns kl__own_columns(const struct kl_bound *b);
+struct kl__columns kl__fixed_columns(const struct kl_bound *b);
 /* Begins a result in `to` with the fixed columns of statement r->i. */
-enum kl_rc kl__begin_own_rows(const struct kl__run *r, struct kl_sink *to, struct kl_err *err);
+enum kl_rc kl__begin_fixed_result(const struct kl__run *r, struct kl_sink *to, struct kl_err *err);
 /* Runs SUBSCRIBE TO over HTTP, which returns one row that describes the WebSocket subscription to send. Defined in
  * show.c. */
 enum kl_rc kl__describe_subscription(struct kl__run *r, const struct kl__stmt *s, struct kl_err *err);
@@ -242,10 +244,10 @@ void kl__write_init(struct kl__run *r, const struct kl_bound *b, struct kl__writ
 enum kl_rc kl__write_query(struct kl__run *r, struct kl__write *x, struct kl__worker *w, struct kl_err *err);
 /* Sends the result of a write: its RETURNING rows or the number of changed rows. ws is the committed workspace in which
  * x ran, or NULL. */
-enum kl_rc kl__write_answer(
+enum kl_rc kl__write_send_result(
     struct kl__run *r, const struct kl__write *x, const struct kl__workspace *ws, struct kl_err *err);
 /* Applies the write x inside a workspace. Does not run the query inside the statement. Called in the query pool. */
-enum kl_rc kl__write_beside(struct kl__run *r, struct kl__workspace *ws, struct kl__write *x, struct kl_err *err);
+enum kl_rc kl__write_in_workspace(struct kl__run *r, struct kl__workspace *ws, struct kl__write *x, struct kl_err *err);
 /* Starts an INSERT, UPDATE or DELETE, and calls r->resume when it has finished. Called on the event loop. */
 void kl__write_start(struct kl__run *r);
 
@@ -280,7 +282,7 @@ enum kl_rc kl__topic_in_transaction(
 /* ---- optimistic execution (optimistic.c) ---- */
 /* State of a write that is too slow for the writer thread, and therefore runs optimistically in the query pool. It must
  * stay valid until kl__optimistic_end is called. */
-struct kl__beside {
+struct kl__optimistic {
     /* input fields */
     struct kl__txn_shard *shards; /* shards that the commit changes */
     size_t n_shards;
@@ -299,16 +301,16 @@ struct kl__beside {
     struct kl__txn_command command;
     struct kl__workspace *ws; /* workspace of the latest attempt */
     struct kl__txn_hold *hold;
-    bool is_hurried;         /* true if the statement's deadline was shortened to the time limit of the hold */
-    int64_t own_deadline_ns; /* the statement's deadline before it was shortened */
+    bool deadline_shortened;      /* true if the statement's deadline was shortened to the time limit of the hold */
+    int64_t original_deadline_ns; /* the statement's deadline before it was shortened */
     unsigned conflicts;
 };
 /* Starts the optimistic execution b, which ends with a call of b->done. Called on the event loop. */
-void kl__beside_start(struct kl__run *r, struct kl__beside *b);
+void kl__optimistic_start(struct kl__run *r, struct kl__optimistic *b);
 /* Copies the result code and error of the optimistic execution to the run. Called from the `done` callback. */
-void kl__beside_ended(struct kl__run *r);
+void kl__optimistic_copy_result(struct kl__run *r);
 /* Releases the hold, workspace and memory charge of the optimistic execution. Does nothing if none is active. */
-void kl__beside_end(struct kl__run *r);
+void kl__optimistic_end(struct kl__run *r);
 
 /* ---- transactions (txn.c) ---- */
 /* Runs the transaction from the BEGIN at r->i to its COMMIT or ROLLBACK, and then calls r->resume with r->i at the last
@@ -327,24 +329,24 @@ enum kl__row_locking { KL__LOCKS_NONE, KL__LOCKS_WAIT, KL__LOCKS_NOWAIT };
 /* Returns the locking mode that a SELECT requests with FOR UPDATE or FOR SHARE. */
 enum kl__row_locking kl__row_locking(const struct kl__stmt *s);
 /* Acquires the open transaction that the request names, if any, and stores it in r->open. */
-enum kl_rc kl__run_take_open(struct kl__run *r);
+enum kl_rc kl__run_acquire_open(struct kl__run *r);
 /* Detaches r->open at the end of the request. The transaction stays open if keep_transaction is set, and is rolled back
  * otherwise. Returns the request's result code. */
-enum kl_rc kl__run_leave_open(struct kl__run *r, enum kl_rc rc);
+enum kl_rc kl__run_detach_open(struct kl__run *r, enum kl_rc rc);
 void kl__run_end_open(struct kl__run *r); /* Ends the transaction r->open and discards its uncommitted changes. */
 /* Runs the BEGIN at r->i for a transaction whose statements run one by one, and then calls r->resume. Called on the
  * event loop, like the four functions below. */
 void kl__open_start(struct kl__run *r);
 /* Returns true if the statement must run inside r->open. Other statements neither change anything nor read stored rows,
  * so they run as they would outside a transaction. */
-bool kl__open_concerns(const struct kl__run *r, const struct kl__stmt *s);
+bool kl__open_includes(const struct kl__run *r, const struct kl__stmt *s);
 /* Runs statement r->i inside r->open, and then calls r->resume. */
 void kl__open_run(struct kl__run *r);
 /* Commits r->open, whose last statement is r->i, and then calls r->resume. */
 void kl__open_commit(struct kl__run *r);
 /* Returns true if the statement is DDL that is allowed in r->open. Such a statement runs in a step of its own
  * (kl__open_step). */
-bool kl__open_defines(const struct kl__run *r, const struct kl__stmt *s);
+bool kl__open_accepts_ddl(const struct kl__run *r, const struct kl__stmt *s);
 /* A unit of work that kl__open_step runs in the workspace of an open transaction. */
 typedef enum kl_rc kl__step_in_open(struct kl__run *r, struct kl__workspace *ws, struct kl_err *err);
 /* Runs `step` inside r->open at the newest snapshot, and rolls back its changes if it fails. Called in the query

@@ -48,28 +48,28 @@ static enum kl_rc find_last(
 
 /* Checks that the session may change a table's sequence counters. A caller who is subject to policies may not, because
  * that could exhaust or repeat the IDs of all users. */
-static enum kl_rc may_move(const struct kl_session *s, const struct kl_table *t, struct kl_err *err) {
-    if (kl_auth_is_guarded(s, t)) {
+static enum kl_rc may_change_counter(const struct kl_session *s, const struct kl_table *t, struct kl_err *err) {
+    if (kl_auth_has_policy_filter(s, t)) {
         return kl_fail(
             err, KL_E_PERMISSION_DENIED, "permission denied for the sequences of table %s", t->qualified.ptr);
     }
-    return kl_auth_may_write(kl_auth_role_at(s, t), t, err);
+    return kl_auth_may_write(kl_auth_role_for_table(s, t), t, err);
 }
 
 /* Implements nextval() and setval(): checks permissions and bounds, changes the counter, and records the value for
  * currval(). */
-static enum kl_rc move_counter(struct kl__run *r, struct kl_table *t, const struct kl__counter_ref *ref,
+static enum kl_rc change_counter(struct kl__run *r, struct kl_table *t, const struct kl__counter_ref *ref,
     struct kl_sequence_call *c, struct kl_err *err) {
     const struct kl_sequence *s = &ref->column->def.sequence;
     int64_t max = kl_sequence_max(s, ref->column->type);
     struct kl__held_counters *held = &r->counters;
     struct kl_batch *own = NULL;
     if (c->op == KL_SETVAL) {
-        KL_TRY(kl_agent_refuse(c->session, "setval(), which cannot be undone,", err));
+        KL_TRY(kl_agent_reject(c->session, "setval(), which cannot be undone,", err));
     } else {
-        KL_TRY(kl_agent_need(c->session, KL_AGENT_WRITE, "nextval()", err));
+        KL_TRY(kl_agent_require_scope(c->session, KL_AGENT_WRITE, "nextval()", err));
     }
-    KL_TRY(may_move(c->session, t, err));
+    KL_TRY(may_change_counter(c->session, t, err));
     if (r->x->block.read_only || (r->open != NULL && r->open->read_only)) {
         return kl_fail(err, KL_E_EXEC, "cannot execute %s in a read-only transaction",
             c->op == KL_SETVAL ? "setval()" : "nextval()");
@@ -89,7 +89,7 @@ static enum kl_rc move_counter(struct kl__run *r, struct kl_table *t, const stru
         KL_TRY(kl__counter_next(r->e, ref, own, held, &c->value, err));
     }
     if (c->op == KL_NEXTVAL || c->is_called) {
-        kl__last_id_note(r->ctx.last_ids, (struct kl_last_id){t->id, ref->column->id, c->value});
+        kl__last_id_record(r->ctx.last_ids, (struct kl_last_id){t->id, ref->column->id, c->value});
     }
     return KL_OK;
 }
@@ -111,7 +111,7 @@ static enum kl_rc call(struct kl__run *r, const struct kl_cat *cat, struct kl_se
         return KL_E_NOT_FOUND;
     }
     const struct kl__counter_ref ref = {t, column, kl_table_scope(t, c->session->user, r->e->user_shards)};
-    return c->op == KL_CURRVAL ? find_last(r->ctx.last_ids, &ref, &c->value, err) : move_counter(r, t, &ref, c, err);
+    return c->op == KL_CURRVAL ? find_last(r->ctx.last_ids, &ref, &c->value, err) : change_counter(r, t, &ref, c, err);
 }
 
 enum kl_rc kl__sequence_call(struct kl_sequence_calls *s, struct kl_sequence_call *c, struct kl_err *err) {

@@ -8,7 +8,7 @@
 
 static enum kl_rc send_one_row(const struct kl__run *r, const struct kl_val *vals, struct kl_err *err) {
     struct kl_sink *sink = r->x->sink;
-    KL_TRY(kl__begin_own_rows(r, sink, err));
+    KL_TRY(kl__begin_fixed_result(r, sink, err));
     KL_TRY(sink->row(sink, vals, err));
     sink->end(sink, 1);
     return KL_OK;

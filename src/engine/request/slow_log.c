@@ -17,12 +17,12 @@ void kl__slow_check(struct kl__run *r, const struct kl__stmt *s, enum kl_rc rc) 
         r->e->slow++;
         /* The text comes from a client, but cannot span log lines because kl_log escapes line breaks. */
         const struct kl_session *session = s->session.user.len > 0 ? &s->session : &r->x->session;
-        bool gave_up = r->gave_up != 0 && r->gave_up != KL__AT_ONCE;
+        bool fell_back = r->fallback_cost != 0 && r->fallback_cost != KL__IMMEDIATE_FALLBACK;
         struct kl_buf text = {0};
         kl_sql_redact(s->text.text, TEXT_BYTES, &text);
         kl_log_warn(TARGET, "statement took %lld ms: user %.*s, rows %llu, request %.*s, %s%s: %.*s",
             (long long)took_ms, KL_FMT(session->user), (unsigned long long)(rc == KL_OK ? r->x->rows : 0),
-            KL_FMT(session->request_id), rc == KL_OK ? "ok" : kl_rc_name(rc), gave_up ? ", fell back to DuckDB" : "",
+            KL_FMT(session->request_id), rc == KL_OK ? "ok" : kl_rc_name(rc), fell_back ? ", fell back to DuckDB" : "",
             KL_FMT(kl_buf_view(&text)));
         kl_buf_deinit(&text);
     }

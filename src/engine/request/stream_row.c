@@ -17,8 +17,8 @@
 /* Closes the stream as the commit hook of the row's transaction, unless the row is missing or the stream has changed.
  * Called on the writer thread after the statement. */
 static enum kl_rc close_stream(
-    struct kl_exec_rider *rider, struct kl__writer *w, uint64_t matched, struct kl_err *err) {
-    struct kl_durable_row *row = KL_CONTAINER_OF(rider, struct kl_durable_row, rider);
+    struct kl_exec_commit_hook *hook, struct kl__writer *w, uint64_t matched, struct kl_err *err) {
+    struct kl_durable_row *row = KL_CONTAINER_OF(hook, struct kl_durable_row, commit_hook);
     row->is_missing = matched == 0;
     row->is_stale = false;
     enum kl_rc rc = row->is_missing ? KL_OK : kl__durable_apply(row->write, w, &row->read, err);
@@ -112,8 +112,8 @@ static enum kl_rc find_target(
 
 enum kl_rc kl_durable_row_find(
     struct kl_engine *e, struct kl_durable_write *x, struct kl_arena *arena, struct kl_durable_row *ret) {
-    *ret = (struct kl_durable_row){.rider.apply = close_stream, .write = x};
-    KL_TRY(kl_agent_need(x->session, KL_AGENT_WRITE, "Writing to a stream", &x->err));
+    *ret = (struct kl_durable_row){.commit_hook.apply = close_stream, .write = x};
+    KL_TRY(kl_agent_require_scope(x->session, KL_AGENT_WRITE, "Writing to a stream", &x->err));
     if (x->source != NULL) {
         return REFUSE(x, "a stream under into/ cannot be a fork");
     }
@@ -125,7 +125,7 @@ enum kl_rc kl_durable_row_find(
 
 /* ---- reading the content ---- */
 
-static enum kl_rc take_bytes(void *ctx, struct kl_slice bytes, struct kl_err *err) {
+static enum kl_rc append_bytes(void *ctx, struct kl_slice bytes, struct kl_err *err) {
     struct kl_buf *content = ctx;
     kl_buf_slice(content, bytes);
     return content->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
@@ -142,7 +142,7 @@ static enum kl_rc read_content(const struct kl__durable_scope *in, struct kl_dur
         KL_TRY(kl__durable_find(in, x->path, &s, &x->refusal, &x->err));
     }
     row->read = s;
-    KL_TRY(kl__durable_content(in, &s, take_bytes, out, &x->err));
+    KL_TRY(kl__durable_content(in, &s, append_bytes, out, &x->err));
     if (!kl_durable_is_json(s.content_type)) {
         kl_buf_slice(out, x->body);
     } else if (x->messages.len > 0) {
@@ -153,7 +153,7 @@ static enum kl_rc read_content(const struct kl__durable_scope *in, struct kl_dur
     return KL_OK;
 }
 
-enum kl_rc kl_durable_row_fill(struct kl_engine *e, struct kl_durable_row *row, struct kl_arena *arena) {
+enum kl_rc kl_durable_row_load(struct kl_engine *e, struct kl_durable_row *row, struct kl_arena *arena) {
     struct kl_durable_write *x = row->write;
     struct kl__durable_scope in = kl__durable_scope(e, x->session->user);
     struct kl_buf out = {.charge = arena->charge};

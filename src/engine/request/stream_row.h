@@ -10,7 +10,7 @@
  * case the caller tries `insert`, or if the stream has changed in the meantime. */
 struct kl_durable_row {
     struct kl_exec_part update, insert;
-    struct kl_exec_rider rider;
+    struct kl_exec_commit_hook commit_hook;
     bool is_missing, is_stale; /* output: the reason why the commit hook failed */
     /* private fields */
     struct kl_durable_write *write;
@@ -24,7 +24,7 @@ enum kl_rc kl_durable_row_find(
     struct kl_engine *e, struct kl_durable_write *x, struct kl_arena *arena, struct kl_durable_row *ret);
 /* Reads the stream's content and appends the content of the pending write. Reports errors as kl_durable_row_find does.
  * Called in the query pool. */
-enum kl_rc kl_durable_row_fill(struct kl_engine *e, struct kl_durable_row *row, struct kl_arena *arena);
+enum kl_rc kl_durable_row_load(struct kl_engine *e, struct kl_durable_row *row, struct kl_arena *arena);
 /* Wakes the stream's readers. Called after the row's transaction has committed. */
 void kl_durable_row_committed(struct kl_engine *e, const struct kl_durable_row *row);
 

@@ -16,24 +16,24 @@ static enum kl_rc check_group(
 /* ---- CONSUME, which runs in the query pool ---- */
 
 /* The messages that one statement delivers to a consumer group. Allocated in the request's arena. */
-struct kl__lent {
-    struct kl__lent *next;
+struct kl__deliveries {
+    struct kl__deliveries *next;
     struct kl_slice ns, topic, group;
     uint64_t consumer;
-    struct kl_delivery *places;
+    struct kl_delivery *messages;
     size_t n;
 };
 
-struct answer {
+struct consume_result {
     struct kl__rows *rows;
     struct kl_slice topic;
-    struct kl__lent *lent; /* records the delivered messages; NULL if the statement has no group */
+    struct kl__deliveries *deliveries; /* records the delivered messages; NULL if the statement has no group */
 };
 
 static enum kl_rc add_message(void *ctx, const struct kl_message *m, struct kl_err *err) {
-    struct answer *a = ctx;
-    if (a->lent != NULL) {
-        a->lent->places[a->lent->n++] = (struct kl_delivery){m->offset, m->partition, m->deliveries};
+    struct consume_result *a = ctx;
+    if (a->deliveries != NULL) {
+        a->deliveries->messages[a->deliveries->n++] = (struct kl_delivery){m->offset, m->partition, m->deliveries};
     }
     const struct kl_val vals[] = {kl_val_text(a->topic), kl_val_int(KL_T_INT, m->partition),
         kl_val_i64((int64_t)m->offset), m->key.ptr ? kl_val_text(m->key) : kl_val_null(KL_T_TEXT),
@@ -60,37 +60,37 @@ static enum kl_topic_start start_of(const struct kl_plan_topic *p) {
 
 /* Adds an empty list of delivered messages to the request, so that they can be released if the response does not reach
  * the client. */
-static enum kl_rc begin_lending(
-    struct kl__run *r, const struct kl_plan_topic *p, struct kl__lent **ret, struct kl_err *err) {
+static enum kl_rc track_deliveries(
+    struct kl__run *r, const struct kl_plan_topic *p, struct kl__deliveries **ret, struct kl_err *err) {
     struct kl_arena *arena = r->x->arena;
-    struct kl__lent *lent = KL_ARENA_NEW(arena, struct kl__lent);
-    struct kl_delivery *places = KL_ARENA_ARRAY(arena, struct kl_delivery, p->limit);
+    struct kl__deliveries *deliveries = KL_ARENA_NEW(arena, struct kl__deliveries);
+    struct kl_delivery *messages = KL_ARENA_ARRAY(arena, struct kl_delivery, p->limit);
     const struct kl_slice ns = kl_arena_dup(arena, p->ns), topic = kl_arena_dup(arena, p->name),
                           group = kl_arena_dup(arena, p->group);
-    if (lent == NULL || places == NULL || ns.ptr == NULL || topic.ptr == NULL || group.ptr == NULL) {
+    if (deliveries == NULL || messages == NULL || ns.ptr == NULL || topic.ptr == NULL || group.ptr == NULL) {
         return kl_fail(err, KL_E_TOO_LARGE, "request exceeds its memory limit");
     }
-    *lent = (struct kl__lent){.next = r->x->lent,
+    *deliveries = (struct kl__deliveries){.next = r->x->deliveries,
         .ns = ns,
         .topic = topic,
         .group = group,
         .consumer = kl__consumer_id(p->consumer, r->ctx.session),
-        .places = places};
-    *ret = r->x->lent = lent;
+        .messages = messages};
+    *ret = r->x->deliveries = deliveries;
     return KL_OK;
 }
 
-void kl_engine_exec_unread(struct kl_engine_loop *l, struct kl_exec *x) {
-    for (const struct kl__lent *a = x->lent; a != NULL; a = a->next) {
+void kl_engine_exec_undelivered(struct kl_engine_loop *l, struct kl_exec *x) {
+    for (const struct kl__deliveries *a = x->deliveries; a != NULL; a = a->next) {
         struct kl_topic *t;
         struct kl_err err;
         if (a->n > 0 && kl__topic_find(l->engine->o.catalog, a->ns, a->topic, &t, &err) == KL_OK) {
             /* if the topic was dropped, there is nothing to release */
-            kl_topic_return(l->engine->topics, t, a->group, a->consumer, a->places, a->n);
+            kl_topic_return(l->engine->topics, t, a->group, a->consumer, a->messages, a->n);
             kl_topic_unref(t);
         }
     }
-    x->lent = NULL;
+    x->deliveries = NULL;
 }
 
 /* Runs a CONSUME statement on topic t, and sends the messages to the request's sink as rows. */
@@ -103,14 +103,14 @@ static enum kl_rc consume(struct kl__run *r, const struct kl_plan_topic *p, stru
         .offset = p->offset,
         .time_ms = p->time_us / 1000,
         .limit = p->limit};
-    struct answer a = {.topic = t->qualified};
+    struct consume_result a = {.topic = t->qualified};
     struct kl_slice acts_for;
     KL_TRY(check_group(r, r->stmts[r->i].bound.plan, &acts_for, err));
     if (p->group.len > 0) {
-        KL_TRY(begin_lending(r, p, &a.lent, err));
+        KL_TRY(track_deliveries(r, p, &a.deliveries, err));
     }
     a.rows = kl__rows_new(r->ctx.charge);
-    enum kl_rc rc = kl__begin_own_rows(r, &a.rows->sink, err);
+    enum kl_rc rc = kl__begin_fixed_result(r, &a.rows->sink, err);
     const struct kl__consumer by = {r->ctx.session->role, acts_for};
     rc = rc == KL_OK ? kl__consume(r->e, &c, by, add_message, &a, err) : rc;
     rc = rc == KL_OK ? kl__rows_send(a.rows, r->x->sink, err) : rc;
@@ -135,7 +135,7 @@ struct kl__topic_stmt {
     struct kl__topic_commit commit;
     struct kl__run *run;
     struct kl_topic *topic; /* holds a reference */
-    struct kl_topic_op op, told;
+    struct kl_topic_op op, result;
 };
 
 /* Sends the group's position as one row per partition. If there are several partitions, those in which the group has
@@ -144,7 +144,7 @@ static enum kl_rc send_positions(const struct kl__run *r, const struct kl_topic_
     const struct kl_topic_position *at, uint32_t n, struct kl_err *err) {
     uint32_t n_rows = 0;
     struct kl_sink *to = r->x->sink;
-    KL_TRY(kl__begin_own_rows(r, to, err));
+    KL_TRY(kl__begin_fixed_result(r, to, err));
     for (uint32_t i = 0; i < n; i++) {
         const struct kl_val vals[] = {kl_val_text(op->topic->qualified), kl_val_text(op->group),
             kl_val_int(KL_T_INT, first + i), kl_val_i64((int64_t)at[i].acknowledged - 1)};
@@ -160,7 +160,8 @@ static enum kl_rc send_positions(const struct kl__run *r, const struct kl_topic_
 /* Sends the result of ACK, which is the group's position. If the ACK matched no message, sends a notice instead, unless
  * all messages up to the offset are already acknowledged. In that case the statement is a retry, and gets the same
  * result as the first time. */
-static enum kl_rc answer_ack(struct kl__run *r, const struct kl_topic_op *op, uint64_t n_messages, struct kl_err *err) {
+static enum kl_rc send_ack_result(
+    struct kl__run *r, const struct kl_topic_op *op, uint64_t n_messages, struct kl_err *err) {
     bool all = op->partition == KL_TOPIC_ALL_PARTITIONS, is_open = false;
     uint32_t first = all ? 0 : op->partition, n = all ? op->topic->options.partitions : 1;
     struct kl_topic_position *at = KL_ARENA_ARRAY(r->x->arena, struct kl_topic_position, n);
@@ -182,9 +183,9 @@ static enum kl_rc answer_ack(struct kl__run *r, const struct kl_topic_op *op, ui
     return send_positions(r, op, first, at, n, err);
 }
 
-static enum kl_rc answer_publish(struct kl__run *r, const struct kl_topic_op *told, struct kl_err *err) {
-    const struct kl_val vals[] = {kl_val_int(KL_T_INT, told->partition), kl_val_i64((int64_t)told->offset)};
-    KL_TRY(kl__begin_own_rows(r, r->x->sink, err));
+static enum kl_rc send_publish_result(struct kl__run *r, const struct kl_topic_op *result, struct kl_err *err) {
+    const struct kl_val vals[] = {kl_val_int(KL_T_INT, result->partition), kl_val_i64((int64_t)result->offset)};
+    KL_TRY(kl__begin_fixed_result(r, r->x->sink, err));
     KL_TRY(r->x->sink->row(r->x->sink, vals, err));
     r->x->sink->end(r->x->sink, 1);
     return KL_OK;
@@ -198,12 +199,12 @@ static void finish(struct kl_task *t) {
     if (r->rc != KL_OK) {
         *r->err = cmd->err;
     } else if (x->op.kind == KL_TOPIC_PUBLISH) {
-        r->rc = answer_publish(r, &x->told, r->err);
+        r->rc = send_publish_result(r, &x->result, r->err);
     } else {
-        r->rc = answer_ack(r, &x->op, x->told.offset, r->err);
+        r->rc = send_ack_result(r, &x->op, x->result.offset, r->err);
     }
     kl_topic_unref(x->topic);
-    r->go_on(r);
+    r->resume(r);
 }
 
 static struct kl_topic_op make_op(const struct kl_plan *plan, const struct kl_session *s, struct kl_topic *t) {
@@ -222,7 +223,7 @@ static struct kl_topic_op make_op(const struct kl_plan *plan, const struct kl_se
     return op;
 }
 
-static enum kl_rc give_back(struct kl__run *r, const struct kl_plan *plan, struct kl_topic *t) {
+static enum kl_rc nack_message(struct kl__run *r, const struct kl_plan *plan, struct kl_topic *t) {
     struct kl_topic_op op = make_op(plan, r->ctx.session, t);
     KL_TRY(kl_topic_nack(r->e->topics, &op, plan->topic->delay_s * 1000000000ll, r->err));
     kl__run_message(
@@ -249,13 +250,13 @@ static enum kl_rc drop_group(struct kl__run *r, const struct kl_plan_topic *p, s
 }
 
 /* Runs NACK, or ALTER TOPIC .. SET GROUP or DROP GROUP, in the query pool, and then resumes the request. */
-static void move_in_pool(struct kl__run *r) {
+static void change_group_in_pool(struct kl__run *r) {
     const struct kl_plan *plan = r->stmts[r->i].bound.plan;
     struct kl_topic *t;
     r->rc = kl__topic_find(kl__run_catalog(r), plan->topic->ns, plan->topic->name, &t, r->err);
     if (r->rc == KL_OK) {
         if (plan->kind == KL_PLAN_NACK) {
-            r->rc = give_back(r, plan, t);
+            r->rc = nack_message(r, plan, t);
         } else if (plan->topic->change == KL_TOPIC_DROP_GROUP) {
             r->rc = drop_group(r, plan->topic, t);
         } else {
@@ -275,7 +276,7 @@ static enum kl_rc post_commit(struct kl__run *r, const struct kl_plan *plan) {
     x->run = r;
     KL_TRY(kl__topic_find(kl__run_catalog(r), plan->topic->ns, plan->topic->name, &x->topic, r->err));
     x->op = make_op(plan, r->ctx.session, x->topic);
-    x->op.told = &x->told;
+    x->op.result = &x->result;
     kl__topic_commit_init(&x->commit, r->l, &x->op, 1, finish);
     enum kl_rc rc = kl__cmd_post(&x->commit.cmd);
     if (rc != KL_OK) {
@@ -287,8 +288,8 @@ static enum kl_rc post_commit(struct kl__run *r, const struct kl_plan *plan) {
 /* Checks leadership and permissions for a topic statement, and posts it to the query pool or a writer thread. */
 static enum kl_rc start(struct kl__run *r, const struct kl_plan *plan) {
     struct kl_slice acts_for;
-    bool only_looks = plan->kind == KL_PLAN_CONSUME && plan->topic->group.len == 0;
-    if (r->e->follows && !only_looks) {
+    bool only_peeks = plan->kind == KL_PLAN_CONSUME && plan->topic->group.len == 0;
+    if (r->e->follows && !only_peeks) {
         return kl__fail_not_leader(r->e, r->err);
     }
     KL_TRY(check_group(r, plan, &acts_for, r->err));
@@ -298,7 +299,7 @@ static enum kl_rc start(struct kl__run *r, const struct kl_plan *plan) {
     if (plan->kind == KL_PLAN_CONSUME) {
         return kl__run_to_pool(r, consume_in_pool);
     }
-    return kl__run_to_pool(r, move_in_pool);
+    return kl__run_to_pool(r, change_group_in_pool);
 }
 
 void kl__topic_start(struct kl__run *r) {
@@ -317,7 +318,7 @@ enum kl_rc kl__topic_in_transaction(
     KL_TRY(kl__topic_find(kl__run_catalog(r), plan->topic->ns, plan->topic->name, &t, err));
     struct kl_topic_op op = make_op(plan, r->ctx.session, t);
     /* Fail the commit if the message is already acknowledged, so that its effects happen only once. */
-    op.once = op.kind == KL_TOPIC_ACK;
+    op.exclusive = op.kind == KL_TOPIC_ACK;
     enum kl_rc rc = kl__topic_add(w, &op, err);
     kl_topic_unref(t);
     KL_TRY(rc);

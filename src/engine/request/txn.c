@@ -23,17 +23,17 @@
 #include "engine/dml/foreign_keys.h"
 #include "engine/history/history.h"
 #include "engine/quota/quota.h"
-#include "engine/request/once.h"
+#include "engine/request/idempotency.h"
 #include "engine/request/txn.h"
 #include "engine/txn/open.h"
 
 static void enter_stage(struct kl__txn *x, enum kl__txn_stage stage) {
 #define MAY(s) (1u << KL__STAGE_##s)
     static const unsigned next[] = {
-        [KL__STAGE_BOUND] = MAY(SHORT) | MAY(READING) | MAY(BESIDE) | MAY(ENDED),
-        [KL__STAGE_SHORT] = MAY(BESIDE) | MAY(ENDED),
+        [KL__STAGE_BOUND] = MAY(SHORT) | MAY(READING) | MAY(OPTIMISTIC) | MAY(ENDED),
+        [KL__STAGE_SHORT] = MAY(OPTIMISTIC) | MAY(ENDED),
         [KL__STAGE_READING] = MAY(ENDED),
-        [KL__STAGE_BESIDE] = MAY(ENDED),
+        [KL__STAGE_OPTIMISTIC] = MAY(ENDED),
         [KL__STAGE_ENDED] = 0,
     };
 #undef MAY
@@ -44,7 +44,7 @@ static void enter_stage(struct kl__txn *x, enum kl__txn_stage stage) {
 static void end_transaction(struct kl__run *r);
 
 /* Sends the result message of an explicit transaction's COMMIT or ROLLBACK. */
-static void say_ended(const struct kl__txn *x, bool rolled_back) {
+static void send_end_message(const struct kl__txn *x, bool rolled_back) {
     if (!x->implicit) {
         kl__run_begin_statement(x->run, x->to);
         kl__run_message(x->run, 0, "Transaction %s (%s)", rolled_back ? "rolled back" : "committed", x->id);
@@ -55,7 +55,7 @@ static void say_ended(const struct kl__txn *x, bool rolled_back) {
 
 static bool is_stale(const struct kl__txn *x, const struct kl_cat *cat) {
     for (size_t i = x->from; i < x->to; i++) {
-        if (!kl__plan_holds(cat, x->run->stmts[i].bound.plan)) {
+        if (!kl__plan_is_valid(cat, x->run->stmts[i].bound.plan)) {
             return true;
         }
     }
@@ -73,13 +73,13 @@ static enum kl_rc run_on_writer(struct kl__txn *x, struct kl__writer *w, struct 
     for (size_t i = 0; i < x->n_shards; i++) {
         x->entry.seq = KL_MAX(x->entry.seq, x->shards[i].shard->last_seq);
     }
-    enum kl_rc rc = r->once != NULL ? kl__once_look(r, w, err) : KL_OK;
+    enum kl_rc rc = r->idempotency != NULL ? kl__idempotency_recheck(r, w, err) : KL_OK;
     if (rc == KL_E_END) {
         cmd->durable = true;
         return KL_OK;
     }
     KL_TRY(rc);
-    if (x->stage == KL__STAGE_BESIDE) {
+    if (x->stage == KL__STAGE_OPTIMISTIC) {
         KL_TRY(kl__workspace_commit(x->ws, w, err));
         x->change = kl__workspace_change(x->ws);
     } else {
@@ -87,14 +87,14 @@ static enum kl_rc run_on_writer(struct kl__txn *x, struct kl__writer *w, struct 
         KL_TRY(kl__quota_end(w, err));
         KL_TRY(kl__journal_end(w, &x->change, err));
     }
-    if (r->x->rider != NULL) {
-        KL_TRY(r->x->rider->apply(r->x->rider, w, x->matched, err));
+    if (r->x->commit_hook != NULL) {
+        KL_TRY(r->x->commit_hook->apply(r->x->commit_hook, w, x->matched, err));
     }
-    if (r->once == NULL) {
+    if (r->idempotency == NULL) {
         return KL_OK;
     }
-    say_ended(x, false);
-    return kl__once_keep(r, &x->answers, x->ws, x->change, err);
+    send_end_message(x, false);
+    return kl__idempotency_store(r, &x->results, x->ws, x->change, err);
 }
 
 static enum kl_rc run_short(struct kl__txn_command *c, struct kl__writer *w, struct kl_err *err) {
@@ -104,8 +104,8 @@ static enum kl_rc run_short(struct kl__txn_command *c, struct kl__writer *w, str
     return run_on_writer(KL_CONTAINER_OF(c, struct kl__txn, command), w, &c->cmd, err);
 }
 
-static enum kl_rc commit_beside(struct kl__run *r, struct kl__writer *w, struct kl_err *err) {
-    return run_on_writer(r->txn, w, &r->beside->command.cmd, err);
+static enum kl_rc commit_optimistic(struct kl__run *r, struct kl__writer *w, struct kl_err *err) {
+    return run_on_writer(r->txn, w, &r->optimistic->command.cmd, err);
 }
 
 /* Returns true, and the shard in *ret_shard, if a statement writes to a partition that another transaction has
@@ -145,7 +145,7 @@ static enum kl_rc open_tables(
     struct kl__workspace *ws, const struct kl__stmt *s, const struct kl_plan *p, struct kl_err *err) {
     struct kl_table *t;
     for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
-        if (kl__txn_keeps_rows(t)) {
+        if (kl__table_is_transactional(t)) {
             KL_TRY(kl__workspace_open(ws, t, s->session.user, err));
         }
     }
@@ -161,7 +161,8 @@ enum kl_rc kl__txn_open_tables(struct kl__txn *x, struct kl_err *err) {
 
 /* Runs one attempt of the transaction's statements in a workspace, and records the shards that its commit will
  * change. */
-static enum kl_rc write_beside(struct kl__run *r, struct kl__workspace *ws, struct kl__worker *q, struct kl_err *err) {
+static enum kl_rc write_optimistic(
+    struct kl__run *r, struct kl__workspace *ws, struct kl__worker *q, struct kl_err *err) {
     struct kl__txn *x = r->txn;
     x->ws = ws;
     if (is_stale(x, kl__workspace_cat(ws))) {
@@ -175,25 +176,25 @@ static enum kl_rc write_beside(struct kl__run *r, struct kl__workspace *ws, stru
         /* the plan of an UNDO does not name the shards that it changes */
         kl__txn_add_shard(x, kl__shard(r->e, shard));
     }
-    x->beside.n_shards = x->n_shards;
+    x->optimistic.n_shards = x->n_shards;
     return rc;
 }
 
 /* ---- stage transitions ---- */
 
-static void beside_done(struct kl__run *r) {
-    kl__beside_ended(r);
+static void optimistic_done(struct kl__run *r) {
+    kl__optimistic_copy_result(r);
     end_transaction(r);
 }
 
-static void go_beside(struct kl__txn *x) {
-    enter_stage(x, KL__STAGE_BESIDE);
-    x->beside = (struct kl__beside){.shards = x->shards,
+static void start_optimistic(struct kl__txn *x) {
+    enter_stage(x, KL__STAGE_OPTIMISTIC);
+    x->optimistic = (struct kl__optimistic){.shards = x->shards,
         .n_shards = x->n_shards,
-        .write = write_beside,
-        .commit = commit_beside,
-        .done = beside_done};
-    kl__beside_start(x->run, &x->beside);
+        .write = write_optimistic,
+        .commit = commit_optimistic,
+        .done = optimistic_done};
+    kl__optimistic_start(x->run, &x->optimistic);
 }
 
 /* Handles the result of the SHORT stage, and restarts the transaction optimistically if it was too slow. Called on the
@@ -204,7 +205,7 @@ static void short_done(struct kl_task *t) {
     struct kl__run *r = x->run;
     r->rc = c->cmd.rc;
     if (r->rc == KL_E_COSTLY || r->rc == KL_E_ARCHIVED) {
-        go_beside(x);
+        start_optimistic(x);
         return;
     }
     if (r->rc != KL_OK) {
@@ -231,12 +232,12 @@ static void send_results(struct kl__run *r) {
     if (charge != NULL) {
         charge->forced = true;
     }
-    r->rc = kl__answers_send(&x->answers, x->ws, r->err);
+    r->rc = kl__results_send(&x->results, x->ws, r->err);
     if (charge != NULL) {
         charge->forced = false;
     }
     if (r->rc == KL_OK) {
-        say_ended(x, rolled_back);
+        send_end_message(x, rolled_back);
     } else if (!x->rollback) {
         kl_err_prefix(r->err, "the transaction has committed, but its results cannot be sent");
     }
@@ -244,10 +245,10 @@ static void send_results(struct kl__run *r) {
 
 static void release_transaction(struct kl__run *r) {
     struct kl__txn *x = r->txn;
-    kl__answers_clear(&x->answers);
-    kl__beside_end(r);
+    kl__results_clear(&x->results);
+    kl__optimistic_end(r);
     x->ws = NULL;
-    r->go_on(r);
+    r->resume(r);
 }
 
 /* Ends the transaction with the result in r->rc, sends its results if it succeeded, and continues with the request's
@@ -269,9 +270,9 @@ static void end_transaction(struct kl__run *r) {
     } else {
         r->i = x->implicit ? x->to - 1 : x->to;
         r->x->change = x->change != 0 ? x->change : r->x->change;
-        bool has_results = r->once != NULL && x->writes;
+        bool has_results = r->idempotency != NULL && x->writes;
         if (!has_results) {
-            kl__run_send(r, kl__answers_bytes(&x->answers), send_results, release_transaction);
+            kl__run_send(r, kl__results_bytes(&x->results), send_results, release_transaction);
             return;
         }
         r->rc = KL_OK;
@@ -305,7 +306,7 @@ struct kl__txn *kl__txn_new(struct kl__run *r, size_t from, size_t to) {
     x->from = from;
     x->to = to;
     x->shards = shards;
-    kl__answers_init(&x->answers, r->x);
+    kl__results_init(&x->results, r->x);
     kl_uuid_v7(r->e->o.ids, uuid);
     kl_uuid_format(uuid, x->id);
     r->txn = x;
@@ -334,7 +335,7 @@ static void begin_transaction(struct kl__txn *x, size_t at) {
     x->entry.state = x->writes ? KL__TXN_OPEN_WRITE : KL__TXN_OPEN_READ;
     kl__running_enter(r->e->txns, &x->entry.running);
     if (x->writes && !may_be_short(x)) {
-        go_beside(x);
+        start_optimistic(x);
         return;
     }
     enter_stage(x, x->writes ? KL__STAGE_SHORT : KL__STAGE_READING);
@@ -367,19 +368,19 @@ static bool ends_transaction(const struct kl__stmt *s) {
 
 /* Returns true if the statement requires its transaction to run statement by statement. That applies to savepoints, to
  * DDL that later statements depend on, and to a statement that is not yet bound because it needs such DDL. */
-static bool runs_alone(const struct kl__stmt *s) {
+static bool needs_open_transaction(const struct kl__stmt *s) {
     enum kl_plan_kind kind = s->is_bound ? s->bound.plan->kind : KL_PLAN_SAVEPOINT;
-    return (kind >= KL_PLAN_SAVEPOINT && kind <= KL_PLAN_RELEASE) || kl__is_definition(s->bound.plan) ||
-           kind == KL_PLAN_NOTHING || s->n_pieces > 0;
+    return (kind >= KL_PLAN_SAVEPOINT && kind <= KL_PLAN_RELEASE) || kl__is_transactional_ddl(s->bound.plan) ||
+           kind == KL_PLAN_NO_OP || s->n_pieces > 0;
 }
 
 void kl__txn_start_whole(struct kl__run *r) {
     bool one_by_one = false, ends = false;
     for (size_t i = 0; i < r->n; i++) {
-        one_by_one |= runs_alone(&r->stmts[i]);
+        one_by_one |= needs_open_transaction(&r->stmts[i]);
         ends |= ends_transaction(&r->stmts[i]);
     }
-    if (one_by_one && !ends && r->once == NULL) {
+    if (one_by_one && !ends && r->idempotency == NULL) {
         kl__open_start_whole(r);
     } else {
         start_implicit(r, 0, r->n);
@@ -420,13 +421,13 @@ static enum kl_rc check_deferred(struct kl__run *r, struct kl__workspace *ws) {
 static enum kl_rc drop_temporary(struct kl__run *r, struct kl__workspace *ws, struct kl_err *err) {
     struct kl_catalog *own;
     struct kl_batch *batch;
-    KL_TRY(kl__workspace_define(ws, &own, &batch, err));
+    KL_TRY(kl__workspace_begin_ddl(ws, &own, &batch, err));
     enum kl_rc rc = KL_OK;
     for (size_t i = 0; rc == KL_OK && i < r->open->n_dropped; i++) {
         const struct kl_table *t = kl_cat_table_by_id(kl__workspace_cat(ws), r->open->dropped[i]);
         rc = t != NULL ? kl_cat_drop_table(own, kl_slice_str(t->ns), kl_slice_str(t->name), err) : KL_OK;
     }
-    kl__workspace_defined(ws, rc == KL_OK);
+    kl__workspace_end_ddl(ws, rc == KL_OK);
     return rc;
 }
 
@@ -438,7 +439,7 @@ static void post_open(struct kl__run *r, enum kl_rc rc) {
         .shards = x->shards,
         .n_shards = x->n_shards,
         .alone = kl__workspace_is_large(x->ws),
-        .defines = kl__workspace_defines(x->ws),
+        .changes_catalog = kl__workspace_has_ddl(x->ws),
         .run = run_short,
         .closed = open_is_closed};
     rc = rc == KL_OK ? kl__txn_command_post(&x->command) : rc;
@@ -450,8 +451,8 @@ static void post_open(struct kl__run *r, enum kl_rc rc) {
 
 static void commit_open(struct kl__run *r) {
     struct kl__txn *x = r->txn;
-    enum kl_rc rc = kl__workspace_defers(x->ws) ? check_deferred(r, x->ws) : KL_OK;
-    bool drops = r->open->n_dropped > 0 && kl__workspace_defines(x->ws);
+    enum kl_rc rc = kl__workspace_has_deferred_checks(x->ws) ? check_deferred(r, x->ws) : KL_OK;
+    bool drops = r->open->n_dropped > 0 && kl__workspace_has_ddl(x->ws);
     rc = rc == KL_OK && drops ? kl__open_step(r, drop_temporary, r->err) : rc;
     post_open(r, rc == KL_OK ? kl__workspace_prepare(x->ws, r->err) : rc);
 }
@@ -471,11 +472,11 @@ void kl__txn_commit_open(struct kl__run *r, struct kl__workspace *ws, const char
     for (uint16_t shard; kl__workspace_shard(ws, x->n_shards, &shard);) {
         x->shards[x->n_shards++].shard = kl__shard(r->e, shard);
     }
-    if (r->once != NULL) {
+    if (r->idempotency != NULL) {
         kl__txn_add_record_shards(x);
     }
-    enter_stage(x, KL__STAGE_BESIDE);
-    if (!kl__workspace_defers(ws) && kl__workspace_prepare_at_once(ws)) {
+    enter_stage(x, KL__STAGE_OPTIMISTIC);
+    if (!kl__workspace_has_deferred_checks(ws) && kl__workspace_try_fast_prepare(ws)) {
         post_open(r, KL_OK);
         return;
     }
@@ -491,7 +492,7 @@ void kl__txn_start(struct kl__run *r) {
     size_t begun = r->i, end = begun + 1;
     bool one_by_one = false;
     while (end < r->n && !ends_transaction(&r->stmts[end])) {
-        one_by_one |= runs_alone(&r->stmts[end]);
+        one_by_one |= needs_open_transaction(&r->stmts[end]);
         end++;
     }
     if (one_by_one || (end == r->n && r->x->keep_transaction)) {
@@ -512,7 +513,7 @@ void kl__txn_start(struct kl__run *r) {
     if (end == r->n) {
         rc = kl_fail(
             r->err, KL_E_EXEC, "Request completed with an open explicit transaction; rolled back automatically");
-        kl_err_hint(r->err, KL__ONE_REQUEST);
+        kl_err_hint(r->err, KL__ONE_REQUEST_HINT);
         kl__run_end(r, rc);
         return;
     }

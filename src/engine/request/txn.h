@@ -6,7 +6,7 @@
 #ifndef KL_ENGINE_REQUEST_TXN_H
 #define KL_ENGINE_REQUEST_TXN_H
 
-#include "engine/request/answers.h"
+#include "engine/request/results.h"
 #include "engine/request/run.h"
 #include "engine/jobs/running.h"
 #include "engine/txn/txn.h"
@@ -15,10 +15,10 @@
 
 /* The stage of a transaction. txn.c has the state diagram and the table of allowed transitions. */
 enum kl__txn_stage {
-    KL__STAGE_BOUND,   /* on the event loop; the statements are bound */
-    KL__STAGE_SHORT,   /* on a writer thread, which runs the statements and the commit as one command */
-    KL__STAGE_READING, /* in the query pool; the transaction only reads */
-    KL__STAGE_BESIDE,  /* the statements run in a workspace in the query pool, and a writer thread commits it */
+    KL__STAGE_BOUND,      /* on the event loop; the statements are bound */
+    KL__STAGE_SHORT,      /* on a writer thread, which runs the statements and the commit as one command */
+    KL__STAGE_READING,    /* in the query pool; the transaction only reads */
+    KL__STAGE_OPTIMISTIC, /* the statements run in a workspace in the query pool, and a writer thread commits it */
     KL__STAGE_ENDED,
 };
 
@@ -26,10 +26,10 @@ struct kl__txn_table;
 struct kl__txn {
     struct kl__run *run;
     enum kl__txn_stage stage;
-    struct kl__txn_command command; /* used in the SHORT stage */
-    struct kl__beside beside;       /* used in the OPTIMISTIC stage */
-    struct kl__txn_entry entry;     /* entry in system.transactions while the transaction runs */
-    struct kl__txn_table *tables;   /* tables that the statements use */
+    struct kl__txn_command command;   /* used in the SHORT stage */
+    struct kl__optimistic optimistic; /* used in the OPTIMISTIC stage */
+    struct kl__txn_entry entry;       /* entry in system.transactions while the transaction runs */
+    struct kl__txn_table *tables;     /* tables that the statements use */
     /* The transaction's statements have the indexes from <= i < to. `to` is the index of COMMIT or ROLLBACK, or one
      * past the last statement. */
     size_t from, to;
@@ -38,7 +38,7 @@ struct kl__txn {
     char id[40];
     struct kl__txn_shard *shards;
     size_t n_shards;
-    struct kl__answers answers; /* results of a writing transaction, buffered until it has committed */
+    struct kl__results results; /* results of a writing transaction, buffered until it has committed */
     struct kl__workspace *ws;   /* workspace of the OPTIMISTIC stage or of r->open; otherwise NULL */
     /* while the steps of one statement run, the rows that they write have a _seq at or above this value */
     int64_t unseen_seq;
@@ -58,8 +58,9 @@ void kl__txn_add_record_shards(struct kl__txn *x); /* Adds the shards that store
  * writer thread for too long. */
 enum kl_rc kl__txn_run(struct kl__txn *x, struct kl__writer *w, struct kl__worker *q, struct kl_err *err);
 /* Returns true for DDL that a transaction can roll back, which is the kind of DDL that migrations contain. */
-bool kl__is_definition(const struct kl_plan *p);
-bool kl__txn_keeps_rows(const struct kl_table *t); /* Returns true if t is a USER or SHARED table. Accepts NULL. */
+bool kl__is_transactional_ddl(const struct kl_plan *p);
+bool kl__table_is_transactional(
+    const struct kl_table *t); /* Returns true if t is a USER or SHARED table. Accepts NULL. */
 
 /* Creates a transaction for the statements from `from` up to `to`, and stores it in r->txn. Returns NULL if the
  * request's memory is exhausted. */

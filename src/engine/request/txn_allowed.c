@@ -1,6 +1,6 @@
 /* Checks which statements and tables a transaction may contain, and collects its shards. Runs on the event loop before
  * the transaction begins. */
-#include "engine/request/once.h"
+#include "engine/request/idempotency.h"
 #include "engine/request/txn.h"
 
 struct kl__txn_table {
@@ -8,15 +8,16 @@ struct kl__txn_table {
     struct kl__txn_table *next;
 };
 
-bool kl__txn_keeps_rows(const struct kl_table *t) {
+bool kl__table_is_transactional(const struct kl_table *t) {
     return t != NULL && (t->type == KL_TABLE_USER || t->type == KL_TABLE_SHARED);
 }
 
+/* Returns an error if the table cannot be used in a transaction. */
 static enum kl_rc check_table(const struct kl__txn *x, const struct kl_table *t, struct kl_err *err) {
-    if (t == NULL || t->id >= KL_ROWS_TABLE_BASE || kl__txn_keeps_rows(t)) {
+    if (t == NULL || t->id >= KL_ROWS_TABLE_BASE || kl__table_is_transactional(t)) {
         return KL_OK;
     }
-    if (x->run->once != NULL && t->type == KL_TABLE_STREAM) {
+    if (x->run->idempotency != NULL && t->type == KL_TABLE_STREAM) {
         return kl_fail(err, KL_E_UNSUPPORTED,
             "a request for a STREAM table cannot use an Idempotency-Key, because the rows are stored only in memory");
     }
@@ -55,15 +56,15 @@ void kl__txn_add_shard(struct kl__txn *x, struct kl__shard *shard) {
 }
 
 void kl__txn_add_record_shards(struct kl__txn *x) {
-    struct kl__shard *kept[KL__ONCE_SHARDS];
-    for (size_t i = 0, n = kl__once_shards(x->run, kept); i < n; i++) {
-        kl__txn_add_shard(x, kept[i]);
+    struct kl__shard *shards[KL__IDEMPOTENCY_SHARDS];
+    for (size_t i = 0, n = kl__idempotency_shards(x->run, shards); i < n; i++) {
+        kl__txn_add_shard(x, shards[i]);
     }
 }
 
 static enum kl_rc add_table(struct kl__txn *x, const struct kl_table *t, const struct kl__stmt *s, struct kl_err *err) {
     KL_TRY(check_table(x, t, err));
-    if (!kl__txn_keeps_rows(t)) {
+    if (!kl__table_is_transactional(t)) {
         return KL_OK;
     }
     KL_TRY(count_table(x, t->id, err));
@@ -81,7 +82,7 @@ static enum kl_rc add_tables(struct kl__txn *x, const struct kl__stmt *s, const 
 }
 
 /* These are the statements that migrations use. Other DDL cannot be rolled back, or concerns server administration. */
-bool kl__is_definition(const struct kl_plan *p) {
+bool kl__is_transactional_ddl(const struct kl_plan *p) {
     switch (p->kind) {
     case KL_PLAN_CREATE_NAMESPACE:
     case KL_PLAN_ALTER_NAMESPACE:
@@ -163,13 +164,13 @@ static enum kl_rc check_statement(struct kl__txn *x, const struct kl__stmt *s, s
     if (!dml && p->kind != KL_PLAN_SELECT && p->kind != KL_PLAN_DUCK && p->kind != KL_PLAN_USE &&
         p->kind != KL_PLAN_SET_CONSTRAINTS) {
         if (kl_plan_is_write(p)) {
-            bool could = kl__is_definition(p);
+            bool is_ddl = kl__is_transactional_ddl(p);
             kl_fail(err, KL_E_EXEC,
-                could ? "%s is not allowed in this transaction" : "%s is not allowed in a transaction",
+                is_ddl ? "%s is not allowed in this transaction" : "%s is not allowed in a transaction",
                 kl_plan_kind_name(p->kind));
-            if (!could) {
+            if (!is_ddl) {
                 kl_err_hint(err, "It cannot be rolled back. Send it before BEGIN or after COMMIT.");
-            } else if (x->run->once != NULL) {
+            } else if (x->run->idempotency != NULL) {
                 kl_err_hint(err, "A request with an Idempotency-Key cannot contain DDL. Send it without the key.");
             } else {
                 kl_err_hint(err, "A transaction that is READ ONLY, or has no BEGIN and COMMIT, cannot contain DDL.");
@@ -177,7 +178,7 @@ static enum kl_rc check_statement(struct kl__txn *x, const struct kl__stmt *s, s
             return KL_E_EXEC;
         }
         kl_fail(err, KL_E_EXEC, "%s is not allowed in a transaction", kl_plan_kind_name(p->kind));
-        if (x->run->once == NULL) {
+        if (x->run->idempotency == NULL) {
             kl_err_hint(err, "Send it before BEGIN or after COMMIT.");
         }
         return KL_E_EXEC;
@@ -211,12 +212,12 @@ enum kl_rc kl__txn_check(struct kl__txn *x) {
         r->bind_until = x->to;
         return rc;
     }
-    if (r->once != NULL && rc != KL_OK && r->err->hint[0] == '\0') {
+    if (r->idempotency != NULL && rc != KL_OK && r->err->hint[0] == '\0') {
         kl_err_hint(r->err, "A request with an Idempotency-Key is one transaction.");
-    } else if (r->once != NULL && x->writes) {
+    } else if (r->idempotency != NULL && x->writes) {
         kl__txn_add_record_shards(x);
     }
-    if (r->x->rider != NULL) {
+    if (r->x->commit_hook != NULL) {
         kl__txn_add_shard(x, kl__shard(r->e, kl_shard_of_user(r->x->session.user, r->e->user_shards)));
     }
     return rc;

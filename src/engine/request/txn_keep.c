@@ -1,5 +1,5 @@
 /* Attaches an open transaction (txn/open.h) to a request, and detaches it when the request ends. */
-#include "engine/request/once.h"
+#include "engine/request/idempotency.h"
 #include "engine/txn/open.h"
 
 /* Rejects a request that forms a transaction of its own, and therefore cannot take part in an open transaction. */
@@ -8,9 +8,9 @@ static enum kl_rc check_request(const struct kl__run *r) {
     const char *feature;
     if (x->transaction) {
         feature = "\"transaction\": true";
-    } else if (x->once_key.len > 0 && x->transaction_id.len == 0) {
+    } else if (x->idempotency_key.len > 0 && x->transaction_id.len == 0) {
         feature = "an Idempotency-Key";
-    } else if (x->brings_files) {
+    } else if (x->has_uploads) {
         feature = "files";
     } else if (x->feed != NULL) {
         feature = "COPY data";
@@ -44,7 +44,7 @@ bool kl_engine_may_commit(struct kl_slice sql) {
 static enum kl_rc explain_missing(const struct kl__run *r) {
     const struct kl_exec *x = r->x;
     bool may_be_done = false;
-    for (size_t i = 0; i < x->n_parts && r->once == NULL; i++) {
+    for (size_t i = 0; i < x->n_parts && r->idempotency == NULL; i++) {
         may_be_done = may_be_done || kl_engine_may_commit(x->parts[i].sql);
     }
     if (r->e->follows) {
@@ -56,7 +56,7 @@ static enum kl_rc explain_missing(const struct kl__run *r) {
     return kl_fail(r->err, KL_E_CONFLICT, KL_TRANSACTION_LOST);
 }
 
-enum kl_rc kl__run_take_open(struct kl__run *r) {
+enum kl_rc kl__run_acquire_open(struct kl__run *r) {
     struct kl_exec *x = r->x;
     if (!x->keep_transaction && x->transaction_id.len == 0) {
         return KL_OK;
@@ -65,11 +65,11 @@ enum kl_rc kl__run_take_open(struct kl__run *r) {
     if (x->transaction_id.len == 0) {
         return KL_OK;
     }
-    enum kl_rc rc = x->once_key.len > 0 ? kl__once_begin_commit(r) : KL_OK;
+    enum kl_rc rc = x->idempotency_key.len > 0 ? kl__idempotency_begin_commit(r) : KL_OK;
     if (rc != KL_OK && rc != KL_E_END) {
         return rc;
     }
-    rc = rc == KL_OK ? kl__open_take(r->e, x->transaction_id, x->session.actor, &r->open, r->err) : rc;
+    rc = rc == KL_OK ? kl__open_acquire(r->e, x->transaction_id, x->session.actor, &r->open, r->err) : rc;
     rc = rc == KL_E_NOT_FOUND ? explain_missing(r) : rc;
     if (rc != KL_OK && rc != KL_E_OVERLOADED) {
         x->transaction_id = KL_SLICE_NONE;
@@ -83,14 +83,14 @@ void kl__run_end_open(struct kl__run *r) {
     r->x->transaction_id = KL_SLICE_NONE;
 }
 
-enum kl_rc kl__run_leave_open(struct kl__run *r, enum kl_rc rc) {
+enum kl_rc kl__run_detach_open(struct kl__run *r, enum kl_rc rc) {
     struct kl__open_txn *t = r->open;
     if (!r->x->keep_transaction) {
         kl__run_end_open(r);
         if (rc == KL_OK) {
             rc = kl_fail(
                 r->err, KL_E_EXEC, "Request completed with an open explicit transaction; rolled back automatically");
-            kl_err_hint(r->err, KL__ONE_REQUEST);
+            kl_err_hint(r->err, KL__ONE_REQUEST_HINT);
         }
         return rc;
     }
@@ -103,6 +103,6 @@ enum kl_rc kl__run_leave_open(struct kl__run *r, enum kl_rc rc) {
         kl__open_drop_changes(t);
     }
     r->open = NULL;
-    kl__open_give_back(t);
+    kl__open_detach(t);
     return rc;
 }

@@ -11,8 +11,8 @@
 #include "engine/request/txn.h"
 #include "engine/txn/open.h"
 
-static const char lost[] = "could not serialize access: another transaction has changed data that this transaction "
-                           "depends on; retry the transaction";
+static const char conflict_message[] = "could not serialize access: another transaction has changed data that this "
+                                       "transaction depends on; retry the transaction";
 
 /* ---- BEGIN ---- */
 
@@ -43,11 +43,11 @@ void kl__open_start_whole(struct kl__run *r) {
 
 /* Converts a stale plan or a conflict to KL_E_CONFLICT. Keeps an existing message, which names the definition that
  * another transaction changed. */
-static enum kl_rc explain_lost(enum kl_rc rc, struct kl_err *err) {
+static enum kl_rc to_conflict(enum kl_rc rc, struct kl_err *err) {
     if (rc != KL_E_STALE_PLAN && rc != KL_E_CONFLICT) {
         return rc;
     }
-    return err->msg[0] == '\0' ? kl_fail(err, KL_E_CONFLICT, "%s", lost) : KL_E_CONFLICT;
+    return err->msg[0] == '\0' ? kl_fail(err, KL_E_CONFLICT, "%s", conflict_message) : KL_E_CONFLICT;
 }
 
 /* Runs `step` in the open transaction at the newest snapshot, and rolls back its changes if it fails. If `locks` is
@@ -56,7 +56,7 @@ static enum kl_rc run_step(struct kl__run *r, kl__step_in_open *step, bool locks
     struct kl__workspace *ws = r->open->ws;
     kl_err_clear(err);
     /* If the workspace cannot move to the newest snapshot, the transaction cannot continue. */
-    KL_TRY(explain_lost(kl__workspace_begin(ws, err), err));
+    KL_TRY(to_conflict(kl__workspace_begin(ws, err), err));
     struct kl__savepoint before = kl__workspace_save(ws);
     r->snap = kl__workspace_snapshot(ws);
     r->writer = kl__workspace_enter(ws);
@@ -90,7 +90,7 @@ enum kl_rc kl__open_step(struct kl__run *r, kl__step_in_open *step, struct kl_er
 static enum kl_rc run_statement(struct kl__run *r, struct kl__workspace *ws, struct kl_err *err) {
     struct kl__txn *x = r->txn;
     for (size_t i = x->from; i < x->to; i++) {
-        if (!kl__plan_holds(kl__workspace_cat(ws), r->stmts[i].bound.plan)) {
+        if (!kl__plan_is_valid(kl__workspace_cat(ws), r->stmts[i].bound.plan)) {
             return KL_E_STALE_PLAN;
         }
     }
@@ -113,11 +113,11 @@ static void run_in_pool(struct kl__run *r) {
 
 /* ---- on the event loop ---- */
 
-static void send_answers(struct kl__run *r) { r->rc = kl__answers_send(&r->txn->answers, r->txn->ws, r->err); }
+static void send_results(struct kl__run *r) { r->rc = kl__results_send(&r->txn->results, r->txn->ws, r->err); }
 
-static void release_answers(struct kl__run *r) {
-    kl__answers_clear(&r->txn->answers);
-    r->go_on(r);
+static void release_results(struct kl__run *r) {
+    kl__results_clear(&r->txn->results);
+    r->resume(r);
 }
 
 /* Updates the transaction's statistics after a statement, sends its results if it succeeded, and resumes the
@@ -134,10 +134,10 @@ static void statement_done(struct kl__run *r) {
     } else {
         r->i = x->to - 1;
         entry->writes += x->entry.writes;
-        kl__run_send(r, kl__answers_bytes(&x->answers), send_answers, release_answers);
+        kl__run_send(r, kl__results_bytes(&x->results), send_results, release_results);
         return;
     }
-    release_answers(r);
+    release_results(r);
 }
 
 /* Checks the statement and posts it to the query pool, which owns the run if the result is KL_OK. */
@@ -164,11 +164,12 @@ static enum kl_rc start_in_pool(struct kl__run *r) {
 /* ---- ending the transaction ---- */
 
 void kl__open_committed(struct kl__run *r) {
-    r->rc = explain_lost(r->rc, r->err);
+    r->rc = to_conflict(r->rc, r->err);
     if (r->rc == KL_E_OVERLOADED) { /* The transaction has ended, so the client cannot retry only the COMMIT. */
         r->rc =
             kl_fail(r->err, KL_E_CONFLICT, "the server is too busy to commit the transaction; retry the transaction");
-    } else if (r->rc == KL_E_NOT_LEADER || (r->once != NULL && r->rc != KL_E_CONFLICT && kl_rc_retryable(r->rc))) {
+    } else if (r->rc == KL_E_NOT_LEADER ||
+               (r->idempotency != NULL && r->rc != KL_E_CONFLICT && kl_rc_retryable(r->rc))) {
         kl_err_prefix(r->err, "the transaction was not committed and must be retried");
         r->rc = r->err->rc = KL_E_CONFLICT;
     }
@@ -188,7 +189,7 @@ void kl__open_commit(struct kl__run *r) {
     }
     if (kl__workspace_writes(t->ws)) {
         t->entry.state = KL__TXN_COMMITTING;
-        if (kl__workspace_defines(t->ws)) {
+        if (kl__workspace_has_ddl(t->ws)) {
             r->defined = kl_catalog_save(kl__workspace_catalog(t->ws));
         }
         kl__txn_commit_open(r, t->ws, id);
@@ -211,7 +212,8 @@ static void roll_back(struct kl__run *r) {
 
 static void roll_back_to(struct kl__run *r, const struct kl_plan *p) {
     struct kl__open_txn *t = r->open;
-    r->rc = t->ws == NULL ? kl_fail(r->err, KL_E_CONFLICT, "%s", lost) : kl__open_rollback_to(t, p->name, r->err);
+    r->rc = t->ws == NULL ? kl_fail(r->err, KL_E_CONFLICT, "%s", conflict_message)
+                          : kl__open_rollback_to(t, p->name, r->err);
     if (r->rc == KL_OK) {
         kl__run_message(r, 0, "Rolled back to savepoint %.*s", KL_FMT(p->name));
     }
@@ -220,7 +222,7 @@ static void roll_back_to(struct kl__run *r, const struct kl_plan *p) {
 
 static void change_savepoint(struct kl__run *r, const struct kl_plan *p) {
     bool set = p->kind == KL_PLAN_SAVEPOINT;
-    r->rc = set ? kl__open_savepoint(r->open, p->name, r->err) : kl__open_release(r->open, p->name, r->err);
+    r->rc = set ? kl__open_savepoint(r->open, p->name, r->err) : kl__open_release_savepoint(r->open, p->name, r->err);
     if (r->rc == KL_OK) {
         kl__run_message(r, 0, set ? "Savepoint %.*s" : "Released savepoint %.*s", KL_FMT(p->name));
     }
@@ -236,17 +238,17 @@ static bool reads_system(const struct kl_plan *p) {
     return (p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_DUCK) && t == NULL && n > 0;
 }
 
-bool kl__open_defines(const struct kl__run *r, const struct kl__stmt *s) {
-    return kl__is_definition(s->bound.plan) && s->bound.explain == KL_EXPLAIN_NONE && r->open->state == KL__OPEN &&
-           !r->open->read_only;
+bool kl__open_accepts_ddl(const struct kl__run *r, const struct kl__stmt *s) {
+    return kl__is_transactional_ddl(s->bound.plan) && s->bound.explain == KL_EXPLAIN_NONE &&
+           r->open->state == KL__OPEN && !r->open->read_only;
 }
 
-bool kl__open_concerns(const struct kl__run *r, const struct kl__stmt *s) {
+bool kl__open_includes(const struct kl__run *r, const struct kl__stmt *s) {
     const struct kl_plan *p = s->bound.plan;
-    bool beside = p->kind == KL_PLAN_USE || p->kind == KL_PLAN_SET || p->kind == KL_PLAN_NOTHING ||
-                  p->kind == KL_PLAN_DESCRIBE || s->bound.explain == KL_EXPLAIN_PLAN ||
-                  (s->bound.explain == KL_EXPLAIN_NONE && reads_system(p));
-    return !beside || r->open->state == KL__OPEN_FAILED;
+    bool is_independent = p->kind == KL_PLAN_USE || p->kind == KL_PLAN_SET || p->kind == KL_PLAN_NO_OP ||
+                          p->kind == KL_PLAN_DESCRIBE || s->bound.explain == KL_EXPLAIN_PLAN ||
+                          (s->bound.explain == KL_EXPLAIN_NONE && reads_system(p));
+    return !is_independent || r->open->state == KL__OPEN_FAILED;
 }
 
 void kl__open_run(struct kl__run *r) {

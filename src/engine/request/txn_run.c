@@ -14,14 +14,16 @@
 
 static bool is_read_committed(const struct kl__txn *x) { return x->run->open != NULL && x->run->open->read_committed; }
 
-static bool reads_by_key(const struct kl_plan *p) { return p->access.pk != NULL && kl__txn_keeps_rows(p->table); }
+static bool reads_by_key(const struct kl_plan *p) {
+    return p->access.pk != NULL && kl__table_is_transactional(p->table);
+}
 
 /* Takes the row lock for SELECT .. FOR UPDATE. `key` is NULL if the query may match any row. Only a caller who may
  * change every row of the table takes locks, so that less privileged users cannot block others. */
 static enum kl_rc lock_read(struct kl__txn *x, const struct kl_table *t, const struct kl_val *key, struct kl_err *err) {
     const struct kl_session *s = x->run->ctx.session;
-    bool locks = is_read_committed(x) && kl__txn_keeps_rows(t) && !kl_auth_is_guarded(s, t) &&
-                 kl_auth_may_write(kl_auth_role_at(s, t), t, NULL) == KL_OK;
+    bool locks = is_read_committed(x) && kl__table_is_transactional(t) && !kl_auth_has_policy_filter(s, t) &&
+                 kl_auth_may_write(kl_auth_role_for_table(s, t), t, NULL) == KL_OK;
     return locks ? kl__lock_row(&x->run->open->locker, t, s->user, key, err) : KL_OK;
 }
 
@@ -44,7 +46,7 @@ static void note_query(struct kl__txn *x, const struct kl_plan *p) {
     struct kl_slice user = x->run->ctx.session->user;
     struct kl_table *t;
     for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
-        if (kl__txn_keeps_rows(t)) {
+        if (kl__table_is_transactional(t)) {
             kl__workspace_reads(x->ws, t, user);
         }
     }
@@ -67,11 +69,11 @@ static enum kl_rc note_write(
     if (p->write->query == NULL && p->kind != KL_PLAN_INSERT && reads_by_key(p)) {
         return note_key(x, w->bound, scratch, err);
     }
-    uint64_t given = w->given != NULL ? w->given->n : w->bound->n_rows;
+    uint64_t n_input_rows = w->input_rows != NULL ? w->input_rows->n : w->bound->n_rows;
     if (p->write->query != NULL) {
         note_query(x, p->write->query);
     }
-    if (p->kind != KL_PLAN_INSERT || w->affected < given) {
+    if (p->kind != KL_PLAN_INSERT || w->affected < n_input_rows) {
         kl__workspace_reads(x->ws, p->table, x->run->ctx.session->user);
     }
     return KL_OK;
@@ -79,7 +81,9 @@ static enum kl_rc note_write(
 
 /* ---- running one statement ---- */
 
-static enum kl_rc answer_write(struct kl__txn *x, struct kl__stmt *s, struct kl__write *write, struct kl_err *err) {
+/* Sends the result of a write, or keeps its RETURNING rows if it is a named step of a data-modifying WITH. */
+static enum kl_rc send_write_result(
+    struct kl__txn *x, struct kl__stmt *s, struct kl__write *write, struct kl_err *err) {
     if (kl__write_may_need_notice(write)) {
         if (!kl__writer_may_wait(x->run->writer)) {
             return KL_E_COSTLY;
@@ -87,7 +91,7 @@ static enum kl_rc answer_write(struct kl__txn *x, struct kl__stmt *s, struct kl_
         kl__write_find_notice(x->run->e, write);
     }
     if (s->step == NULL || s->step->name.len == 0) {
-        return kl__write_answer(x->run, write, NULL, err);
+        return kl__write_send_result(x->run, write, NULL, err);
     }
     kl__rows_free(s->rows); /* keep the RETURNING rows for the later steps */
     s->rows = write->returning;
@@ -116,7 +120,7 @@ static enum kl_rc run_write(
     if (rc == KL_OK && x->ws != NULL && !is_read_committed(x)) {
         rc = note_write(x, &write, &w->scratch, err);
     }
-    rc = rc == KL_OK ? answer_write(x, s, &write, err) : rc;
+    rc = rc == KL_OK ? send_write_result(x, s, &write, err) : rc;
     kl__write_deinit(&write);
     kl_arena_reset(&w->scratch);
     return rc;
@@ -137,7 +141,7 @@ static enum kl_rc run_read(struct kl__txn *x, struct kl__stmt *s, struct kl__wor
 static enum kl_rc run_undo(struct kl__txn *x, const struct kl_plan *p, struct kl__writer *w, struct kl_err *err) {
     struct kl__run *r = x->run;
     const struct kl__undo_call call = {r->e, &r->ctx, p->undo, r->snap, r->x->sink};
-    KL_TRY(kl__begin_own_rows(r, call.to, err));
+    KL_TRY(kl__begin_fixed_result(r, call.to, err));
     return p->kind == KL_PLAN_UNDO ? kl__undo(&call, x->ws, w, err) : kl__show_change(&call, err);
 }
 
@@ -210,7 +214,7 @@ static enum kl_rc run_short(struct kl__txn *x, struct kl__stmt *s, struct kl__wr
  * statement. */
 static void begin_step(struct kl__txn *x, const struct kl__stmt *s) {
     bool of_many = s->step != NULL;
-    if (x->ws != NULL && (of_many ? s->place == 0 : x->unseen_seq > 0)) {
+    if (x->ws != NULL && (of_many ? s->step_index == 0 : x->unseen_seq > 0)) {
         kl__workspace_mark(x->ws, of_many);
         x->unseen_seq = of_many ? kl__writer_first_seq(x->run->writer) : 0;
     }
@@ -238,7 +242,7 @@ static enum kl_rc run_all(struct kl__txn *x, struct kl__writer *w, struct kl__wo
         kl__run_begin_statement(r, i);
         r->txn_started_us = r->ctx.now_us;
         if (r->x->cancelled) {
-            return kl_until_fail(KL_E_CANCELLED, err);
+            return kl_deadline_fail(KL_E_CANCELLED, err);
         }
         begin_step(x, s);
         if (w != NULL && !kl__writer_may_wait(w)) {
@@ -246,7 +250,7 @@ static enum kl_rc run_all(struct kl__txn *x, struct kl__writer *w, struct kl__wo
         } else {
             KL_TRY(run_timed(x, s, w, q, err));
         }
-        if (x->ws != NULL && (s->step != NULL ? s->place + 1 == s->n_steps : s->piece + 1 == s->n_pieces)) {
+        if (x->ws != NULL && (s->step != NULL ? s->step_index + 1 == s->n_steps : s->piece + 1 == s->n_pieces)) {
             kl__workspace_mark(x->ws, false);
             KL_TRY(kl__keys_check_deferred(w, &r->ctx, false, err));
         }
@@ -279,12 +283,12 @@ enum kl_rc kl__txn_run(struct kl__txn *x, struct kl__writer *w, struct kl__worke
         int64_t until = kl_clock_mono_ns() + limit * 1000000;
         r->ctx.until.deadline_ns = deadline > 0 ? KL_MIN(deadline, until) : until;
     }
-    kl__answers_clear(&x->answers);
+    kl__results_clear(&x->results);
     x->entry.writes = x->matched = 0;
     x->read_ns = x->unseen_seq = 0;
     x->insert_steps = 0;
     x->entry.bytes = 0;
-    r->x->sink = &x->answers.sink;
+    r->x->sink = &x->results.sink;
     r->writer = w;
     enum kl_rc rc = run_all(x, w, q, err);
     r->txn_started_us = 0;

@@ -10,7 +10,7 @@
  * Rows of STREAM tables are stored in the writer thread's own memory, so no other thread can write them. For such a
  * table, the nested query runs in the query pool and its rows are passed to the writer. Policy subqueries that the
  * writer cannot evaluate immediately, and the slow filter of a DELETE, are also evaluated in the pool. */
-#include "engine/request/answers.h"
+#include "engine/request/results.h"
 #include "engine/request/migration.h"
 #include "sql/expr/node.h"
 
@@ -35,29 +35,29 @@ static enum kl_rc check_stored_seqs(const struct kl_plan *query, const struct kl
 
 enum kl_rc kl__write_query(struct kl__run *r, struct kl__write *x, struct kl__worker *w, struct kl_err *err) {
     struct kl_bound q;
-    if (x->given == NULL) {
-        x->given = kl__rows_new(r->ctx.charge);
+    if (x->input_rows == NULL) {
+        x->input_rows = kl__rows_new(r->ctx.charge);
     }
-    kl__rows_clear(x->given);
+    kl__rows_clear(x->input_rows);
     KL_TRY(kl_sql_query_values(x->bound, x->bound->plan->write->query, r->x->arena, &q, err));
-    KL_TRY(kl__read(r, &q, &x->given->sink, w, err));
+    KL_TRY(kl__read(r, &q, &x->input_rows->sink, w, err));
     const struct kl_plan *p = x->bound->plan;
-    if (p->kind == KL_PLAN_INSERT && x->given->n_cols != p->insert->n_targets) {
+    if (p->kind == KL_PLAN_INSERT && x->input_rows->n_cols != p->insert->n_targets) {
         /* with SELECT * over data files, the number of columns is known only now */
         kl_fail(err, KL_E_INVALID_SQL, "the query returns %zu columns, but INSERT expects %zu for table %s",
-            x->given->n_cols, p->insert->n_targets, p->table->qualified.ptr);
+            x->input_rows->n_cols, p->insert->n_targets, p->table->qualified.ptr);
         kl_err_hint(err, "List the columns explicitly, as in INSERT INTO %s (a, b) SELECT x, y FROM ...",
             p->table->qualified.ptr);
         return KL_E_INVALID_SQL;
     }
-    return check_stored_seqs(q.plan, x->given, err);
+    return check_stored_seqs(q.plan, x->input_rows, err);
 }
 
-enum kl_rc kl__write_answer(
+enum kl_rc kl__write_send_result(
     struct kl__run *r, const struct kl__write *x, const struct kl__workspace *ws, struct kl_err *err) {
     const struct kl_plan *p = x->bound->plan;
     if (p->write->n_returning > 0) {
-        return kl__answer_rows(x->returning, p, ws, r->x->sink, err);
+        return kl__send_result_rows(x->returning, p, ws, r->x->sink, err);
     }
     const char *verb = "Deleted";
     if (p->kind == KL_PLAN_INSERT) {
@@ -82,43 +82,44 @@ enum kl_rc kl__write_answer(
 
 static void end_write(struct kl__run *r) {
     kl__write_deinit(&r->write);
-    kl__beside_end(r);
-    r->go_on(r);
+    kl__optimistic_end(r);
+    r->resume(r);
 }
 
-static void send_answer(struct kl__run *r) {
+static void send_result(struct kl__run *r) {
     struct kl_charge *charge = r->ctx.charge;
     if (charge != NULL) {
         charge->forced = true; /* the write has committed, so the memory limit must not make it appear to have failed */
     }
-    int64_t change = r->beside != NULL ? kl__workspace_change(r->beside->ws) : r->write.change;
+    int64_t change = r->optimistic != NULL ? kl__workspace_change(r->optimistic->ws) : r->write.change;
     r->x->change = change != 0 ? change : r->x->change;
-    r->rc = kl__write_answer(r, &r->write, r->beside != NULL ? r->beside->ws : NULL, r->err);
+    r->rc = kl__write_send_result(r, &r->write, r->optimistic != NULL ? r->optimistic->ws : NULL, r->err);
     if (charge != NULL) {
         charge->forced = false;
     }
 }
 
-static void answer_write(struct kl__run *r) {
+static void start_sending(struct kl__run *r) {
     const struct kl__rows *rows = r->write.returning;
-    kl__run_send(r, rows != NULL ? rows->arena.used : 0, send_answer, end_write);
+    kl__run_send(r, rows != NULL ? rows->arena.used : 0, send_result, end_write);
 }
 
 static void find_notice(struct kl__run *r) {
     kl__write_find_notice(r->e, &r->write);
-    kl__run_to_loop(r, answer_write);
+    kl__run_to_loop(r, start_sending);
 }
 
 /* Sends the result of a write that has succeeded. A notice is omitted if the query pool is full. */
 static void finish_write(struct kl__run *r) {
     if (!kl__write_may_need_notice(&r->write) || kl__run_to_pool(r, find_notice) != KL_OK) {
-        answer_write(r);
+        start_sending(r);
     }
 }
 
 /* ---- optimistic execution ---- */
 
-enum kl_rc kl__write_beside(struct kl__run *r, struct kl__workspace *ws, struct kl__write *x, struct kl_err *err) {
+enum kl_rc kl__write_in_workspace(
+    struct kl__run *r, struct kl__workspace *ws, struct kl__write *x, struct kl_err *err) {
     struct kl_slice user = x->ctx->session->user;
     KL_TRY(kl__workspace_open(ws, x->bound->plan->table, user, err));
     struct kl__writer *w = kl__workspace_enter(ws);
@@ -128,18 +129,19 @@ enum kl_rc kl__write_beside(struct kl__run *r, struct kl__workspace *ws, struct 
     return rc != KL_E_CONFLICT ? rc : kl_fail(err, KL_E_INTERNAL, "a row changed within a snapshot");
 }
 
-static enum kl_rc run_beside(struct kl__run *r, struct kl__workspace *ws, struct kl__worker *q, struct kl_err *err) {
-    if (!kl__plan_holds(kl__workspace_cat(ws), r->write.bound->plan)) {
+static enum kl_rc run_optimistic(
+    struct kl__run *r, struct kl__workspace *ws, struct kl__worker *q, struct kl_err *err) {
+    if (!kl__plan_is_valid(kl__workspace_cat(ws), r->write.bound->plan)) {
         return KL_E_STALE_PLAN;
     }
     if (r->write.bound->plan->write->query != NULL) {
         KL_TRY(kl__write_query(r, &r->write, q, err));
     }
-    return kl__write_beside(r, ws, &r->write, err);
+    return kl__write_in_workspace(r, ws, &r->write, err);
 }
 
-static void beside_done(struct kl__run *r) {
-    kl__beside_ended(r);
+static void optimistic_done(struct kl__run *r) {
+    kl__optimistic_copy_result(r);
     if (r->rc == KL_OK) {
         finish_write(r);
         return;
@@ -149,21 +151,22 @@ static void beside_done(struct kl__run *r) {
 }
 
 /* Optimistic execution state of a single write statement, whose commit changes exactly one shard. */
-struct beside {
-    struct kl__beside beside;
+struct optimistic_write {
+    struct kl__optimistic optimistic;
     struct kl__txn_shard shard;
 };
 
-static void start_beside(struct kl__run *r) {
-    struct beside *b = KL_ARENA_NEW(r->x->arena, struct beside);
+static void start_optimistic(struct kl__run *r) {
+    struct optimistic_write *b = KL_ARENA_NEW(r->x->arena, struct optimistic_write);
     if (b == NULL) {
         r->rc = kl_fail(r->err, KL_E_TOO_LARGE, "request exceeds its memory limit");
         kl__run_to_loop(r, end_write);
         return;
     }
     b->shard.shard = kl__shard(r->e, r->write.cmd.shard);
-    b->beside = (struct kl__beside){.shards = &b->shard, .n_shards = 1, .write = run_beside, .done = beside_done};
-    kl__beside_start(r, &b->beside);
+    b->optimistic =
+        (struct kl__optimistic){.shards = &b->shard, .n_shards = 1, .write = run_optimistic, .done = optimistic_done};
+    kl__optimistic_start(r, &b->optimistic);
 }
 
 /* ---- on the writer thread ---- */
@@ -178,7 +181,7 @@ static bool is_closed(const struct kl__cmd *c) {
 /* Returns true for a DELETE whose WHERE clause has not yet been evaluated into a list of matching rows. */
 static bool has_pending_filter(const struct kl__write *x) {
     const struct kl_plan *p = x->bound->plan;
-    return p->kind == KL_PLAN_DELETE && p->dml->filter != NULL && x->given == NULL;
+    return p->kind == KL_PLAN_DELETE && p->dml->filter != NULL && x->input_rows == NULL;
 }
 
 /* Sends the _seq of each row of `src` that passes the filter of a DELETE to `to`. `row` is ev->row. */
@@ -203,7 +206,7 @@ static enum kl_rc send_matching_seqs(const struct kl_plan *p, struct kl_source *
 
 /* Evaluates the filter of a DELETE from a STREAM table, and stores the _seq of the matching rows as the write's input.
  * Rows of a stream never change, so the writer need not evaluate the filter again. Runs in the query pool. */
-static enum kl_rc choose_stream_rows(struct kl__run *r, struct kl_guarding *g, struct kl_eval *ev) {
+static enum kl_rc choose_stream_rows(struct kl__run *r, struct kl_policy_state *g, struct kl_eval *ev) {
     const struct kl_plan *p = r->write.bound->plan;
     struct kl_val *row = KL_ARENA_ARRAY(ev->arena, struct kl_val, p->dml->n_slots);
     const struct kl_scan scan = {.table = p->table,
@@ -212,17 +215,17 @@ static enum kl_rc choose_stream_rows(struct kl__run *r, struct kl_guarding *g, s
         .n_slots = p->dml->n_slots,
         .arena = ev->arena,
         .until = &r->ctx.until,
-        .guard = p->guard,
-        .sees_all = p->guard == NULL,
-        .guarding = g};
+        .policy_filter = p->policy_filter,
+        .bypass_policies = p->policy_filter == NULL,
+        .policy_state = g};
     struct kl_source *src;
     if (row == NULL) {
         return kl_fail(r->err, KL_E_NOMEM, "out of memory while reading table %s", p->table->qualified.ptr);
     }
     ev->row = row;
-    r->write.given = kl__rows_new(r->ctx.charge);
+    r->write.input_rows = kl__rows_new(r->ctx.charge);
     KL_TRY(kl__open_path(r->e, &scan, &p->access, ev, NULL, &src, r->err));
-    enum kl_rc rc = send_matching_seqs(p, src, ev, row, &r->write.given->sink, r->err);
+    enum kl_rc rc = send_matching_seqs(p, src, ev, row, &r->write.input_rows->sink, r->err);
     src->close(src);
     return rc;
 }
@@ -231,23 +234,23 @@ static enum kl_rc choose_stream_rows(struct kl__run *r, struct kl_guarding *g, s
  * belongs to the writer. */
 static void prepare_stream_write(struct kl__run *r) {
     struct kl__read_view view;
-    struct kl_guarding g;
+    struct kl_policy_state g;
     struct kl_eval ev;
     struct kl_expr_set *in_lists = NULL;
     struct kl_arena *scratch = &((struct kl__worker *)kl_pool_thread_state())->scratch;
     struct kl_arena_mark mark = kl_arena_mark(scratch);
     kl__eval_init(r, r->write.bound, scratch, &ev);
     ev.sets = &in_lists;
-    kl_guarding_init(&g, r->e, r->write.bound->plan, &ev);
+    kl_policy_state_init(&g, r->e, r->write.bound->plan, &ev);
     kl__read_view_take(r->e->o.store, &view);
-    g.moment = (struct kl_scan){.view = &view, .snap = view.snap, .until = &r->ctx.until};
-    enum kl_rc rc = kl__plan_holds_now(r->e, r->write.bound->plan) ? KL_OK : KL_E_STALE_PLAN;
+    g.base_scan = (struct kl_scan){.view = &view, .snap = view.snap, .until = &r->ctx.until};
+    enum kl_rc rc = kl__plan_is_valid_now(r->e, r->write.bound->plan) ? KL_OK : KL_E_STALE_PLAN;
     rc = rc == KL_OK ? kl_subqueries_read(&g.ev, NULL, r->err) : rc;
     if (rc == KL_OK && has_pending_filter(&r->write)) {
         rc = choose_stream_rows(r, &g, &ev);
     }
     r->write.sets = kl_sets_ref(g.subqueries.sets);
-    kl_guarding_deinit(&g);
+    kl_policy_state_deinit(&g);
     kl_expr__sets_free(in_lists);
     kl_arena_rewind(scratch, mark);
     kl_snapshot_release(r->e->o.store, view.snap);
@@ -272,7 +275,7 @@ static void write_done(struct kl_task *t) {
     }
     bool takes_long = r->rc == KL_E_COSTLY || r->rc == KL_E_ARCHIVED;
     if (takes_long && !in_stream) {
-        start_beside(r);
+        start_optimistic(r);
         return;
     }
     bool lacks_sets = r->write.bound->plan->n_subqueries > 0 && r->write.sets == NULL;
@@ -297,7 +300,7 @@ static void write_done(struct kl_task *t) {
 
 /* Runs the nested query of a write to a STREAM table in the query pool, and posts the command. The writer thread then
  * owns the run. */
-static void ask_for_stream(struct kl__run *r) {
+static void run_stream_query(struct kl__run *r) {
     enum kl_rc rc = kl__write_query(r, &r->write, kl_pool_thread_state(), r->err);
     rc = rc == KL_OK ? kl__cmd_post(&r->write.cmd) : rc;
     if (rc != KL_OK) {
@@ -309,7 +312,7 @@ static void ask_for_stream(struct kl__run *r) {
 void kl__write_start(struct kl__run *r) {
     const struct kl_bound *b = &r->stmts[r->i].bound;
     const struct kl_scope scope = kl_table_scope(b->plan->table, r->ctx.session->user, r->e->user_shards);
-    bool asks = b->plan->write->query != NULL;
+    bool has_query = b->plan->write->query != NULL;
     kl__write_init(r, b, &r->write);
     r->write.cmd = (struct kl__cmd){.engine = r->e,
         .loop = r->l->loop,
@@ -318,11 +321,11 @@ void kl__write_start(struct kl__run *r) {
         .apply = kl__dml_apply,
         .reads_batch = b->plan->table->type != KL_TABLE_STREAM,
         .finish = write_done};
-    if (asks && b->plan->table->type != KL_TABLE_STREAM) {
-        start_beside(r);
+    if (has_query && b->plan->table->type != KL_TABLE_STREAM) {
+        start_optimistic(r);
         return;
     }
-    enum kl_rc rc = asks ? kl__run_to_pool(r, ask_for_stream) : kl__cmd_post(&r->write.cmd);
+    enum kl_rc rc = has_query ? kl__run_to_pool(r, run_stream_query) : kl__cmd_post(&r->write.cmd);
     if (rc != KL_OK) {
         r->rc = rc;
         kl__run_to_loop(r, end_write);

@@ -12,11 +12,11 @@
 
 #include <stdlib.h>
 
-#define FIRST_STRETCH 2 /* enough for a point lookup to find its entry and detect the end of the range */
-#define STRETCH 256
-#define FIRST_IN_MEMORY 8
-#define STRETCH_IN_MEMORY 64 /* the rows of all entries in one refill are prefetched together */
-#define GUESS_FROM 32        /* minimum refill size from which the key distance of the next refill is estimated */
+#define FIRST_READAHEAD 2 /* enough for a point lookup to find its entry and detect the end of the range */
+#define MAX_READAHEAD 256
+#define FIRST_CACHED_READAHEAD 8
+#define MAX_CACHED_READAHEAD 64 /* the rows of all entries in one refill are prefetched together */
+#define ESTIMATE_MIN_ENTRIES 32 /* minimum refill size from which the key distance of the next refill is estimated */
 #define SEQ_BYTES 8
 
 struct kl__entries {
@@ -69,7 +69,7 @@ bool kl__entries_in_memory(const struct kl__entries *x) { return x->reader.index
 
 /* ---- reading from the store ---- */
 
-static void whole_key(const struct kl__entries *x, struct kl_slice columns, struct kl_key *ret) {
+static void build_full_key(const struct kl__entries *x, struct kl_slice columns, struct kl_key *ret) {
     const struct kl__partition *p = &x->partition;
     kl_key_pk(ret, &p->scope, x->index != 0 ? x->index : p->table->id, columns);
 }
@@ -81,7 +81,7 @@ static bool narrow_to(struct kl__entries *x, struct kl__key_range range) {
     x->positioned = NULL;
     x->cost += KL__COST_SEEK;
     if (x->it == NULL) {
-        whole_key(x, KL_SLICE_NONE, &x->from);
+        build_full_key(x, KL_SLICE_NONE, &x->from);
         x->prefix_len = x->from.len;
         struct kl_iter_options o = {.cf = x->index != 0 ? KL_CF_IDX : KL_CF_PK,
             .prefix = kl_key_view(&x->from),
@@ -89,8 +89,8 @@ static bool narrow_to(struct kl__entries *x, struct kl__key_range range) {
             .max_deleted = x->max_deleted};
         x->it = p->batch != NULL ? kl_batch_iter(p->batch, &o) : kl_iter_new(p->engine->o.store, &o);
     }
-    whole_key(x, range.from, &x->from);
-    whole_key(x, range.to.ptr != NULL ? range.to : KL_SLICE_NONE, &x->to);
+    build_full_key(x, range.from, &x->from);
+    build_full_key(x, range.to.ptr != NULL ? range.to : KL_SLICE_NONE, &x->to);
     if (range.to.ptr == NULL) {
         kl_key_next_prefix(&x->to);
     }
@@ -109,12 +109,12 @@ static bool is_below(struct kl_iter *it, struct kl_slice to) {
 static int64_t seq_in_value(const struct kl__entries *x, struct kl_slice value) {
     int64_t seq;
     if (x->index == 0) {
-        return kl__place_decode(value, &seq) ? seq : 0;
+        return kl__pk_entry_decode(value, &seq) ? seq : 0;
     }
     return value.len == SEQ_BYTES ? kl_key_row_seq(value) : 0;
 }
 
-static enum kl_rc fail_damaged(const struct kl__entries *x, struct kl_err *err) {
+static enum kl_rc fail_corrupt(const struct kl__entries *x, struct kl_err *err) {
     return kl_fail(err, KL_E_CORRUPT, "an index entry of table \"%s\" is corrupt", x->partition.table->qualified.ptr);
 }
 
@@ -122,14 +122,15 @@ static enum kl_rc fail_damaged(const struct kl__entries *x, struct kl_err *err) 
  * be reallocated; set_key_pointers sets the pointers after the refill. */
 static enum kl_rc copy_entry(struct kl__cursor *c, struct kl_err *err) {
     const struct kl__entries *x = c->entries;
-    struct kl_slice whole = kl_iter_key(x->it), value = kl_iter_value(x->it), key = kl_slice_from(whole, x->prefix_len);
+    struct kl_slice full_key = kl_iter_key(x->it), value = kl_iter_value(x->it),
+                    key = kl_slice_from(full_key, x->prefix_len);
     int64_t seq = seq_in_value(x, value);
     if (x->index != 0 && value.len == 0 && key.len > SEQ_BYTES) {
         seq = kl_key_row_seq(key);
         key.len -= SEQ_BYTES;
     }
     if (seq <= 0) {
-        return fail_damaged(x, err);
+        return fail_corrupt(x, err);
     }
     KL_GROW(c->ahead, c->cap, c->n + 1);
     c->ahead[c->n++] = (struct kl__entry){.key.len = key.len, .seq = seq};
@@ -142,7 +143,7 @@ static void set_bytes(struct kl_buf *b, struct kl_slice bytes) {
     kl_buf_slice(b, bytes);
 }
 
-static void point_at_keys(struct kl__cursor *c) {
+static void set_key_pointers(struct kl__cursor *c) {
     const char *at = c->keys.data;
     for (size_t i = 0; i < c->n && !c->keys.failed; at += c->ahead[i++].key.len) {
         c->ahead[i].key.ptr = at;
@@ -161,7 +162,7 @@ static enum kl_rc read_forward(struct kl__cursor *c, bool in_place, struct kl_er
     }
     for (; is_below(x->it, kl_key_view(&x->to)); kl_iter_next(x->it)) {
         KL_TRY(copy_entry(c, err));
-        if (c->n == c->want) {
+        if (c->n == c->readahead) {
             set_bytes(&c->resume, kl_iter_key(x->it));
             x->positioned = c;
             return KL_OK;
@@ -203,10 +204,11 @@ static enum kl_rc read_backward(struct kl__cursor *c, bool in_place, struct kl_e
     }
     for (; kl_iter_valid(x->it) && kl_slice_cmp(kl_iter_key(x->it), kl_key_view(&x->from)) >= 0; kl_iter_prev(x->it)) {
         KL_TRY(copy_entry(c, err));
-        if (c->n == c->want) {
+        if (c->n == c->readahead) {
             struct kl_key span;
             span.len = (uint16_t)KL_MAX(c->resume.len, kl_iter_key(x->it).len);
-            if (c->want >= GUESS_FROM && subtract(kl_buf_view(&c->resume), kl_iter_key(x->it), span.len, span.data)) {
+            if (c->readahead >= ESTIMATE_MIN_ENTRIES &&
+                subtract(kl_buf_view(&c->resume), kl_iter_key(x->it), span.len, span.data)) {
                 set_bytes(&c->span, kl_key_view(&span));
             }
             set_bytes(&c->resume, kl_iter_key(x->it));
@@ -220,7 +222,7 @@ static enum kl_rc read_backward(struct kl__cursor *c, bool in_place, struct kl_e
 
 /* Reads, in ascending order, the entries within the distance c->span below the previous refill. Leaves the buffer empty
  * if that interval holds far more entries than expected. */
-static enum kl_rc read_guessed(struct kl__cursor *c, struct kl_err *err) {
+static enum kl_rc read_estimated_span(struct kl__cursor *c, struct kl_err *err) {
     struct kl__entries *x = c->entries;
     struct kl_key guess;
     guess.len = (uint16_t)c->span.len;
@@ -229,7 +231,7 @@ static enum kl_rc read_guessed(struct kl__cursor *c, struct kl_err *err) {
     struct kl_slice begin = kl_key_view(inside ? &guess : &x->from);
     x->positioned = NULL;
     for (kl_iter_seek(x->it, begin); is_below(x->it, kl_buf_view(&c->resume)); kl_iter_next(x->it)) {
-        if (c->n == 4 * c->want) {
+        if (c->n == 4 * c->readahead) {
             c->n = 0;
             kl_buf_clear(&c->keys);
             return KL_OK;
@@ -239,7 +241,7 @@ static enum kl_rc read_guessed(struct kl__cursor *c, struct kl_err *err) {
     KL_TRY(kl_iter_status(x->it, err));
     set_bytes(&c->resume, begin);
     c->ended = !inside;
-    if (c->n < c->want * 2 / 3) {
+    if (c->n < c->readahead * 2 / 3) {
         double_span(&c->span);
     }
     return KL_OK;
@@ -247,7 +249,7 @@ static enum kl_rc read_guessed(struct kl__cursor *c, struct kl_err *err) {
 
 /* Fills the read-ahead buffer from the store. A backward cursor uses its distance estimate if it has one, and iterates
  * backward if that yields no entries. */
-static enum kl_rc read_stretch(struct kl__cursor *c, struct kl_err *err) {
+static enum kl_rc refill_from_store(struct kl__cursor *c, struct kl_err *err) {
     bool in_place = c->entries->positioned == c && c->resume.len > 0;
     kl_buf_clear(&c->keys);
     if (!in_place && !narrow_to(c->entries, c->range)) {
@@ -256,8 +258,8 @@ static enum kl_rc read_stretch(struct kl__cursor *c, struct kl_err *err) {
     }
     c->entries->positioned = NULL;
     if (c->span.len > 0) {
-        KL_TRY(read_guessed(c, err));
-        point_at_keys(c);
+        KL_TRY(read_estimated_span(c, err));
+        set_key_pointers(c);
         for (size_t i = 0; i < c->n / 2; i++) {
             struct kl__entry first = c->ahead[i];
             c->ahead[i] = c->ahead[c->n - 1 - i];
@@ -274,29 +276,29 @@ static enum kl_rc read_stretch(struct kl__cursor *c, struct kl_err *err) {
     } else {
         KL_TRY(read_forward(c, in_place, err));
     }
-    point_at_keys(c);
+    set_key_pointers(c);
     return KL_OK;
 }
 
 /* ---- operations on both cached and stored indexes ---- */
 
 enum kl_rc kl__entries_count(
-    struct kl__entries *x, struct kl__key_range range, uint64_t most, uint64_t *ret, struct kl_err *err) {
+    struct kl__entries *x, struct kl__key_range range, uint64_t max, uint64_t *ret, struct kl_err *err) {
     if (kl__entries_in_memory(x)) {
-        *ret = kl__index_count(&x->reader, range, most);
+        *ret = kl__index_count(&x->reader, range, max);
         return KL_OK;
     }
     *ret = 0;
-    if (most == 0 || !narrow_to(x, range)) {
+    if (max == 0 || !narrow_to(x, range)) {
         return KL_OK;
     }
     for (kl_iter_seek(x->it, kl_key_view(&x->from)); is_below(x->it, kl_key_view(&x->to)); kl_iter_next(x->it)) {
         x->cost++;
-        if (++*ret == most) {
+        if (++*ret == max) {
             break;
         }
         if (*ret % 4096 == 0 && x->partition.until != NULL) {
-            KL_TRY(kl_until_check(x->partition.until, err));
+            KL_TRY(kl_deadline_check(x->partition.until, err));
         }
     }
     return kl_iter_status(x->it, err);
@@ -308,17 +310,18 @@ enum kl_rc kl__entries_find(struct kl__entries *x, struct kl_slice key, struct k
         return kl__index_read_key(&x->reader, key, ret) ? KL_OK : KL_E_NOT_FOUND;
     }
     enum kl_cf cf = x->index != 0 ? KL_CF_IDX : KL_CF_PK;
-    struct kl_key whole;
+    struct kl_key full_key;
     struct kl_pinned pinned = {0};
     struct kl_buf copy = {0};
-    whole_key(x, key, &whole);
+    build_full_key(x, key, &full_key);
     x->cost += KL__COST_GET;
-    enum kl_rc rc = p->batch != NULL ? kl_batch_get(p->batch, cf, kl_key_view(&whole), &copy, err)
-                                     : kl_store_get(p->engine->o.store, p->snap, cf, kl_key_view(&whole), &pinned, err);
+    enum kl_rc rc = p->batch != NULL
+                        ? kl_batch_get(p->batch, cf, kl_key_view(&full_key), &copy, err)
+                        : kl_store_get(p->engine->o.store, p->snap, cf, kl_key_view(&full_key), &pinned, err);
     *ret = (struct kl__entry){.key = key};
     if (rc == KL_OK) {
         ret->seq = seq_in_value(x, p->batch != NULL ? kl_buf_view(&copy) : pinned.value);
-        rc = ret->seq > 0 ? KL_OK : fail_damaged(x, err);
+        rc = ret->seq > 0 ? KL_OK : fail_corrupt(x, err);
     }
     kl_pinned_release(&pinned);
     kl_buf_deinit(&copy);
@@ -330,18 +333,19 @@ void kl__cursor_seek(struct kl__cursor *c, struct kl__entries *x, struct kl__key
     c->range = range;
     c->backward = backward;
     c->ended = false;
-    c->i = c->n = c->want = 0;
+    c->i = c->n = c->readahead = 0;
     kl_buf_clear(&c->resume);
     kl_buf_clear(&c->span);
 }
 
 static enum kl_rc refill_from_memory(struct kl__cursor *c) {
     const struct kl__entry last = c->n > 0 ? c->ahead[c->n - 1] : (struct kl__entry){0};
-    c->want = c->want == 0 ? FIRST_IN_MEMORY : KL_MIN(c->want * 2, (size_t)STRETCH_IN_MEMORY);
-    KL_GROW(c->ahead, c->cap, c->want);
+    c->readahead = c->readahead == 0 ? FIRST_CACHED_READAHEAD : KL_MIN(c->readahead * 2, (size_t)MAX_CACHED_READAHEAD);
+    KL_GROW(c->ahead, c->cap, c->readahead);
     c->i = 0;
-    c->n = kl__index_read(&c->entries->reader, c->range, c->backward, last.seq != 0 ? &last : NULL, c->want, c->ahead);
-    c->ended = c->n < c->want;
+    c->n = kl__index_read(
+        &c->entries->reader, c->range, c->backward, last.seq != 0 ? &last : NULL, c->readahead, c->ahead);
+    c->ended = c->n < c->readahead;
     return c->n > 0 ? KL_OK : KL_E_END;
 }
 
@@ -353,8 +357,8 @@ enum kl_rc kl__cursor_refill(struct kl__cursor *c, struct kl_err *err) {
     if (c->ended) {
         return KL_E_END;
     }
-    c->want = c->want == 0 ? FIRST_STRETCH : KL_MIN(c->want * 2, (size_t)STRETCH);
-    enum kl_rc rc = read_stretch(c, err);
+    c->readahead = c->readahead == 0 ? FIRST_READAHEAD : KL_MIN(c->readahead * 2, (size_t)MAX_READAHEAD);
+    enum kl_rc rc = refill_from_store(c, err);
     c->entries->cost += c->n;
     if (rc == KL_OK && (c->keys.failed || c->resume.failed || c->span.failed)) {
         rc = kl__scan_no_memory(err);

@@ -23,7 +23,7 @@ bool kl__entries_in_memory(const struct kl__entries *x);
  * must be read, so `max` should be small unless the count is the query's result. Returns KL_E_COSTLY in the same case
  * as kl__cursor_next. */
 enum kl_rc kl__entries_count(
-    struct kl__entries *x, struct kl__key_range range, uint64_t most, uint64_t *ret, struct kl_err *err);
+    struct kl__entries *x, struct kl__key_range range, uint64_t max, uint64_t *ret, struct kl_err *err);
 
 /* Looks up the entry with exactly this key in the primary key or a unique index. The key must not contain NULL. Returns
  * KL_E_NOT_FOUND if there is no such entry. */
@@ -37,7 +37,7 @@ struct kl__cursor {
     bool backward, ended;
     struct kl__entry *ahead; /* read-ahead buffer; ahead[i] to ahead[n - 1] have not been returned yet */
     size_t i, n, cap;
-    size_t want;          /* target number of entries per refill; 0 before the first refill */
+    size_t readahead;     /* target number of entries per refill; 0 before the first refill */
     struct kl_buf keys;   /* store reads only: the key bytes that the entries in `ahead` point to */
     struct kl_buf resume; /* store reads only: the full key at which the last refill stopped */
     /* backward store reads only: estimated key distance from `resume` down to the start of the next refill */

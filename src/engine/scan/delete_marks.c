@@ -44,13 +44,13 @@ int64_t kl__flushing_begin(struct kl__shard *s, uint32_t table, struct kl_slice 
 }
 
 void kl__flushing_end(struct kl__shard *s, uint32_t table, struct kl_slice user) {
-    struct kl__flushing *gone = find_flushing(s, table, user), **at = &s->flushing;
-    while (*at != gone) {
+    struct kl__flushing *found = find_flushing(s, table, user), **at = &s->flushing;
+    while (*at != found) {
         at = &(*at)->next;
     }
-    if (gone != NULL) {
-        *at = gone->next;
-        free(gone);
+    if (found != NULL) {
+        *at = found->next;
+        free(found);
     }
 }
 
@@ -67,7 +67,7 @@ enum kl_rc kl__flush_watermark(struct kl__shard *s, const struct kl__partition *
     return KL_OK;
 }
 
-void kl__cold_mark(struct kl__shard *s, const struct kl__partition *p, int64_t seq) {
+void kl__cold_mark_dead(struct kl__shard *s, const struct kl__partition *p, int64_t seq) {
     struct kl_key k;
     kl_key_row(&k, &p->scope, p->table->id, seq);
     kl_batch_put(s->batch, KL_CF_DEAD, kl_key_view(&k), KL_SLICE_NONE);

@@ -10,19 +10,19 @@
 #include "engine/scan/scan_internal.h"
 
 /* The fetcher switches to point reads once failed iterator steps outnumber successful ones by this many. */
-#define WALK_PATIENCE 8
+#define MAX_STEP_MISSES 8
 #define RECORD_BYTES ((size_t)16 << 20)
 
 void kl__fetch_init(struct kl__fetch *f, struct kl_engine *e, const struct kl_scan *scan) {
     f->partition = kl__partition_of(e, scan);
-    f->walking = true;
+    f->sequential = true;
     kl_arena_init(&f->record, RECORD_BYTES);
 }
 
 enum kl_rc kl__fetch_open(struct kl__fetch *f, const struct kl_scan *scan, struct kl_err *err) {
     struct kl_engine *e = f->partition.engine;
     KL_ASSERT(f->partition.snap != NULL || f->partition.batch != NULL);
-    bool archived = kl__cold_any(e, scan->table->id);
+    bool archived = kl__may_have_segments(e, scan->table->id);
     if (f->partition.may_use_cache || (archived && scan->batch != NULL)) {
         f->cached = kl__cached_partition_find(e->partition_cache, scan->table, scan->user);
         f->stamp = kl__cached_stamp(&f->partition, f->cached);
@@ -59,13 +59,14 @@ static bool step_to(struct kl__fetch *f, struct kl_slice key) {
         f->misses -= f->misses > 0;
         return true;
     }
-    f->walking = ++f->misses < WALK_PATIENCE;
+    f->sequential = ++f->misses < MAX_STEP_MISSES;
     return false;
 }
 
 /* Reads a hot row through the iterator, trying a single step before a seek. Returns KL_E_NOT_FOUND if the row does not
  * exist. */
-static enum kl_rc walk_to(struct kl__fetch *f, struct kl_slice key, struct kl_slice *ret, struct kl_err *err) {
+static enum kl_rc fetch_by_iterator(
+    struct kl__fetch *f, struct kl_slice key, struct kl_slice *ret, struct kl_err *err) {
     if (f->rows == NULL) {
         struct kl_key partition, from;
         const struct kl__partition *p = &f->partition;
@@ -97,8 +98,8 @@ static enum kl_rc fetch_hot(struct kl__fetch *f, int64_t seq, struct kl_slice *r
         *ret = kl_buf_view(&f->bytes);
         return KL_OK;
     }
-    if (f->walking) {
-        return walk_to(f, kl_key_view(&k), ret, err);
+    if (f->sequential) {
+        return fetch_by_iterator(f, kl_key_view(&k), ret, err);
     }
     unpin(f);
     KL_TRY(kl_store_get(p->engine->o.store, p->snap, KL_CF_ROW, kl_key_view(&k), &f->row, err));
@@ -126,7 +127,7 @@ static enum kl_rc fetch_stored(struct kl__fetch *f, int64_t seq, struct kl_slice
     f->cost++;
     if (seq > f->watermark) {
         enum kl_rc rc = fetch_hot(f, seq, ret, err);
-        if (rc != KL_E_NOT_FOUND || !kl__cold_any(f->partition.engine, f->partition.table->id)) {
+        if (rc != KL_E_NOT_FOUND || !kl__may_have_segments(f->partition.engine, f->partition.table->id)) {
             return rc;
         }
     } else if (in_block(f, seq, ret)) {
@@ -143,9 +144,9 @@ static enum kl_rc fetch_stored(struct kl__fetch *f, int64_t seq, struct kl_slice
             f->segment.last_seq = 0;
             return rc;
         }
-        f->matters = kl__segment_matters(&f->partition, &f->segment);
+        f->may_match = kl__segment_may_match(&f->partition, &f->segment);
     }
-    return f->matters ? kl__segment_row(&f->partition, &f->segment, seq, &f->block, ret, err) : KL_OK;
+    return f->may_match ? kl__segment_row(&f->partition, &f->segment, seq, &f->block, ret, err) : KL_OK;
 }
 
 enum kl_rc kl__fetch_row(struct kl__fetch *f, int64_t seq, struct kl_slice *ret, struct kl_err *err) {

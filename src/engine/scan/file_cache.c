@@ -21,11 +21,11 @@
 #include <unistd.h>
 #include <xxhash.h>
 
-#define NAME_BYTES (PLACE_LEN + 8 + 1)
-#define PLACE_LEN 16 /* length of the part of a file name that is the hash of the storage id and path */
-#define TOUCH_S 60   /* minimum interval between updates of a file's last-use time */
-#define LOOK_MS 50   /* interval for checking the deadline while another thread downloads the file */
-#define KNOWN_MAX 100000
+#define NAME_BYTES (LOCATION_HASH_LEN + 8 + 1)
+#define LOCATION_HASH_LEN 16 /* length of the part of a file name that is the hash of the storage id and path */
+#define TOUCH_S 60           /* minimum interval between updates of a file's last-use time */
+#define POLL_MS 50           /* interval for checking the deadline while another thread downloads the file */
+#define VERIFIED_MAX 100000
 #define DISK_FREE 10 /* evict files to keep one tenth of the disk free, as far as possible */
 
 struct copy {
@@ -35,31 +35,31 @@ struct copy {
     bool fetching;
     struct kl_err err; /* result of the last download */
 };
-struct kl__copies {
+struct kl__file_cache {
     pthread_mutex_t lock;
     pthread_cond_t fetched;
-    char *folder;        /* cache directory, or NULL if none is configured */
-    struct copy *used;   /* list of the files that are in use; protected by lock */
-    uint64_t bytes;      /* total size of the cached files and running downloads; protected by lock */
-    bool counted;        /* `bytes` has been initialized from the directory; protected by lock */
-    struct kl_map known; /* names of the files whose checksum has been verified; protected by lock */
+    char *dir;              /* cache directory, or NULL if none is configured */
+    struct copy *used;      /* list of the files that are in use; protected by lock */
+    uint64_t bytes;         /* total size of the cached files and running downloads; protected by lock */
+    bool counted;           /* `bytes` has been initialized from the directory; protected by lock */
+    struct kl_map verified; /* names of the files whose checksum has been verified; protected by lock */
 };
 
 /* ---- cache directory ---- */
 
-struct kl__copies *kl__copies_new(const struct kl_engine *e) {
-    struct kl__copies *c = kl_xcalloc(1, sizeof(*c));
+struct kl__file_cache *kl__file_cache_new(const struct kl_engine *e) {
+    struct kl__file_cache *c = kl_xcalloc(1, sizeof(*c));
     pthread_condattr_t monotonic;
     pthread_mutex_init(&c->lock, NULL);
     pthread_condattr_init(&monotonic);
     pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
     pthread_cond_init(&c->fetched, &monotonic);
     pthread_condattr_destroy(&monotonic);
-    kl_map_init(&c->known);
+    kl_map_init(&c->verified);
     if (e->o.cache_dir != NULL) {
-        c->folder = kl_xstrdup(e->o.cache_dir);
+        c->dir = kl_xstrdup(e->o.cache_dir);
         /* Remove partial downloads that were left by a crash. */
-        DIR *dir = opendir(c->folder);
+        DIR *dir = opendir(c->dir);
         const struct dirent *en;
         while (dir != NULL && (en = readdir(dir)) != NULL) {
             if (strlen(en->d_name) != NAME_BYTES - 1) {
@@ -73,16 +73,16 @@ struct kl__copies *kl__copies_new(const struct kl_engine *e) {
     return c;
 }
 
-void kl__copies_free(struct kl__copies *c) {
+void kl__file_cache_free(struct kl__file_cache *c) {
     KL_ASSERT(c->used == NULL);
     pthread_cond_destroy(&c->fetched);
     pthread_mutex_destroy(&c->lock);
-    kl_map_deinit(&c->known);
-    free(c->folder);
+    kl_map_deinit(&c->verified);
+    free(c->dir);
     free(c);
 }
 
-static struct copy *find_copy(struct kl__copies *c, const char *name) {
+static struct copy *find_copy(struct kl__file_cache *c, const char *name) {
     struct copy *u = c->used;
     while (u != NULL && strcmp(u->name, name) != 0) {
         u = u->next;
@@ -105,7 +105,7 @@ static int oldest_first(const void *x, const void *y) {
     return (a->tv_nsec > b->tv_nsec) - (a->tv_nsec < b->tv_nsec);
 }
 
-static size_t list_files(struct kl__copies *c, DIR *dir, struct file **ret, uint64_t *ret_bytes) {
+static size_t list_files(struct kl__file_cache *c, DIR *dir, struct file **ret, uint64_t *ret_bytes) {
     size_t n = 0, cap = 0;
     const struct dirent *en;
     while ((en = readdir(dir)) != NULL) {
@@ -123,10 +123,10 @@ static size_t list_files(struct kl__copies *c, DIR *dir, struct file **ret, uint
 
 /* Evicts the least recently used files until at most `max_bytes` remain or all remaining files are in use. The caller
  * holds the lock. */
-static void shrink_cache(struct kl__copies *c, uint64_t most) {
+static void shrink_cache(struct kl__file_cache *c, uint64_t max_bytes) {
     struct file *files = NULL;
     uint64_t bytes = 0;
-    DIR *dir = opendir(c->folder);
+    DIR *dir = opendir(c->dir);
     if (dir == NULL) {
         return;
     }
@@ -138,7 +138,7 @@ static void shrink_cache(struct kl__copies *c, uint64_t most) {
     if (n > 0) {
         qsort(files, n, sizeof(*files), oldest_first);
     }
-    for (size_t i = 0; i < n && c->bytes > most; i++) {
+    for (size_t i = 0; i < n && c->bytes > max_bytes; i++) {
         if (!files[i].in_use && unlinkat(dirfd(dir), files[i].name, 0) == 0) {
             c->bytes -= KL_MIN(c->bytes, files[i].bytes);
         }
@@ -148,32 +148,32 @@ static void shrink_cache(struct kl__copies *c, uint64_t most) {
 }
 
 /* Evicts files so that a new file of size `bytes` fits into the cache and on the disk. The caller holds the lock. */
-static void make_room(struct kl__copies *c, uint64_t bytes, uint64_t most) {
+static void make_space(struct kl__file_cache *c, uint64_t bytes, uint64_t max_bytes) {
     struct statvfs fs;
     if (!c->counted) {
         shrink_cache(c, UINT64_MAX);
     }
-    if (statvfs(c->folder, &fs) == 0) {
-        uint64_t room = c->bytes + fs.f_bavail * fs.f_frsize, keep = fs.f_blocks * fs.f_frsize / DISK_FREE;
-        most = KL_MIN(most, room > keep ? room - keep : 0);
+    if (statvfs(c->dir, &fs) == 0) {
+        uint64_t available = c->bytes + fs.f_bavail * fs.f_frsize, keep = fs.f_blocks * fs.f_frsize / DISK_FREE;
+        max_bytes = KL_MIN(max_bytes, available > keep ? available - keep : 0);
     }
-    if (c->bytes + bytes > most) {
+    if (c->bytes + bytes > max_bytes) {
         /* evict an extra 10%, so that the next download need not list the directory again */
-        shrink_cache(c, most > bytes ? (most - bytes) / 10 * 9 : 0);
+        shrink_cache(c, max_bytes > bytes ? (max_bytes - bytes) / 10 * 9 : 0);
     }
 }
 
 /* ---- downloading ---- */
 
 /* Downloads the segment's file under a temporary name, verifies its checksum, and renames it to `path`. */
-static enum kl_rc download_file(struct kl_engine *e, const struct kl_segment *s, const struct kl_until *until,
+static enum kl_rc download_file(struct kl_engine *e, const struct kl_segment *s, const struct kl_deadline *until,
     const char *path, struct kl_err *err) {
-    const struct kl_until stop = {.cancelled = &e->stopping};
+    const struct kl_deadline stop = {.cancelled = &e->stopping};
     struct kl__open_storage *o;
     char part[KL__SEGMENT_PATH_BYTES + 8];
     snprintf(part, sizeof(part), "%s.part", path);
     const struct kl__stored_file file = kl__file_of_segment(s);
-    KL_TRY(kl__replica_need(e, &file, until, err));
+    KL_TRY(kl__replica_ensure(e, &file, until, err));
     KL_TRY(kl__archive_open(e, s->storage_id, &o, err));
     enum kl_rc rc = kl_blob_get_file(kl__archive_blob(o), s->path, NULL, part, until != NULL ? until : &stop, err);
     kl__archive_close(e, o);
@@ -194,32 +194,32 @@ static enum kl_rc download_file(struct kl_engine *e, const struct kl_segment *s,
 }
 
 /* Returns true if the file's checksum has been verified. The caller holds the lock. */
-static bool is_known(const struct kl__copies *c, const char *name) {
-    return kl_map_get(&c->known, kl_slice_str(name)) != NULL;
+static bool is_verified(const struct kl__file_cache *c, const char *name) {
+    return kl_map_get(&c->verified, kl_slice_str(name)) != NULL;
 }
 
-static void note_known(struct kl__copies *c, const char *name) {
-    if (c->known.count >= KNOWN_MAX) {
-        kl_map_clear(&c->known);
+static void mark_verified(struct kl__file_cache *c, const char *name) {
+    if (c->verified.count >= VERIFIED_MAX) {
+        kl_map_clear(&c->verified);
     }
-    kl_map_put(&c->known, kl_slice_str(name), c);
+    kl_map_put(&c->verified, kl_slice_str(name), c);
 }
 
 /* Verifies the cached copy at `path`, and downloads the file if the copy is missing or corrupt. Takes the lock only for
  * evicting files and updating the cache size. */
-static enum kl_rc check_or_download(struct kl_engine *e, const struct kl_segment *s, const struct kl_until *until,
+static enum kl_rc check_or_download(struct kl_engine *e, const struct kl_segment *s, const struct kl_deadline *until,
     const char *path, struct kl_err *err) {
-    struct kl__copies *c = e->cold->copies;
-    bool there = kl_path_exists(path);
-    if (there && kl_cold_verify(s, path, NULL) == KL_OK) {
+    struct kl__file_cache *c = e->cold->file_cache;
+    bool exists = kl_path_exists(path);
+    if (exists && kl_cold_verify(s, path, NULL) == KL_OK) {
         return KL_OK;
     }
-    KL_TRY(kl_dir_make(c->folder, 0700, err));
+    KL_TRY(kl_dir_create(c->dir, 0700, err));
     pthread_mutex_lock(&c->lock);
-    if (there && unlink(path) == 0) {
+    if (exists && unlink(path) == 0) {
         c->bytes -= KL_MIN(c->bytes, s->bytes);
     }
-    make_room(c, s->bytes, e->o.cache_dir_bytes);
+    make_space(c, s->bytes, e->o.cache_dir_bytes);
     c->bytes += s->bytes;
     pthread_mutex_unlock(&c->lock);
     enum kl_rc rc = download_file(e, s, until, path, err);
@@ -233,9 +233,9 @@ static enum kl_rc check_or_download(struct kl_engine *e, const struct kl_segment
 
 /* Verifies or downloads the file, and wakes the threads that wait for it. The caller holds the lock, which is released
  * during the I/O. */
-static enum kl_rc fetch_copy(
-    struct kl_engine *e, struct copy *u, const struct kl_segment *s, const struct kl_until *until, const char *path) {
-    struct kl__copies *c = e->cold->copies;
+static enum kl_rc fetch_copy(struct kl_engine *e, struct copy *u, const struct kl_segment *s,
+    const struct kl_deadline *until, const char *path) {
+    struct kl__file_cache *c = e->cold->file_cache;
     struct kl_err err;
     kl_err_clear(&err);
     u->fetching = true;
@@ -247,7 +247,7 @@ static enum kl_rc fetch_copy(
     u->fetching = false;
     u->err = err;
     if (rc == KL_OK) {
-        note_known(c, u->name);
+        mark_verified(c, u->name);
     }
     pthread_cond_broadcast(&c->fetched);
     return rc;
@@ -255,8 +255,8 @@ static enum kl_rc fetch_copy(
 
 /* Waits until another thread has finished fetching the file, or fails on timeout or cancellation. The caller holds the
  * lock. */
-static enum kl_rc wait_for_other(
-    struct kl__copies *c, const struct copy *u, const struct kl_until *until, struct kl_err *err) {
+static enum kl_rc wait_for_download(
+    struct kl__file_cache *c, const struct copy *u, const struct kl_deadline *until, struct kl_err *err) {
     while (u->fetching) {
         struct timespec at;
         if (until != NULL && until->cancelled != NULL && *until->cancelled) {
@@ -266,7 +266,7 @@ static enum kl_rc wait_for_other(
             return kl_fail(err, KL_E_TIMEOUT, "timed out waiting for an archived file to be downloaded");
         }
         clock_gettime(CLOCK_MONOTONIC, &at);
-        at.tv_nsec += LOOK_MS * 1000000;
+        at.tv_nsec += POLL_MS * 1000000;
         at.tv_sec += at.tv_nsec / 1000000000;
         at.tv_nsec %= 1000000000;
         pthread_cond_timedwait(&c->fetched, &c->lock, &at);
@@ -277,17 +277,17 @@ static enum kl_rc wait_for_other(
 /* Ensures that a verified copy exists at `path`. The caller holds the lock. A waiting thread shares the downloading
  * thread's error, unless that error is a timeout or cancellation, in which case it retries. */
 static enum kl_rc get_copy(struct kl_engine *e, struct copy *u, const struct kl_segment *s,
-    const struct kl_until *until, const char *path, struct kl_err *err) {
-    struct kl__copies *c = e->cold->copies;
+    const struct kl_deadline *until, const char *path, struct kl_err *err) {
+    struct kl__file_cache *c = e->cold->file_cache;
     for (;;) {
         bool waited = u->fetching;
         if (waited) {
             kl_pool_wait_begin();
-            enum kl_rc rc = wait_for_other(c, u, until, err);
+            enum kl_rc rc = wait_for_download(c, u, until, err);
             kl_pool_wait_end();
             KL_TRY(rc);
         }
-        if (is_known(c, u->name) && kl_path_exists(path)) {
+        if (is_verified(c, u->name) && kl_path_exists(path)) {
             return KL_OK;
         }
         enum kl_rc rc = waited ? u->err.rc : fetch_copy(e, u, s, until, path);
@@ -300,7 +300,7 @@ static enum kl_rc get_copy(struct kl_engine *e, struct copy *u, const struct kl_
     }
 }
 
-static void note_use(const char *path) {
+static void touch_file(const char *path) {
     struct stat st;
     if (stat(path, &st) == 0 && kl_clock_wall_ms() / 1000 - st.st_mtim.tv_sec > TOUCH_S) {
         utimensat(AT_FDCWD, path, NULL, 0);
@@ -308,7 +308,7 @@ static void note_use(const char *path) {
 }
 
 /* Releases a reference to a cached file, and frees its entry after the last one. The caller holds the lock. */
-static void leave_copy(struct kl__copies *c, struct copy *u) {
+static void release_copy(struct kl__file_cache *c, struct copy *u) {
     if (--u->users == 0) {
         struct copy **at = &c->used;
         while (*at != u) {
@@ -321,26 +321,26 @@ static void leave_copy(struct kl__copies *c, struct copy *u) {
 
 /* ---- interface for readers ---- */
 
-static void name_place(const char *storage_id, const char *path, char ret[PLACE_LEN + 1]) {
+static void hash_location(const char *storage_id, const char *path, char ret[LOCATION_HASH_LEN + 1]) {
     XXH64_hash_t hash = XXH3_64bits_withSeed(path, strlen(path), XXH3_64bits(storage_id, strlen(storage_id)));
-    snprintf(ret, PLACE_LEN + 1, "%016llx", (unsigned long long)hash);
+    snprintf(ret, LOCATION_HASH_LEN + 1, "%016llx", (unsigned long long)hash);
 }
 
 static void name_of(const struct kl_segment *s, char ret[NAME_BYTES]) {
-    name_place(s->storage_id, s->path, ret);
-    snprintf(ret + PLACE_LEN, NAME_BYTES - PLACE_LEN, "%08x", (unsigned)s->checksum);
+    hash_location(s->storage_id, s->path, ret);
+    snprintf(ret + LOCATION_HASH_LEN, NAME_BYTES - LOCATION_HASH_LEN, "%08x", (unsigned)s->checksum);
 }
 
 void kl__archive_drop_copy(struct kl_engine *e, const char *storage_id, const char *path) {
-    struct kl__copies *c = e->cold->copies;
-    char place[PLACE_LEN + 1];
+    struct kl__file_cache *c = e->cold->file_cache;
+    char location_hash[LOCATION_HASH_LEN + 1];
     const struct dirent *en;
     struct stat st;
-    name_place(storage_id, path, place);
+    hash_location(storage_id, path, location_hash);
     pthread_mutex_lock(&c->lock);
-    DIR *dir = c->folder != NULL && strcmp(storage_id, "local") != 0 ? opendir(c->folder) : NULL;
+    DIR *dir = c->dir != NULL && strcmp(storage_id, "local") != 0 ? opendir(c->dir) : NULL;
     while (dir != NULL && (en = readdir(dir)) != NULL) {
-        if (strncmp(en->d_name, place, PLACE_LEN) == 0 &&
+        if (strncmp(en->d_name, location_hash, LOCATION_HASH_LEN) == 0 &&
             fstatat(dirfd(dir), en->d_name, &st, AT_SYMLINK_NOFOLLOW) == 0 &&
             unlinkat(dirfd(dir), en->d_name, 0) == 0) {
             c->bytes -= KL_MIN(c->bytes, (uint64_t)st.st_size);
@@ -352,17 +352,17 @@ void kl__archive_drop_copy(struct kl_engine *e, const char *storage_id, const ch
     pthread_mutex_unlock(&c->lock);
 }
 
-enum kl_rc kl__segment_file(struct kl_engine *e, const struct kl_segment *s, const struct kl_until *until,
+enum kl_rc kl__segment_file(struct kl_engine *e, const struct kl_segment *s, const struct kl_deadline *until,
     char path[KL__SEGMENT_PATH_BYTES], struct kl_err *err) {
     if (strcmp(s->storage_id, "local") == 0) {
         snprintf(path, KL__SEGMENT_PATH_BYTES, "%s/%s", e->o.storage_dir, s->path);
         const struct kl__stored_file file = kl__file_of_segment(s);
-        return e->cluster == NULL || kl_path_exists(path) ? KL_OK : kl__replica_need(e, &file, until, err);
+        return e->cluster == NULL || kl_path_exists(path) ? KL_OK : kl__replica_ensure(e, &file, until, err);
     }
-    struct kl__copies *c = e->cold->copies;
+    struct kl__file_cache *c = e->cold->file_cache;
     char name[NAME_BYTES];
     name_of(s, name);
-    snprintf(path, KL__SEGMENT_PATH_BYTES, "%s/%s", c->folder, name);
+    snprintf(path, KL__SEGMENT_PATH_BYTES, "%s/%s", c->dir, name);
     pthread_mutex_lock(&c->lock);
     struct copy *u = find_copy(c, name);
     if (u == NULL) {
@@ -374,46 +374,46 @@ enum kl_rc kl__segment_file(struct kl_engine *e, const struct kl_segment *s, con
     u->users++;
     enum kl_rc rc = get_copy(e, u, s, until, path, err);
     if (rc != KL_OK) {
-        leave_copy(c, u);
+        release_copy(c, u);
     }
     pthread_mutex_unlock(&c->lock);
     if (rc == KL_OK) {
-        note_use(path);
+        touch_file(path);
     }
     return rc;
 }
 
 void kl__segment_file_done(struct kl_engine *e, const char *path) {
-    struct kl__copies *c = e->cold->copies;
-    size_t folder = c->folder != NULL ? strlen(c->folder) : 0;
-    if (folder == 0 || strncmp(path, c->folder, folder) != 0 || path[folder] != '/') {
+    struct kl__file_cache *c = e->cold->file_cache;
+    size_t dir_len = c->dir != NULL ? strlen(c->dir) : 0;
+    if (dir_len == 0 || strncmp(path, c->dir, dir_len) != 0 || path[dir_len] != '/') {
         return; /* files of the `local` storage are not cached */
     }
     pthread_mutex_lock(&c->lock);
-    struct copy *u = find_copy(c, path + folder + 1);
+    struct copy *u = find_copy(c, path + dir_len + 1);
     KL_ASSERT(u != NULL);
-    leave_copy(c, u);
+    release_copy(c, u);
     pthread_mutex_unlock(&c->lock);
 }
 
-enum kl_rc kl__segment_whole(struct kl_engine *e, const struct kl_segment *s, const struct kl_until *until,
+enum kl_rc kl__segment_file_verified(struct kl_engine *e, const struct kl_segment *s, const struct kl_deadline *until,
     char path[KL__SEGMENT_PATH_BYTES], struct kl_err *err) {
     KL_TRY(kl__segment_file(e, s, until, path, err));
     if (strcmp(s->storage_id, "local") != 0) {
         return KL_OK; /* cached copies have already been verified */
     }
-    struct kl__copies *c = e->cold->copies;
+    struct kl__file_cache *c = e->cold->file_cache;
     char name[NAME_BYTES];
     name_of(s, name);
     pthread_mutex_lock(&c->lock);
-    bool known = is_known(c, name);
+    bool verified = is_verified(c, name);
     pthread_mutex_unlock(&c->lock);
-    if (known) {
+    if (verified) {
         return KL_OK;
     }
     KL_TRY(kl_cold_verify(s, path, err));
     pthread_mutex_lock(&c->lock);
-    note_known(c, name);
+    mark_verified(c, name);
     pthread_mutex_unlock(&c->lock);
     return KL_OK;
 }

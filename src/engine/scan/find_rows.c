@@ -43,7 +43,7 @@ enum kl_rc kl__find_row(struct kl__finder *f, int64_t seq, size_t n_slots, struc
         return KL_E_END;
     }
     f->base.source.n_first = n_slots;
-    return kl__row_source_take(&f->base, bytes, seq, false, row, err);
+    return kl__row_source_decode(&f->base, bytes, seq, false, row, err);
 }
 
 /* ---- sources over a list of rows ---- */
@@ -81,8 +81,8 @@ enum kl_rc kl__scan_found(struct kl_engine *e, const struct kl_scan *scan, const
         kl__finder_free(f);
         return rc;
     }
-    *ret = f->backward ? kl__scan_both(e, scan->n_slots, rest, &f->base.source)
-                       : kl__scan_both(e, scan->n_slots, &f->base.source, rest);
+    *ret = f->backward ? kl__scan_concat(e, scan->n_slots, rest, &f->base.source)
+                       : kl__scan_concat(e, scan->n_slots, &f->base.source, rest);
     return KL_OK;
 }
 

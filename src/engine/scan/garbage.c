@@ -52,19 +52,19 @@ void kl__garbage_drop(struct kl__shard *s, const char *storage_id, const char *p
 /* ---- segment files ---- */
 
 /* Returns true if `path` is in the same directory as the file `other`, and not in a subdirectory. */
-static bool same_folder(const char *path, const char *beside) {
-    const char *name = strrchr(beside, '/');
-    size_t folder = name != NULL ? (size_t)(name + 1 - beside) : 0;
-    return strncmp(path, beside, folder) == 0 && strchr(path + folder, '/') == NULL;
+static bool is_same_dir(const char *path, const char *other) {
+    const char *name = strrchr(other, '/');
+    size_t dir_len = name != NULL ? (size_t)(name + 1 - other) : 0;
+    return strncmp(path, other, dir_len) == 0 && strchr(path + dir_len, '/') == NULL;
 }
 
-bool kl__segments_are_neighbours(const struct kl_segment *a, const struct kl_segment *b) {
-    return strcmp(a->storage_id, b->storage_id) == 0 && same_folder(a->path, b->path);
+bool kl__segments_share_dir(const struct kl_segment *a, const struct kl_segment *b) {
+    return strcmp(a->storage_id, b->storage_id) == 0 && is_same_dir(a->path, b->path);
 }
 
 /* Returns true if a remaining segment has its file in the same directory as the segment `of`. Also returns true if a
  * segment record cannot be read. */
-static bool has_neighbour(
+static bool dir_is_in_use(
     struct kl__writer *w, struct kl__shard *s, const struct kl__garbage_segments *g, const struct kl_segment *of) {
     struct kl_key prefix;
     bool found = false;
@@ -78,9 +78,9 @@ static bool has_neighbour(
         struct kl_segment x;
         uint32_t table;
         bool known = kl_key_parse(kl_iter_key(it), &scope, &table, &rest) == KL_OK;
-        if (!(known && table == g->gone) && !kl_slice_eq(kl_iter_value(it), KL__NO_SEGMENT)) {
+        if (!(known && table == g->dropped_table) && !kl_slice_eq(kl_iter_value(it), KL__NO_SEGMENT)) {
             found = kl_segment_decode(kl_iter_value(it), kl_key_row_seq(kl_iter_key(it)), &w->scratch, &x) != KL_OK ||
-                    kl__segments_are_neighbours(&x, of);
+                    kl__segments_share_dir(&x, of);
         }
         kl_arena_rewind(&w->scratch, mark);
     }
@@ -97,8 +97,8 @@ void kl__garbage_segments(struct kl__writer *w, struct kl__shard *s, const struc
             continue;
         }
         kl__garbage_put(s, x->storage_id, x->path);
-        if ((last == NULL || !kl__segments_are_neighbours(x, last)) && !has_neighbour(w, s, g, x)) {
-            kl__manifest_beside(x->path, manifest);
+        if ((last == NULL || !kl__segments_share_dir(x, last)) && !dir_is_in_use(w, s, g, x)) {
+            kl__manifest_path(x->path, manifest);
             kl__garbage_put(s, x->storage_id, manifest);
         }
         last = x;
@@ -145,12 +145,12 @@ struct sweep {
     const char *storage_id; /* storage to sweep, or NULL for all storages */
     bool wait;              /* wait for a path that another thread has claimed, instead of skipping it */
     struct kl__peers peers; /* the other nodes; empty outside a cluster */
-    bool left;              /* some record was kept because a node has not yet removed its replica */
+    bool incomplete;        /* some record was kept because a node has not yet removed its replica */
 };
 
 /* Returns true if all present nodes have removed the file, so that it only waits for offline nodes. The sweep skips
  * such files instead of removing them repeatedly. */
-static bool waits_for_member(const struct sweep *s, struct kl_slice key) {
+static bool waits_for_offline_node(const struct sweep *s, struct kl_slice key) {
     struct kl__cold *c = s->engine->cold;
     if (s->peers.all_present) {
         return false;
@@ -162,7 +162,7 @@ static bool waits_for_member(const struct sweep *s, struct kl_slice key) {
 }
 
 /* Records the bitmask `done` of the nodes that have removed the file. Returns true if all nodes have removed it. */
-static bool note_removed(struct sweep *s, struct kl_slice key, uint64_t done) {
+static bool record_removal(struct sweep *s, struct kl_slice key, uint64_t done) {
     struct kl__cold *c = s->engine->cold;
     bool all = s->peers.all_present && done == s->peers.present;
     pthread_mutex_lock(&c->removed_lock);
@@ -172,7 +172,7 @@ static bool note_removed(struct sweep *s, struct kl_slice key, uint64_t done) {
         kl_map_put(&c->removed, key, (void *)(uintptr_t)(done | KL__SELF_BIT));
     }
     pthread_mutex_unlock(&c->removed_lock);
-    s->left = s->left || !all;
+    s->incomplete = s->incomplete || !all;
     return all;
 }
 
@@ -186,8 +186,8 @@ static enum kl_rc list_files(struct sweep *s, struct kl_arena *arena, struct fil
             (s->storage_id != NULL && strcmp(s->storage_id, seen.storage_id) != 0)) {
             continue;
         }
-        if (waits_for_member(s, kl_iter_key(it))) {
-            s->left = true;
+        if (waits_for_offline_node(s, kl_iter_key(it))) {
+            s->incomplete = true;
             continue;
         }
         struct file *f = KL_ARENA_NEW(arena, struct file);
@@ -202,14 +202,14 @@ static enum kl_rc list_files(struct sweep *s, struct kl_arena *arena, struct fil
     return kl_iter_end(it, KL_OK, err);
 }
 
-struct forget {
+struct delete_record {
     struct kl__awaited awaited;
     struct kl_slice key;
 };
 
-static enum kl_rc apply_forget(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+static enum kl_rc apply_delete_record(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     (void)w;
-    kl_batch_del(s->batch, KL_CF_META, KL_CONTAINER_OF(c, struct forget, awaited.cmd)->key);
+    kl_batch_del(s->batch, KL_CF_META, KL_CONTAINER_OF(c, struct delete_record, awaited.cmd)->key);
     return KL_OK;
 }
 
@@ -217,7 +217,7 @@ static enum kl_rc apply_forget(struct kl__cmd *c, struct kl__writer *w, struct k
  * checked again first, because a file that was being written when the list was built may now belong to a segment. */
 static enum kl_rc remove_claimed(struct sweep *s, const struct file *f, struct kl_err *err) {
     struct kl_engine *e = s->engine;
-    const struct kl_until until = {
+    const struct kl_deadline until = {
         .deadline_ns = kl_clock_mono_ns() + REMOVE_MS * 1000000ll, .cancelled = &e->stopping};
     struct kl__open_storage *o;
     struct kl_pinned record;
@@ -247,12 +247,13 @@ static enum kl_rc remove_claimed(struct sweep *s, const struct file *f, struct k
         return rc;
     }
     if (rc == KL_OK && e->cluster != NULL &&
-        !note_removed(s, f->key, kl__replicas_remove(e, &s->peers, f->storage_id, f->path))) {
+        !record_removal(s, f->key, kl__replicas_remove(e, &s->peers, f->storage_id, f->path))) {
         return KL_OK;
     }
     KL_TRY(kl_fault_check("garbage.forget", err));
-    struct forget x = {.key = f->key};
-    kl__awaited_init(&x.awaited, e, (uint16_t)((uint8_t)f->key.ptr[1] << 8 | (uint8_t)f->key.ptr[2]), apply_forget);
+    struct delete_record x = {.key = f->key};
+    kl__awaited_init(
+        &x.awaited, e, (uint16_t)((uint8_t)f->key.ptr[1] << 8 | (uint8_t)f->key.ptr[2]), apply_delete_record);
     return kl__awaited_end(&x.awaited, kl__cmd_post(&x.awaited.cmd), err);
 }
 
@@ -270,18 +271,18 @@ static enum kl_rc remove_file(struct sweep *s, const struct file *f, struct kl_e
 static enum kl_rc remove_files(struct sweep *s, struct file *files, struct kl_err *err) {
     enum kl_rc rc = KL_OK;
     for (struct file *f = files; f != NULL; f = f->next) {
-        struct kl_err why;
-        kl_err_clear(&why);
+        struct kl_err file_err;
+        kl_err_clear(&file_err);
         if (f->storage_id == NULL) {
             continue;
         }
-        enum kl_rc one = s->engine->stopping ? KL_E_SHUTTING_DOWN : remove_file(s, f, &why);
-        if (one == KL_OK) {
+        enum kl_rc file_rc = s->engine->stopping ? KL_E_SHUTTING_DOWN : remove_file(s, f, &file_err);
+        if (file_rc == KL_OK) {
             continue;
         }
         if (rc == KL_OK) {
-            rc = one;
-            *err = why;
+            rc = file_rc;
+            *err = file_err;
         }
         for (struct file *other = f->next; other != NULL; other = other->next) {
             bool same = other->storage_id != NULL && strcmp(other->storage_id, f->storage_id) == 0;
@@ -294,44 +295,44 @@ static enum kl_rc remove_files(struct sweep *s, struct file *files, struct kl_er
 /* Lists the garbage files of one storage, or of all if storage_id is NULL. Then waits until no node has a snapshot that
  * could read them, and removes them. */
 static enum kl_rc clear_garbage(
-    struct kl_engine *e, const char *storage_id, int64_t patience_ms, bool wait, struct kl_err *err) {
+    struct kl_engine *e, const char *storage_id, int64_t timeout_ms, bool wait, struct kl_err *err) {
     struct kl_arena arena;
     struct file *files;
     struct sweep s = {.engine = e, .storage_id = storage_id, .wait = wait, .peers.all_present = true};
     if (e->cluster != NULL) {
-        kl__peers_look(e, &s.peers);
+        kl__peers_status(e, &s.peers);
     }
     kl_arena_init(&arena, LIST_BYTES);
     enum kl_rc rc = list_files(&s, &arena, &files, err);
-    uint64_t listed = kl_store_moment(e->o.store), index = e->cluster != NULL ? kl__stored_index(e) : 0;
-    bool seen = files != NULL && kl_store_seen_from(e->o.store) < listed;
-    for (int64_t waited = 0; seen && waited < patience_ms && !e->stopping; waited += POLL_MS) {
+    uint64_t listed = kl_store_last_position(e->o.store), index = e->cluster != NULL ? kl__stored_index(e) : 0;
+    bool in_use = files != NULL && kl_store_oldest_snapshot(e->o.store) < listed;
+    for (int64_t waited = 0; in_use && waited < timeout_ms && !e->stopping; waited += POLL_MS) {
         nanosleep(&(struct timespec){.tv_nsec = POLL_MS * 1000000}, NULL);
-        seen = kl_store_seen_from(e->o.store) < listed;
+        in_use = kl_store_oldest_snapshot(e->o.store) < listed;
     }
-    if (rc == KL_OK && seen) {
+    if (rc == KL_OK && in_use) {
         rc = kl_fail(err, KL_E_TIMEOUT, "obsolete files are still being read");
     }
-    rc = rc == KL_OK && files != NULL ? kl__replicas_unread(e, index, patience_ms, err) : rc;
+    rc = rc == KL_OK && files != NULL ? kl__replicas_wait_for_readers(e, index, timeout_ms, err) : rc;
     rc = rc == KL_OK ? remove_files(&s, files, err) : rc;
-    if (rc == KL_OK && s.left) {
+    if (rc == KL_OK && s.incomplete) {
         rc = kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "another node has not yet removed its obsolete files");
     }
     kl_arena_deinit(&arena);
     return rc;
 }
 
-enum kl_rc kl__garbage_clear(struct kl_engine *e, const char *storage_id, int64_t patience_ms, struct kl_err *err) {
-    return clear_garbage(e, storage_id, patience_ms, true, err);
+enum kl_rc kl__garbage_clear(struct kl_engine *e, const char *storage_id, int64_t timeout_ms, struct kl_err *err) {
+    return clear_garbage(e, storage_id, timeout_ms, true, err);
 }
 
-void kl__garbage_sweep(struct kl_engine *e, int64_t patience_ms) {
+void kl__garbage_sweep(struct kl_engine *e, int64_t timeout_ms) {
     struct kl_err err;
     kl_err_clear(&err);
-    enum kl_rc rc = clear_garbage(e, NULL, patience_ms, false, &err);
+    enum kl_rc rc = clear_garbage(e, NULL, timeout_ms, false, &err);
     if (rc != KL_OK && rc != KL_E_TIMEOUT && rc != KL_E_CLUSTER_UNAVAILABLE && !e->stopping) {
         kl_log_warn(TARGET, "could not remove obsolete files: %s", err.msg);
     }
 }
 
-void kl__garbage_look(struct kl_engine *e) { kl__garbage_sweep(e, 0); }
+void kl__garbage_tick(struct kl_engine *e) { kl__garbage_sweep(e, 0); }

@@ -17,11 +17,11 @@
 #define TEXT_END_BYTES 2    /* length of the terminator of an encoded string */
 #define EXACT_DOUBLE 0x1p53 /* from this magnitude on, several integers convert to the same double */
 
-#define SKIP_FROM 256 /* minimum number of index entries for a skip scan; smaller partitions are scanned */
+#define SKIP_MIN_ENTRIES 256 /* minimum number of index entries for a skip scan; smaller partitions are scanned */
 /* distinct values of the first column that a skip scan always tries; also the limit for an uncached index */
-#define SKIP_FREE 16
+#define SKIP_BASE_VALUES 16
 /* limit on distinct values for a cached index, provided that they average SKIP_ROWS entries each */
-#define SKIP_MOST 256
+#define SKIP_MAX_VALUES 256
 #define SKIP_ROWS 32
 
 struct builder {
@@ -45,7 +45,7 @@ static struct kl_type col_type(const struct builder *b, size_t col) {
 static enum kl_rc eval_value(struct builder *b, const struct kl_expr *e, struct kl_val *ret) {
     enum kl_rc rc = kl_expr_eval(e, b->ev, ret, b->err);
     if (e->flags & KL_EXPR_SUBQUERY) {
-        rc = kl_guard_hide_cause(rc, b->x->scan->table, b->err);
+        rc = kl_policy_filter_mask_error(rc, b->x->scan->table, b->err);
     }
     KL_TRY(rc);
     return ret->null ? KL_E_END : KL_OK;
@@ -55,13 +55,14 @@ static enum kl_rc eval_value(struct builder *b, const struct kl_expr *e, struct 
  * if that type cannot represent the value. */
 static enum kl_rc cast_value(struct builder *b, size_t col, struct kl_val *v, bool *ret_same) {
     struct kl_type type = col_type(b, col);
-    struct kl_val was = *v;
-    bool vague = kl_type_is_integer(type.id) && kl_type_is_float(was.type) && !(fabs(was.d) < EXACT_DOUBLE);
-    if (vague || kl_val_cast(&was, type, KL_CAST_EXPLICIT, b->ev->arena, v, NULL) != KL_OK) {
+    struct kl_val original = *v;
+    bool imprecise =
+        kl_type_is_integer(type.id) && kl_type_is_float(original.type) && !(fabs(original.d) < EXACT_DOUBLE);
+    if (imprecise || kl_val_cast(&original, type, KL_CAST_EXPLICIT, b->ev->arena, v, NULL) != KL_OK) {
         return KL_E_NOT_FOUND;
     }
-    kl_expr_cmp_fn *cmp = kl_expr__cmp_fn((struct kl_type){.id = was.type}, type);
-    *ret_same = cmp != NULL && cmp(&was, v) == 0;
+    kl_expr_cmp_fn *cmp = kl_expr__cmp_fn((struct kl_type){.id = original.type}, type);
+    *ret_same = cmp != NULL && cmp(&original, v) == 0;
     b->x->exact &= *ret_same;
     return KL_OK;
 }
@@ -132,14 +133,14 @@ static bool is_below(struct kl_slice key, struct kl_slice to) { return to.ptr ==
 
 /* Raises the range's lower bound to b->key, or past that prefix if `above` is set. Returns KL_E_END if no key is above
  * the prefix. */
-static enum kl_rc raise_from(struct builder *b, bool above, struct kl__key_range *r) {
+static enum kl_rc raise_lower_bound(struct builder *b, bool above, struct kl__key_range *r) {
     struct kl_slice from;
     KL_TRY(copy_key(b, above, &from));
     r->from = kl_slice_cmp(from, r->from) > 0 ? from : r->from;
     return above && from.ptr == NULL ? KL_E_END : KL_OK;
 }
 
-static enum kl_rc lower_to(struct builder *b, bool above, struct kl__key_range *r) {
+static enum kl_rc reduce_upper_bound(struct builder *b, bool above, struct kl__key_range *r) {
     struct kl_slice to;
     KL_TRY(copy_key(b, above, &to));
     r->to = to.ptr != NULL && is_below(to, r->to) ? to : r->to;
@@ -159,8 +160,8 @@ static enum kl_rc apply_pattern(struct builder *b, size_t col, struct kl_val pat
     }
     KL_TRY(encode_value(b, col, &start));
     b->key.len -= TEXT_END_BYTES;
-    KL_TRY(raise_from(b, false, r));
-    return lower_to(b, true, r);
+    KL_TRY(raise_lower_bound(b, false, r));
+    return reduce_upper_bound(b, true, r);
 }
 
 /* Narrows the range by one bound on column `col`. If the cast rounded the value, the bound is treated as inclusive.
@@ -175,7 +176,8 @@ static enum kl_rc apply_bound(struct builder *b, size_t col, const struct kl_acc
     KL_TRY(cast_value(b, col, &v, &same));
     KL_TRY(encode_value(b, col, &v));
     bool strict = same && (x->op == KL_BOUND_GT || x->op == KL_BOUND_LT);
-    return x->op == KL_BOUND_GT || x->op == KL_BOUND_GE ? raise_from(b, strict, r) : lower_to(b, !strict, r);
+    return x->op == KL_BOUND_GT || x->op == KL_BOUND_GE ? raise_lower_bound(b, strict, r)
+                                                        : reduce_upper_bound(b, !strict, r);
 }
 
 static void add_range(struct kl__path_entries *x, struct kl__path_range r) {
@@ -301,11 +303,11 @@ static size_t first_column_len(const struct builder *b, struct kl_slice key) {
 /* Decides whether a skip scan should continue after finding n distinct values below `upto`. Returns KL_E_DECLINED if
  * further seeks are likely to cost more than they save. */
 static enum kl_rc check_skips(struct builder *b, struct kl__entries *entries, size_t n, struct kl_slice upto) {
-    uint64_t wanted = n == 0 ? SKIP_FROM : n * SKIP_ROWS, found;
-    if (n % SKIP_FREE != 0) {
+    uint64_t wanted = n == 0 ? SKIP_MIN_ENTRIES : n * SKIP_ROWS, found;
+    if (n % SKIP_BASE_VALUES != 0) {
         return KL_OK;
     }
-    if (n > 0 && (n >= SKIP_MOST || !kl__entries_in_memory(entries))) {
+    if (n > 0 && (n >= SKIP_MAX_VALUES || !kl__entries_in_memory(entries))) {
         return KL_E_DECLINED;
     }
     KL_TRY(kl__entries_count(entries, (struct kl__key_range){.to = upto}, wanted, &found, b->err));
@@ -354,14 +356,14 @@ static enum kl_rc add_skipping(struct builder *b) {
 /* Adds the ranges of one OR arm, or of the whole path if it has no arms. Returns KL_E_END if the arm has no further
  * entries. */
 static enum kl_rc add_arm(struct builder *b, const struct kl_access_path *arm) {
-    bool counts;
+    bool applies;
     b->arm = arm;
     b->index = arm->index_id ? kl_table_index(b->x->scan->table, arm->index_id) : NULL;
     if (arm->index_id && !b->index) {
         return KL_E_STALE_PLAN;
     }
-    KL_TRY(kl_expr_test_row(arm->when, b->ev, &counts, b->err));
-    if (!counts) {
+    KL_TRY(kl_expr_test_row(arm->when, b->ev, &applies, b->err));
+    if (!applies) {
         return KL_E_END;
     }
     KL_TRY(encode_equalities(b, 0, arm->n_eq, 0));
@@ -383,7 +385,7 @@ static int compare_ranges(const void *a, const void *b) {
                                 : kl_slice_cmp(x->keys.from, y->keys.from);
 }
 
-static void join_overlapping(struct kl__path_entries *x) {
+static void merge_overlapping(struct kl__path_entries *x) {
     struct kl__path_range *last = x->ranges;
     qsort(x->ranges, x->n_ranges, sizeof(*x->ranges), compare_ranges);
     for (const struct kl__path_range *r = x->ranges + 1; r < x->ranges + x->n_ranges; r++) {
@@ -407,9 +409,9 @@ static enum kl_rc move_nulls(struct builder *b) {
         kl_buf_slice(&b->key, kl_slice(r.keys.from.ptr, r.prefix));
         kl_buf_u8(&b->key, NULL_TAG);
         if (i < n) {
-            KL_TRY(raise_from(b, false, &r.keys));
+            KL_TRY(raise_lower_bound(b, false, &r.keys));
         } else {
-            KL_TRY(lower_to(b, false, &r.keys));
+            KL_TRY(reduce_upper_bound(b, false, &r.keys));
         }
         add_range(x, r);
     }
@@ -421,8 +423,8 @@ static enum kl_rc move_nulls(struct builder *b) {
 enum kl_rc kl__key_ranges(struct kl__path_entries *x, struct kl_eval *ev, struct kl_err *err) {
     const struct kl_access_path *p = x->path;
     /* fits the preceding columns plus an escaped string of zero bytes that is then rejected as too long */
-    char room[3 * KL_PK_MAX + 8];
-    struct builder b = {.x = x, .ev = ev, .err = err, .key = kl_buf_on(room, sizeof(room))};
+    char key_buf[3 * KL_PK_MAX + 8];
+    struct builder b = {.x = x, .ev = ev, .err = err, .key = kl_buf_on(key_buf, sizeof(key_buf))};
     x->n_ranges = 0;
     x->exact = p->exact;
     x->unbounded = x->unmerged = false;
@@ -433,7 +435,7 @@ enum kl_rc kl__key_ranges(struct kl__path_entries *x, struct kl_eval *ev, struct
         }
     }
     if (x->n_ranges > 1) {
-        join_overlapping(x);
+        merge_overlapping(x);
     }
     return p->nulls_moved && x->n_ranges > 0 && !x->unmerged ? move_nulls(&b) : KL_OK;
 }
@@ -443,7 +445,8 @@ enum kl_rc kl__key_ranges(struct kl__path_entries *x, struct kl_eval *ev, struct
 /* A range that cannot be allocated or evaluated is omitted, because the ranges are only an optimization. */
 const struct kl_range_values *kl__path_ranges(struct kl_engine *e, const struct kl_table *t,
     const struct kl_access_path *path, struct kl_eval *ev, const struct kl_range_values *more) {
-    for (size_t i = 0; i < path->n_filter_ranges && (t->type == KL_TABLE_SYSTEM || kl__cold_any(e, t->id)); i++) {
+    for (size_t i = 0; i < path->n_filter_ranges && (t->type == KL_TABLE_SYSTEM || kl__may_have_segments(e, t->id));
+         i++) {
         struct kl_range_values *d = KL_ARENA_NEW(ev->arena, struct kl_range_values);
         if (d && kl_sql_eval_range(&path->filter_ranges[i], t, ev, d, NULL) == KL_OK) {
             d->next = more;

@@ -15,14 +15,14 @@
 
 /* Estimates the partition's row count and its size in memory. The estimate tends to be low, because files are
  * compressed and the store's memtables are not counted. Returns false if the segment records cannot be read. */
-static bool guess_size(const struct kl__partition *p, uint64_t *ret_rows, uint64_t *ret_bytes) {
+static bool estimate_size(const struct kl__partition *p, uint64_t *ret_rows, uint64_t *ret_bytes) {
     struct kl_arena arena;
     struct kl_segment *list;
     struct kl_key from, to;
     struct kl_err err = {0};
     size_t n = 0;
     kl_arena_init(&arena, RECORDS_BYTES);
-    bool ok = !kl__cold_any(p->engine, p->table->id) || kl__segments(p, &arena, &list, &n, &err) == KL_OK;
+    bool ok = !kl__may_have_segments(p->engine, p->table->id) || kl__segments(p, &arena, &list, &n, &err) == KL_OK;
     kl_key_row(&from, &p->scope, p->table->id, ok && n > 0 ? list[n - 1].last_seq + 1 : 1);
     kl_key_row(&to, &p->scope, p->table->id, INT64_MAX);
     *ret_bytes = kl_store_range_bytes(p->engine->o.store, KL_CF_ROW, kl_key_view(&from), kl_key_view(&to));
@@ -56,7 +56,7 @@ static void load_rows(struct kl__load *l, const struct kl__partition *of) {
     kl_snapshot_release(e->o.store, p.snap);
     ok = kl__cache_load_end(l->partition, ok ? p.table : NULL, last_seq);
     if (ok) {
-        kl__partition_cache_forget_misses(e->partition_cache, l->table, l->user);
+        kl__partition_cache_reset_misses(e->partition_cache, l->table, l->user);
         kl__index_cache_build(l->partition, p.table, 0, true);
     }
     for (size_t i = 0; ok && i < p.table->n_indexes && !e->stopping; i++) {
@@ -72,7 +72,7 @@ static void load_partition(struct kl__load *l, struct kl_table *t) {
     struct kl_engine *e = l->engine;
     const struct kl__partition p = {.engine = e, .table = t, .scope = kl_table_scope(t, l->user, e->user_shards)};
     uint64_t rows, bytes;
-    if (!guess_size(&p, &rows, &bytes) || l->missed < rows / LOAD_SHARE) {
+    if (!estimate_size(&p, &rows, &bytes) || l->miss_cost < rows / LOAD_SHARE) {
         return;
     }
     l->partition = kl__cache_load_begin(e->partition_cache, l->table, l->user, bytes);
@@ -81,7 +81,7 @@ static void load_partition(struct kl__load *l, struct kl_table *t) {
     } else {
         /* Lack of space is cheap to detect, so reset the miss cost to retry soon. After a failed load, in contrast, the
          * cost must double before the next attempt. */
-        kl__partition_cache_forget_misses(e->partition_cache, l->table, l->user);
+        kl__partition_cache_reset_misses(e->partition_cache, l->table, l->user);
     }
 }
 
@@ -93,7 +93,7 @@ void kl__load_cache(struct kl_task *task) {
     if (t != NULL && l->partition == NULL && !l->is_index) {
         load_partition(l, t);
     } else if (l->partition != NULL && (!l->is_index || kl__index_cache_build(l->partition, t, l->index, false))) {
-        kl__partition_cache_forget_misses(cache, kl__missed_id(l->table, l->is_index, l->index), l->user);
+        kl__partition_cache_reset_misses(cache, kl__missed_id(l->table, l->is_index, l->index), l->user);
     }
     kl__cached_partition_release(l->partition);
     kl_table_unref(t);

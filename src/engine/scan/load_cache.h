@@ -11,7 +11,7 @@ struct kl__load {
     uint32_t table;
     bool is_index; /* true to build an index for a partition that is already cached */
     uint32_t index;
-    uint64_t missed;
+    uint64_t miss_cost;
     struct kl__cached_partition *partition;
     struct kl_slice user; /* owner of the partition; the bytes are allocated after this struct */
 };

@@ -38,7 +38,7 @@ static enum kl_rc walk_shard(const struct walk *walk, uint16_t shard, struct kl_
         struct kl_key scope_key;
         char user[KL_USER_ID_MAX];
         uint32_t at;
-        bool here;
+        bool has_keys;
         rc = kl_key_parse(kl_iter_key(it), &found, &at, &rest);
         if (rc != KL_OK) {
             kl_fail(err, rc, "a key in the store is corrupt");
@@ -46,8 +46,8 @@ static enum kl_rc walk_shard(const struct walk *walk, uint16_t shard, struct kl_
         }
         memcpy(user, found.user.ptr, found.user.len);
         struct kl_scope scope = {found.shard, found.kind, kl_slice(user, found.user.len)};
-        rc = seek_table(it, &scope, walk->id, &here, err);
-        if (rc == KL_OK && here) {
+        rc = seek_table(it, &scope, walk->id, &has_keys, err);
+        if (rc == KL_OK && has_keys) {
             rc = walk->visit(walk->ctx, &scope, err);
         }
         kl_key_scope(&scope_key, &scope);
@@ -66,13 +66,13 @@ static enum kl_rc walk_shards(const struct walk *walk, struct kl_err *err) {
     return KL_OK;
 }
 
-enum kl_rc kl__each_in(
+enum kl_rc kl__each_partition_in(
     struct kl_engine *e, enum kl_cf cf, uint32_t id, kl__visit_partition *visit, void *ctx, struct kl_err *err) {
     const struct walk walk = {.engine = e, .cf = cf, .id = id, .visit = visit, .ctx = ctx};
     return walk_shards(&walk, err);
 }
 
-enum kl_rc kl__each_at(
+enum kl_rc kl__each_partition_at(
     struct kl_engine *e, const struct kl__keys_at *at, kl__visit_partition *visit, void *ctx, struct kl_err *err) {
     const struct walk walk = {.engine = e, .cf = at->cf, .id = at->id, .snap = at->snap, .visit = visit, .ctx = ctx};
     return walk_shards(&walk, err);
@@ -99,7 +99,7 @@ enum kl_rc kl__each_partition(
     cold.visit = visit_if_cold;
     cold.ctx = &hot;
     enum kl_rc rc = walk_shards(&hot, err);
-    if (rc == KL_OK && kl__cold_any(e, table)) {
+    if (rc == KL_OK && kl__may_have_segments(e, table)) {
         rc = walk_shards(&cold, err);
     }
     kl_snapshot_release(e->o.store, hot.snap);
@@ -108,7 +108,7 @@ enum kl_rc kl__each_partition(
 
 /* ---- checking whether a table has rows ---- */
 
-struct any {
+struct row_search {
     struct kl_engine *engine;
     struct kl_table *table;
     bool found;
@@ -117,12 +117,12 @@ struct any {
 
 static enum kl_rc found_row(void *ctx, struct kl_slice bytes, int64_t seq, struct kl_err *err) {
     (void)bytes, (void)seq, (void)err;
-    ((struct any *)ctx)->found = true;
+    ((struct row_search *)ctx)->found = true;
     return KL_E_END;
 }
 
-static enum kl_rc look_for_row(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
-    struct any *a = ctx;
+static enum kl_rc check_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
+    struct row_search *a = ctx;
     const struct kl__partition_at at = {.table = a->table, .scope = scope};
     if (a->except.len > 0 && kl_slice_eq(scope->user, a->except)) {
         return KL_OK;
@@ -132,11 +132,11 @@ static enum kl_rc look_for_row(void *ctx, const struct kl_scope *scope, struct k
 }
 
 enum kl_rc kl__table_any_row(struct kl_engine *e, struct kl_table *table, bool *ret, struct kl_err *err) {
-    struct any a = {.engine = e, .table = table};
+    struct row_search a = {.engine = e, .table = table};
     for (unsigned s = 0; s < e->n_shards; s++) {
         a.found = a.found || kl__streams_any(e->shards[s].streams, table->id);
     }
-    enum kl_rc rc = a.found ? KL_OK : kl__each_partition(e, table->id, look_for_row, &a, err);
+    enum kl_rc rc = a.found ? KL_OK : kl__each_partition(e, table->id, check_partition, &a, err);
     if (rc != KL_OK && rc != KL_E_END) {
         return rc;
     }
@@ -146,8 +146,8 @@ enum kl_rc kl__table_any_row(struct kl_engine *e, struct kl_table *table, bool *
 
 enum kl_rc kl__table_has_other_users(
     struct kl_engine *e, struct kl_table *table, struct kl_slice user, bool *ret, struct kl_err *err) {
-    struct any a = {.engine = e, .table = table, .except = user};
-    enum kl_rc rc = kl__each_partition(e, table->id, look_for_row, &a, err);
+    struct row_search a = {.engine = e, .table = table, .except = user};
+    enum kl_rc rc = kl__each_partition(e, table->id, check_partition, &a, err);
     if (rc != KL_OK && rc != KL_E_END) {
         return rc;
     }

@@ -9,9 +9,9 @@
 
 #include <stdlib.h>
 
-#define SAMPLE 32                      /* approximate number of ranges that are sampled for an estimate */
-#define FREE_BYTES ((size_t)256 << 10) /* memory that a source may use without being charged */
-#define CURSOR_BYTES 512               /* estimated memory per range in a merge */
+#define SAMPLE 32                           /* approximate number of ranges that are sampled for an estimate */
+#define UNCHARGED_BYTES ((size_t)256 << 10) /* memory that a source may use without being charged */
+#define CURSOR_BYTES 512                    /* estimated memory per range in a merge */
 
 /* ---- sort order ---- */
 
@@ -30,13 +30,13 @@ void kl__heap_sift(struct kl__heap *h, const struct kl_access_path *p, size_t i)
         if (!kl__comes_before(p, &h->list[child].entry, &h->list[i].entry)) {
             return;
         }
-        struct kl__ranked parent = h->list[i];
+        struct kl__heap_item parent = h->list[i];
         h->list[i] = h->list[child];
         h->list[child] = parent;
     }
 }
 
-void kl__heap_make(struct kl__heap *h, const struct kl_access_path *p) {
+void kl__heap_build(struct kl__heap *h, const struct kl_access_path *p) {
     for (size_t i = h->n / 2; i-- > 0;) {
         kl__heap_sift(h, p, i);
     }
@@ -69,7 +69,7 @@ static enum kl_rc open_index(struct kl__path_entries *x, uint32_t id) {
         return KL_OK;
     }
     struct kl__entries *entries = kl__entries_open(x->engine, x->scan, id);
-    if (id != 0 && !x->is_asked && kl__index_still_ready(x->engine, x->scan->table->id, id) != KL_OK) {
+    if (id != 0 && !x->plan_checked && kl__index_still_ready(x->engine, x->scan->table->id, id) != KL_OK) {
         kl__entries_close(entries);
         return KL_E_STALE_PLAN;
     }
@@ -92,11 +92,11 @@ enum kl_rc kl__path_entries_begin(struct kl__path_entries *x, struct kl_eval *ev
     return KL_OK;
 }
 
-bool kl__path_entries_pay(struct kl__path_entries *x, size_t more) {
+bool kl__path_entries_charge(struct kl__path_entries *x, size_t more) {
     bool merges = x->path->n_merged > 0 && !x->unmerged;
     size_t bytes = more + x->n_ranges * (sizeof(*x->ranges) + (merges ? CURSOR_BYTES : 0));
     struct kl_charge *charge = x->scan->arena != NULL ? x->scan->arena->charge : NULL;
-    if (charge == NULL || bytes <= KL_MAX(x->charged, FREE_BYTES)) {
+    if (charge == NULL || bytes <= KL_MAX(x->charged, UNCHARGED_BYTES)) {
         return true;
     }
     size_t refused = charge->refused;
@@ -137,31 +137,31 @@ bool kl__path_entries_in_memory(const struct kl__path_entries *x) {
 /* Checks the event loop's limit and the deadline before range number n is read. An IN list can have thousands of
  * values, each of which costs a seek even if it matches nothing. */
 static enum kl_rc check_ranges(const struct kl__path_entries *x, size_t n, struct kl_err *err) {
-    if (x->scan->here && n > KL__HERE_ENTRIES) {
+    if (x->scan->on_loop && n > KL__LOOP_ENTRIES_MAX) {
         return KL_E_COSTLY;
     }
-    return n % 256 == 255 && x->scan->until != NULL ? kl_until_check(x->scan->until, err) : KL_OK;
+    return n % 256 == 255 && x->scan->until != NULL ? kl_deadline_check(x->scan->until, err) : KL_OK;
 }
 
 /* Counts the entries in one of every `stride` ranges and scales the result by `stride`, up to `max`. */
 static enum kl_rc count_ranges(
-    struct kl__path_entries *x, size_t stride, uint64_t most, uint64_t *ret, struct kl_err *err) {
+    struct kl__path_entries *x, size_t stride, uint64_t max, uint64_t *ret, struct kl_err *err) {
     *ret = 0;
-    for (size_t i = stride / 2; i < x->n_ranges && *ret < most; i += stride) {
+    for (size_t i = stride / 2; i < x->n_ranges && *ret < max; i += stride) {
         uint64_t n;
         KL_TRY(check_ranges(x, i / stride, err));
-        KL_TRY(kl__entries_count(entries_of(x, x->ranges[i].index), x->ranges[i].keys, most - *ret, &n, err));
-        *ret += KL_MIN(n * stride, most - *ret);
+        KL_TRY(kl__entries_count(entries_of(x, x->ranges[i].index), x->ranges[i].keys, max - *ret, &n, err));
+        *ret += KL_MIN(n * stride, max - *ret);
     }
     return KL_OK;
 }
 
-enum kl_rc kl__path_entries_count(struct kl__path_entries *x, uint64_t most, uint64_t *ret, struct kl_err *err) {
-    return count_ranges(x, 1, most, ret, err);
+enum kl_rc kl__path_entries_count(struct kl__path_entries *x, uint64_t max, uint64_t *ret, struct kl_err *err) {
+    return count_ranges(x, 1, max, ret, err);
 }
 
-enum kl_rc kl__path_entries_estimate(struct kl__path_entries *x, uint64_t most, uint64_t *ret, struct kl_err *err) {
-    return count_ranges(x, x->n_ranges / SAMPLE + 1, most, ret, err);
+enum kl_rc kl__path_entries_estimate(struct kl__path_entries *x, uint64_t max, uint64_t *ret, struct kl_err *err) {
+    return count_ranges(x, x->n_ranges / SAMPLE + 1, max, ret, err);
 }
 
 /* ---- iteration ---- */
@@ -188,7 +188,7 @@ static enum kl_rc start_merging(struct kl__path_entries *x, struct kl_err *err) 
     KL_GROW(x->heap.list, x->heap.cap, x->n_ranges);
     x->heap.n = 0;
     for (size_t i = 0; i < x->n_ranges; i++) {
-        struct kl__ranked *next = &x->heap.list[x->heap.n];
+        struct kl__heap_item *next = &x->heap.list[x->heap.n];
         KL_TRY(check_ranges(x, i, err));
         kl__cursor_seek(&x->merged[i], entries_of(x, x->ranges[i].index), x->ranges[i].keys, x->backward);
         next->range = i;
@@ -198,7 +198,7 @@ static enum kl_rc start_merging(struct kl__path_entries *x, struct kl_err *err) 
         }
         x->heap.n += rc == KL_OK;
     }
-    kl__heap_make(&x->heap, x->path);
+    kl__heap_build(&x->heap, x->path);
     return KL_OK;
 }
 
@@ -208,7 +208,7 @@ static enum kl_rc next_merged(struct kl__path_entries *x, struct kl_err *err) {
         x->started = true;
         KL_TRY(start_merging(x, err));
     } else if (x->heap.n > 0) {
-        struct kl__ranked *top = x->heap.list;
+        struct kl__heap_item *top = x->heap.list;
         enum kl_rc rc = read_entry(&x->merged[top->range], &x->ranges[top->range], &top->entry, err);
         if (rc != KL_OK && rc != KL_E_END) {
             return rc;

@@ -10,7 +10,7 @@
 #include "engine/scan/cursor.h"
 
 /* maximum number of entries that an event loop reads for one path without returning their rows */
-#define KL__HERE_ENTRIES 2048
+#define KL__LOOP_ENTRIES_MAX 2048
 
 struct kl__path_range {
     struct kl__key_range keys;
@@ -24,18 +24,18 @@ static inline size_t kl__order_column(const struct kl_access_path *p) {
 }
 
 /* ---- binary heap of entries, ordered by a path's sort order ---- */
-struct kl__ranked {
+struct kl__heap_item {
     struct kl__entry entry; /* the entry, with a key that starts at kl__order_column */
     size_t range;
 };
 struct kl__heap {
-    struct kl__ranked *list; /* heap array; list[0] is the first entry in sort order */
+    struct kl__heap_item *list; /* heap array; list[0] is the first entry in sort order */
     size_t n, cap;
 };
 /* Returns true if entry `a` precedes entry `b` in the path's sort order. Ties are broken by _seq. */
 bool kl__comes_before(const struct kl_access_path *p, const struct kl__entry *a, const struct kl__entry *b);
 /* Rearranges h->list into a heap. */
-void kl__heap_make(struct kl__heap *h, const struct kl_access_path *p);
+void kl__heap_build(struct kl__heap *h, const struct kl_access_path *p);
 /* Restores the heap property after list[i] was replaced by an entry that sorts later. */
 void kl__heap_sift(struct kl__heap *h, const struct kl_access_path *p, size_t i);
 
@@ -44,7 +44,7 @@ struct kl__path_entries {
     struct kl_engine *engine;
     const struct kl_scan *scan; /* the scan, which must have a snapshot or a write batch */
     const struct kl_access_path *path;
-    bool is_asked; /* true if the caller has already checked that the path's indexes still exist */
+    bool plan_checked; /* true if the caller has already checked that the path's indexes still exist */
 
     struct kl__path_range *ranges; /* disjoint key ranges, sorted by index and then in forward iteration order */
     size_t n_ranges, ranges_cap;
@@ -79,21 +79,21 @@ enum kl_rc kl__path_entries_begin(struct kl__path_entries *x, struct kl_eval *ev
 /* Charges the user's memory budget for the ranges plus `more` bytes until kl__path_entries_deinit, because one
  * statement may have a hundred sources open. Returns false if the charge would not leave at least the same amount for
  * the rest of the statement. */
-bool kl__path_entries_pay(struct kl__path_entries *x, size_t more);
+bool kl__path_entries_charge(struct kl__path_entries *x, size_t more);
 /* Closes the cursors and indexes, frees their memory, and refunds the memory charge. */
 void kl__path_entries_deinit(struct kl__path_entries *x);
 /* Returns true if at least one index is open and all open indexes are cached. */
 bool kl__path_entries_in_memory(const struct kl__path_entries *x);
 /* Counts all entries of the path up to `max`, regardless of the iterator's position. A row that is found in two indexes
  * counts twice. */
-enum kl_rc kl__path_entries_count(struct kl__path_entries *x, uint64_t most, uint64_t *ret, struct kl_err *err);
+enum kl_rc kl__path_entries_count(struct kl__path_entries *x, uint64_t max, uint64_t *ret, struct kl_err *err);
 /* Estimates the result of kl__path_entries_count, by counting only a sample of the ranges if there are many. */
-enum kl_rc kl__path_entries_estimate(struct kl__path_entries *x, uint64_t most, uint64_t *ret, struct kl_err *err);
+enum kl_rc kl__path_entries_estimate(struct kl__path_entries *x, uint64_t max, uint64_t *ret, struct kl_err *err);
 /* Reads the next entry into x->last, which is valid until the next call. Returns KL_E_END after the last entry. */
 enum kl_rc kl__path_entries_next(struct kl__path_entries *x, struct kl_err *err);
 
 /* ---- scan_sorted.c ---- */
-struct kl__sorting {
+struct kl__sort_options {
     enum kl_rc (*open)(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *by,
         struct kl_eval *ev, struct kl_source **ret, struct kl_err *err);
     const struct kl_access_path *path; /* the planned path, which supplies the sort order and the residual filter */
@@ -103,7 +103,7 @@ struct kl__sorting {
 };
 /* Fills the heap with the entries of all rows that pass the residual filter and sort after options->after. Their keys
  * are allocated in ev->arena. */
-enum kl_rc kl__sort_rows(struct kl_engine *e, const struct kl_scan *scan, const struct kl__sorting *how,
+enum kl_rc kl__sort_rows(struct kl_engine *e, const struct kl_scan *scan, const struct kl__sort_options *options,
     struct kl_eval *ev, struct kl__heap *ret, struct kl_err *err);
 
 #endif

@@ -15,17 +15,17 @@
 #define NAME_BYTES (KL_PEER_NAME_MAX + 1)
 #define ID_BYTES 80
 #define MAJORITY_MS 5000 /* timeout for replicating a file to a quorum */
-#define AGAIN_MS 200
+#define RETRY_MS 200
 #define READERS_MIN_MS 1000 /* minimum wait, because a follower applies a log entry slightly later than the leader */
 #define READERS_MAX_MS 60000
-#define FORGOTTEN_MS 60000 /* the readers of a node that has been unresponsive for this long are ignored */
+#define UNRESPONSIVE_MS 60000 /* the readers of a node that has been unresponsive for this long are ignored */
 
-static void name_file(const char *storage_id, const char *path, char ret[NAME_BYTES]) {
+static void format_resource_name(const char *storage_id, const char *path, char ret[NAME_BYTES]) {
     snprintf(ret, NAME_BYTES, "storage/%s/%s", storage_id, path);
 }
 
 static bool has_replicas(const struct kl_engine *e, const struct kl__open_storage *s) {
-    return e->cluster != NULL && kl__archive_is_folder(s);
+    return e->cluster != NULL && kl__archive_is_filesystem(s);
 }
 
 /* ---- fetching ---- */
@@ -41,11 +41,11 @@ static bool is_missing(struct kl__open_storage *s, const char *path) {
 /* Fetches the file from one node and moves it into the local storage. Verifies the size and checksum, unless f->bytes
  * is 0, which means that they are unknown. */
 static enum kl_rc fetch_from(struct kl_engine *e, uint16_t node, struct kl__open_storage *s,
-    const struct kl__stored_file *f, const struct kl_until *until, struct kl_err *err) {
+    const struct kl__stored_file *f, const struct kl_deadline *until, struct kl_err *err) {
     char name[NAME_BYTES];
     kl_autofree char *file = kl_xprintf("%s/replica-%016llx", e->o.temp_dir, (unsigned long long)kl_random_u64());
     const struct kl_segment expected = {.path = f->path, .bytes = f->bytes, .checksum = f->checksum};
-    name_file(f->storage_id, f->path, name);
+    format_resource_name(f->storage_id, f->path, name);
     KL_TRY(kl_peer_fetch(e->cluster, &(struct kl_peer_fetch){node, name, file, until, NULL}, err));
     enum kl_rc rc = f->bytes > 0 ? kl_cold_verify(&expected, file, err) : KL_OK;
     if (rc == KL_E_CORRUPT) {
@@ -59,24 +59,25 @@ static enum kl_rc fetch_from(struct kl_engine *e, uint16_t node, struct kl__open
 /* Tries to fetch the file from each other node in turn. Returns KL_E_NOT_FOUND only if every node reports that it lacks
  * the file. */
 static enum kl_rc fetch_from_any(struct kl_engine *e, struct kl__open_storage *s, const struct kl__stored_file *f,
-    const struct kl_until *until, struct kl_err *err) {
+    const struct kl_deadline *until, struct kl_err *err) {
     struct kl__peers p;
     enum kl_rc rc = kl_fail(err, KL_E_NOT_FOUND, "no node has file \"%s\" of storage \"%s\"", f->path, f->storage_id);
-    kl__peers_look(e, &p);
+    kl__peers_status(e, &p);
     for (size_t i = 0; i < p.n; i++) {
-        struct kl_err why;
-        kl_err_clear(&why);
-        enum kl_rc one = p.list[i].reachable ? fetch_from(e, p.list[i].node, s, f, until, &why)
-                                             : kl_fail(&why, KL_E_IO, "node %u is not responding", p.list[i].node);
-        if (one == KL_OK) {
+        struct kl_err peer_err;
+        kl_err_clear(&peer_err);
+        enum kl_rc peer_rc = p.list[i].reachable
+                                 ? fetch_from(e, p.list[i].node, s, f, until, &peer_err)
+                                 : kl_fail(&peer_err, KL_E_IO, "node %u is not responding", p.list[i].node);
+        if (peer_rc == KL_OK) {
             kl_err_clear(err);
             return KL_OK;
         }
-        KL_TRY(kl_until_check(until, err));
-        if (one != KL_E_NOT_FOUND && rc == KL_E_NOT_FOUND) {
-            rc = kl_fail(err, one == KL_E_CORRUPT ? one : KL_E_OVERLOADED,
+        KL_TRY(kl_deadline_check(until, err));
+        if (peer_rc != KL_E_NOT_FOUND && rc == KL_E_NOT_FOUND) {
+            rc = kl_fail(err, peer_rc == KL_E_CORRUPT ? peer_rc : KL_E_OVERLOADED,
                 "file \"%s\" of storage \"%s\" is missing on this node and could not be fetched: %s", f->path,
-                f->storage_id, why.msg);
+                f->storage_id, peer_err.msg);
         }
     }
     return rc;
@@ -84,9 +85,9 @@ static enum kl_rc fetch_from_any(struct kl_engine *e, struct kl__open_storage *s
 
 /* Claims the path and fetches the file if it is still missing, either from `node` or, if that is 0, from any node. */
 static enum kl_rc fetch_missing(struct kl_engine *e, uint16_t node, struct kl__open_storage *s,
-    const struct kl__stored_file *f, const struct kl_until *until, struct kl_err *err) {
+    const struct kl__stored_file *f, const struct kl_deadline *until, struct kl_err *err) {
     while (!kl__archive_claim(e, f->storage_id, f->path, false)) {
-        KL_TRY(kl_until_check(until, err));
+        KL_TRY(kl_deadline_check(until, err));
         if (!kl__poll_again(e, INT64_MAX)) {
             return kl_fail(err, KL_E_SHUTTING_DOWN, "the server is shutting down");
         }
@@ -111,9 +112,9 @@ bool kl__replica_is_missing(struct kl_engine *e, const struct kl__stored_file *f
     return missing;
 }
 
-enum kl_rc kl__replica_need(
-    struct kl_engine *e, const struct kl__stored_file *f, const struct kl_until *until, struct kl_err *err) {
-    const struct kl_until stop = {.cancelled = &e->stopping};
+enum kl_rc kl__replica_ensure(
+    struct kl_engine *e, const struct kl__stored_file *f, const struct kl_deadline *until, struct kl_err *err) {
+    const struct kl_deadline stop = {.cancelled = &e->stopping};
     struct kl__open_storage *s;
     if (e->cluster == NULL) {
         return KL_OK;
@@ -134,40 +135,40 @@ enum kl_rc kl__replica_need(
 static bool offer_file(
     struct kl_engine *e, const char *name, const _Atomic bool *stop, uint64_t *has, struct kl_err *err) {
     struct kl__peers p;
-    kl__peers_look(e, &p);
+    kl__peers_status(e, &p);
     for (size_t i = 0; i < p.n && (size_t)__builtin_popcountll(*has) + 1 < p.majority; i++) {
         const struct kl__peer *m = &p.list[i];
-        bool may = m->votes && m->reachable && !(*has & m->bit);
-        if (may && kl__peer_ask(e, m->node, name, KL_S("t"), stop, err) == KL_OK) {
+        bool eligible = m->votes && m->reachable && !(*has & m->bit);
+        if (eligible && kl__peer_call(e, m->node, name, KL_S("t"), stop, err) == KL_OK) {
             *has |= m->bit;
         }
     }
     return (size_t)__builtin_popcountll(*has) + 1 >= p.majority;
 }
 
-enum kl_rc kl__replicas_make(
+enum kl_rc kl__replicate_file(
     struct kl_engine *e, struct kl__open_storage *s, const char *path, const _Atomic bool *stop, struct kl_err *err) {
-    const struct kl_until until = {.cancelled = stop};
+    const struct kl_deadline until = {.cancelled = stop};
     int64_t deadline_ns = kl__deadline_in(MAJORITY_MS);
     char name[NAME_BYTES];
-    struct kl_err why;
+    struct kl_err peer_err;
     uint64_t has = 0;
     if (!has_replicas(e, s)) {
         return KL_OK;
     }
-    name_file(kl__archive_id(s), path, name);
-    kl_fail(&why, KL_E_IO, "the other nodes are not responding");
-    while (!offer_file(e, name, stop, &has, &why)) {
+    format_resource_name(kl__archive_id(s), path, name);
+    kl_fail(&peer_err, KL_E_IO, "the other nodes are not responding");
+    while (!offer_file(e, name, stop, &has, &peer_err)) {
         if (e->follows) {
             return kl__fail_not_leader(e, err);
         }
-        KL_TRY(kl_until_check(&until, err));
+        KL_TRY(kl_deadline_check(&until, err));
         if (e->stopping || kl_clock_mono_ns() >= deadline_ns) {
             return kl_fail(err, KL_E_OVERLOADED,
                 "could not replicate a file of storage \"%s\" to a majority of the nodes: %s", kl__archive_id(s),
-                why.msg);
+                peer_err.msg);
         }
-        for (int64_t again_ns = kl__deadline_in(AGAIN_MS); kl__poll_again(e, again_ns);) {
+        for (int64_t retry_ns = kl__deadline_in(RETRY_MS); kl__poll_again(e, retry_ns);) {
         }
     }
     return KL_OK;
@@ -175,12 +176,13 @@ enum kl_rc kl__replicas_make(
 
 /* ---- removing a file ---- */
 
-static enum kl_rc ask_readers(struct kl_engine *e, uint16_t node, uint64_t index, int64_t ms, struct kl_err *err) {
-    char room[32];
-    struct kl_buf question = kl_buf_on(room, sizeof(room));
-    kl_buf_le64(&question, index);
-    kl_buf_le64(&question, (uint64_t)ms);
-    return kl__peer_ask(e, node, "readers/", kl_buf_view(&question), NULL, err);
+static enum kl_rc wait_for_node_readers(
+    struct kl_engine *e, uint16_t node, uint64_t index, int64_t ms, struct kl_err *err) {
+    char request_buf[32];
+    struct kl_buf request = kl_buf_on(request_buf, sizeof(request_buf));
+    kl_buf_le64(&request, index);
+    kl_buf_le64(&request, (uint64_t)ms);
+    return kl__peer_call(e, node, "readers/", kl_buf_view(&request), NULL, err);
 }
 
 /* Returns true if the node may still be reading an old snapshot. A node that was disconnected only recently can
@@ -188,21 +190,22 @@ static enum kl_rc ask_readers(struct kl_engine *e, uint16_t node, uint64_t index
 static bool may_read(const struct kl_engine *e, const struct kl__peer *m) {
     int64_t silent_ms = m->silent_ms >= 0 ? m->silent_ms : (kl_clock_mono_ns() - e->cold->started_ns) / 1000000;
     bool is_behind = m->reachable && !m->present && silent_ms < READERS_MIN_MS;
-    return m->present || (!is_behind && silent_ms < FORGOTTEN_MS);
+    return m->present || (!is_behind && silent_ms < UNRESPONSIVE_MS);
 }
 
-enum kl_rc kl__replicas_unread(struct kl_engine *e, uint64_t index, int64_t patience_ms, struct kl_err *err) {
+enum kl_rc kl__replicas_wait_for_readers(struct kl_engine *e, uint64_t index, int64_t timeout_ms, struct kl_err *err) {
     struct kl__peers p;
-    struct kl_err why;
+    struct kl_err peer_err;
     if (e->cluster == NULL) {
         return KL_OK;
     }
-    kl_err_clear(&why);
-    kl__peers_look(e, &p);
+    kl_err_clear(&peer_err);
+    kl__peers_status(e, &p);
     for (size_t i = 0; i < p.n; i++) {
         const struct kl__peer *m = &p.list[i];
-        if (may_read(e, m) && (!m->present || ask_readers(e, m->node, index, patience_ms, &why) != KL_OK)) {
-            return kl_fail(err, m->present && why.rc == KL_E_TIMEOUT ? KL_E_TIMEOUT : KL_E_CLUSTER_UNAVAILABLE,
+        if (may_read(e, m) &&
+            (!m->present || wait_for_node_readers(e, m->node, index, timeout_ms, &peer_err) != KL_OK)) {
+            return kl_fail(err, m->present && peer_err.rc == KL_E_TIMEOUT ? KL_E_TIMEOUT : KL_E_CLUSTER_UNAVAILABLE,
                 "obsolete files may still be in use on node %u", m->node);
         }
     }
@@ -212,11 +215,11 @@ enum kl_rc kl__replicas_unread(struct kl_engine *e, uint64_t index, int64_t pati
 uint64_t kl__replicas_remove(struct kl_engine *e, struct kl__peers *p, const char *storage_id, const char *path) {
     char name[NAME_BYTES];
     uint64_t done = 0;
-    name_file(storage_id, path, name);
+    format_resource_name(storage_id, path, name);
     for (size_t i = 0; i < p->n; i++) {
         struct kl__peer *m = &p->list[i];
-        struct kl_err why;
-        enum kl_rc rc = m->present ? kl__peer_ask(e, m->node, name, KL_S("r"), NULL, &why) : KL_E_IO;
+        struct kl_err peer_err;
+        enum kl_rc rc = m->present ? kl__peer_call(e, m->node, name, KL_S("r"), NULL, &peer_err) : KL_E_IO;
         if (rc == KL_OK) {
             done |= m->bit;
         } else if (rc != KL_E_EXEC) {
@@ -246,21 +249,21 @@ static enum kl_rc open_replica(void *ctx, const char *rest, int *ret_fd, struct 
     struct kl__open_storage *s = NULL;
     const char *path = NULL;
     KL_TRY(open_named(ctx, rest, &s, &path, err));
-    enum kl_rc rc = kl__archive_is_folder(s) ? kl_blob_open_file(kl__archive_blob(s), path, ret_fd, err)
-                                             : kl_fail(err, KL_E_NOT_FOUND, "the storage is not a directory");
+    enum kl_rc rc = kl__archive_is_filesystem(s) ? kl_blob_open_file(kl__archive_blob(s), path, ret_fd, err)
+                                                 : kl_fail(err, KL_E_NOT_FOUND, "the storage is not a directory");
     kl__archive_close(ctx, s);
     return rc;
 }
 
 /* Fetches a new file from the node `from`. Fails if the disk is full, because the remaining space is reserved for the
  * log. */
-static enum kl_rc take_replica(
+static enum kl_rc receive_replica(
     struct kl_engine *e, uint16_t from, struct kl__open_storage *s, const char *path, struct kl_err *err) {
     const struct kl__stored_file f = {.storage_id = kl__archive_id(s), .path = path};
-    const struct kl_until until = {.cancelled = &e->stopping};
+    const struct kl_deadline until = {.cancelled = &e->stopping};
     uint64_t bytes;
     if (!kl_store_is_writable(e->o.store)) {
-        return kl_fail(err, KL_E_DISK_FULL, "the disk of node %u is full", e->o.facts.node_id);
+        return kl_fail(err, KL_E_DISK_FULL, "the disk of node %u is full", e->o.server_info.node_id);
     }
     KL_TRY(fetch_missing(e, from, s, &f, &until, err));
     return kl_blob_size(kl__archive_blob(s), path, &bytes, NULL, err);
@@ -272,25 +275,25 @@ static enum kl_rc remove_replica(
     struct kl_engine *e, struct kl__open_storage *s, const char *path, struct kl_err *err) {
     const char *id = kl__archive_id(s);
     kl__archive_claim(e, id, path, true);
-    enum kl_rc rc = kl__archive_is_folder(s) ? kl_blob_delete(kl__archive_blob(s), path, NULL, err) : KL_OK;
+    enum kl_rc rc = kl__archive_is_filesystem(s) ? kl_blob_delete(kl__archive_blob(s), path, NULL, err) : KL_OK;
     kl__archive_release(e, id, path);
     kl__archive_drop_copy(e, id, path);
     return rc == KL_OK ? KL_OK : (err->rc = KL_E_EXEC);
 }
 
 /* Handles a "storage/" request by fetching or removing the named replica. */
-static enum kl_rc answer_file(
-    void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
+static enum kl_rc handle_file_request(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
     struct kl__open_storage *s = NULL;
     const char *path = NULL;
-    (void)answer;
+    (void)response;
     if (open_named(ctx, rest, &s, &path, err) != KL_OK) {
         return err->rc = KL_E_EXEC;
     }
     enum kl_rc rc;
-    if (kl_slice_eq(question, KL_S("t"))) {
-        rc = take_replica(ctx, from, s, path, err);
-    } else if (kl_slice_eq(question, KL_S("r"))) {
+    if (kl_slice_eq(request, KL_S("t"))) {
+        rc = receive_replica(ctx, from, s, path, err);
+    } else if (kl_slice_eq(request, KL_S("r"))) {
         rc = remove_replica(ctx, s, path, err);
     } else {
         rc = kl_fail(err, KL_E_UNSUPPORTED, "unknown storage file request");
@@ -301,23 +304,23 @@ static enum kl_rc answer_file(
 
 /* Handles a "readers/" request: waits until this node has applied the given log entry and released all older
  * snapshots. */
-static enum kl_rc answer_readers(
-    void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
+static enum kl_rc handle_readers_request(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
     struct kl_engine *e = ctx;
     struct kl_reader r;
-    (void)from, (void)rest, (void)answer;
-    kl_reader_init(&r, question);
-    uint64_t index = kl_read_le64(&r), asked_ms = kl_read_le64(&r);
-    int64_t patience_ms = KL_MAX((int64_t)KL_MIN(asked_ms, (uint64_t)READERS_MAX_MS), (int64_t)READERS_MIN_MS);
-    int64_t deadline_ns = kl__deadline_in(patience_ms);
+    (void)from, (void)rest, (void)response;
+    kl_reader_init(&r, request);
+    uint64_t index = kl_read_le64(&r), requested_ms = kl_read_le64(&r);
+    int64_t timeout_ms = KL_MAX((int64_t)KL_MIN(requested_ms, (uint64_t)READERS_MAX_MS), (int64_t)READERS_MIN_MS);
+    int64_t deadline_ns = kl__deadline_in(timeout_ms);
     if (r.failed) {
         return kl_fail(err, KL_E_INVALID_INPUT, "malformed request to wait for readers");
     }
     if (!kl_cluster_falls_behind(e->cluster)) {
         /* a node with a full disk starts no new reads and needs the space, so it skips this wait */
-        KL_TRY(kl__wait_stored(e, index, patience_ms, err));
+        KL_TRY(kl__wait_stored(e, index, timeout_ms, err));
     }
-    for (uint64_t moment = kl_store_moment(e->o.store); kl_store_seen_from(e->o.store) < moment;) {
+    for (uint64_t position = kl_store_last_position(e->o.store); kl_store_oldest_snapshot(e->o.store) < position;) {
         if (!kl__poll_again(e, deadline_ns)) {
             return kl_fail(err, KL_E_TIMEOUT, "an older snapshot is still being read");
         }
@@ -326,6 +329,6 @@ static enum kl_rc answer_readers(
 }
 
 void kl__replicas_serve(struct kl_engine *e) {
-    kl_peer_serve(e->cluster, &(struct kl_peer_source){"storage", open_replica, answer_file, e});
-    kl_peer_serve(e->cluster, &(struct kl_peer_source){"readers", NULL, answer_readers, e});
+    kl_peer_serve(e->cluster, &(struct kl_peer_source){"storage", open_replica, handle_file_request, e});
+    kl_peer_serve(e->cluster, &(struct kl_peer_source){"readers", NULL, handle_readers_request, e});
 }

@@ -19,7 +19,7 @@ void kl__replicas_serve(struct kl_engine *e);
 
 /* Replicates a newly written file to the disks of a quorum. Returns KL_E_OVERLOADED if too few nodes accepted it, and
  * KL_E_NOT_LEADER if this node is not the leader. `stop` cancels the wait and may be NULL. */
-enum kl_rc kl__replicas_make(
+enum kl_rc kl__replicate_file(
     struct kl_engine *e, struct kl__open_storage *s, const char *path, const _Atomic bool *stop, struct kl_err *err);
 
 struct kl__stored_file {
@@ -34,13 +34,13 @@ static inline struct kl__stored_file kl__file_of_segment(const struct kl_segment
 bool kl__replica_is_missing(struct kl_engine *e, const struct kl__stored_file *f);
 /* Fetches the file if this node lacks it; call this before reading the file. Returns KL_E_NOT_FOUND if no node has it,
  * and KL_E_OVERLOADED if none of the responding nodes has it. `until` may be NULL. */
-enum kl_rc kl__replica_need(
-    struct kl_engine *e, const struct kl__stored_file *f, const struct kl_until *until, struct kl_err *err);
+enum kl_rc kl__replica_ensure(
+    struct kl_engine *e, const struct kl__stored_file *f, const struct kl_deadline *until, struct kl_err *err);
 
 /* Waits until no other node reads a snapshot older than the log entry `index`. Nodes that lag far behind or have not
  * responded for a minute are ignored. Returns KL_E_TIMEOUT if a reader remains, and KL_E_CLUSTER_UNAVAILABLE if a node
  * has been unresponsive for less than a minute. */
-enum kl_rc kl__replicas_unread(struct kl_engine *e, uint64_t index, int64_t patience_ms, struct kl_err *err);
+enum kl_rc kl__replicas_wait_for_readers(struct kl_engine *e, uint64_t index, int64_t timeout_ms, struct kl_err *err);
 /* Makes every node that is present in *p remove its replica and its cached copy of the file. Returns the bitmask of the
  * nodes that did so. A node that does not respond is marked as absent in *p. */
 uint64_t kl__replicas_remove(struct kl_engine *e, struct kl__peers *p, const char *storage_id, const char *path);

@@ -4,7 +4,7 @@
 
 #include <stdlib.h>
 
-#define GUARD_STEPS 300 /* steps charged per policy test, so that a scan over hidden rows still checks its deadline */
+#define POLICY_STEPS 300 /* steps charged per policy test, so that a scan over hidden rows still checks its deadline */
 
 enum kl_rc kl__fill_slots(const struct kl_table *t, const struct kl_row_view *v, const int16_t *slots, size_t n,
     struct kl_arena *arena, struct kl_val *row) {
@@ -56,22 +56,23 @@ bool kl__scan_needs_row(const struct kl_scan *scan) {
             return true;
         }
     }
-    return scan->guard != NULL;
+    return scan->policy_filter != NULL;
 }
 
 /* Tests the row in s->view against the policy filter, and returns KL_E_DECLINED if it fails. A tombstone that contains
  * only the key always fails. */
-static enum kl_rc test_guard(struct kl__row_source *s, struct kl_err *err) {
-    struct kl_eval ev = s->guarding->ev;
+static enum kl_rc test_policy_filter(struct kl__row_source *s, struct kl_err *err) {
+    struct kl_eval ev = s->policy_state->ev;
     struct kl_arena_mark mark = kl_arena_mark(ev.arena);
-    struct kl_val few[32],
-        *row = s->table->n_cols <= KL_LEN(few) ? few : kl_arena_alloc(ev.arena, s->table->n_cols * sizeof(*row));
+    struct kl_val stack_row[32], *row = s->table->n_cols <= KL_LEN(stack_row)
+                                            ? stack_row
+                                            : kl_arena_alloc(ev.arena, s->table->n_cols * sizeof(*row));
     bool passes = false;
     if (row == NULL) {
         return kl__scan_no_memory(err);
     }
-    KL_TRY(kl_eval_charge(&ev, GUARD_STEPS, err));
-    for (const struct kl_guard *g = s->guard; g != NULL; g = g->next) {
+    KL_TRY(kl_eval_charge(&ev, POLICY_STEPS, err));
+    for (const struct kl_policy_filter *g = s->policy_filter; g != NULL; g = g->next) {
         for (size_t i = 0; i < g->n_cols; i++) {
             if (kl_table_get(s->table, &s->view, (unsigned)g->cols[i], ev.arena, &row[g->cols[i]]) != KL_OK) {
                 return kl__scan_corrupt(s->table, s->view.head.seq, err);
@@ -80,44 +81,44 @@ static enum kl_rc test_guard(struct kl__row_source *s, struct kl_err *err) {
     }
     ev.row = row;
     if (!s->view.head.tombstone || s->view.head.origin_seq != 0) {
-        KL_TRY(kl_guard_test(s->guard, &ev, &passes, err));
+        KL_TRY(kl_policy_filter_test(s->policy_filter, &ev, &passes, err));
     }
     kl_arena_rewind(ev.arena, mark);
     return passes ? KL_OK : KL_E_DECLINED;
 }
 
-void kl__row_source_init(struct kl__row_source *s, const struct kl_scan *scan, struct kl_table *t, int16_t *room) {
-    KL_ASSERT(scan->guard != NULL || scan->sees_all || !kl_table_has_row_security(t));
-    s->guard = scan->guard;
-    s->guarding = scan->guarding;
+void kl__row_source_init(struct kl__row_source *s, const struct kl_scan *scan, struct kl_table *t, int16_t *slots_buf) {
+    KL_ASSERT(scan->policy_filter != NULL || scan->bypass_policies || !kl_table_has_row_security(t));
+    s->policy_filter = scan->policy_filter;
+    s->policy_state = scan->policy_state;
     if (scan->n_slots > 0) {
-        memcpy(room, scan->slots, scan->n_slots * sizeof(*room));
+        memcpy(slots_buf, scan->slots, scan->n_slots * sizeof(*slots_buf));
     }
     s->table = t;
     s->arena = scan->arena;
-    s->slots = room;
+    s->slots = slots_buf;
     s->n_slots = scan->n_slots;
-    s->left = scan->here ? KL__HERE_BYTES : SIZE_MAX;
+    s->bytes_left = scan->on_loop ? KL__LOOP_BYTES_MAX : SIZE_MAX;
     s->source.fill = kl__row_source_fill;
     s->source.n_first = scan->n_slots;
 }
 
-enum kl_rc kl__row_source_take(struct kl__row_source *s, struct kl_slice bytes, int64_t seq, bool tombstones,
+enum kl_rc kl__row_source_decode(struct kl__row_source *s, struct kl_slice bytes, int64_t seq, bool tombstones,
     struct kl_val *row, struct kl_err *err) {
-    if (bytes.len > s->left) {
+    if (bytes.len > s->bytes_left) {
         return KL_E_COSTLY;
     }
-    s->left -= bytes.len;
-    enum kl_rc rc = s->n_slots > 0 || s->guard != NULL ? kl_table_open_row(s->table, bytes, seq, &s->view)
-                                                       : kl_row_head(bytes, seq, &s->view.head);
+    s->bytes_left -= bytes.len;
+    enum kl_rc rc = s->n_slots > 0 || s->policy_filter != NULL ? kl_table_open_row(s->table, bytes, seq, &s->view)
+                                                               : kl_row_head(bytes, seq, &s->view.head);
     if (rc != KL_OK) {
         return kl__scan_corrupt(s->table, seq, err);
     }
     if (s->view.head.tombstone && !tombstones) {
         return KL_E_NOT_FOUND;
     }
-    if (s->guard != NULL) {
-        KL_TRY(test_guard(s, err));
+    if (s->policy_filter != NULL) {
+        KL_TRY(test_policy_filter(s, err));
     }
     s->bytes = bytes;
     return kl__row_source_fill(&s->source, 0, s->source.n_first, row, err);
@@ -161,7 +162,7 @@ struct kl_source *kl__scan_values(
     return &s->source;
 }
 
-struct kl_source *kl__scan_nothing(void) {
+struct kl_source *kl__scan_empty(void) {
     return kl__scan_values(NULL, 0, 0, NULL, 0);
 }
 
@@ -173,14 +174,14 @@ struct kl_source *kl__scan_dual(void) {
 
 struct counted {
     struct kl_source source;
-    struct kl_source *of;
+    struct kl_source *inner;
     uint64_t *rows;
 };
 
 static enum kl_rc counted_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
     struct counted *c = KL_CONTAINER_OF(source, struct counted, source);
-    c->of->n_first = source->n_first;
-    enum kl_rc rc = c->of->next(c->of, row, err);
+    c->inner->n_first = source->n_first;
+    enum kl_rc rc = c->inner->next(c->inner, row, err);
     *c->rows += rc == KL_OK;
     return rc;
 }
@@ -188,40 +189,42 @@ static enum kl_rc counted_next(struct kl_source *source, struct kl_val *row, str
 static enum kl_rc counted_fill(
     struct kl_source *source, size_t from, size_t to, struct kl_val *row, struct kl_err *err) {
     struct counted *c = KL_CONTAINER_OF(source, struct counted, source);
-    return c->of->fill(c->of, from, to, row, err);
+    return c->inner->fill(c->inner, from, to, row, err);
 }
 
-static enum kl_rc counted_again(struct kl_source *source, struct kl_eval *ev, struct kl_err *err) {
+static enum kl_rc counted_rescan(struct kl_source *source, struct kl_eval *ev, struct kl_err *err) {
     struct counted *c = KL_CONTAINER_OF(source, struct counted, source);
-    return c->of->again(c->of, ev, err);
+    return c->inner->rescan(c->inner, ev, err);
 }
 
 static enum kl_rc counted_batch(struct kl_source *source, struct kl_row_batch **ret, struct kl_err *err) {
     struct counted *c = KL_CONTAINER_OF(source, struct counted, source);
-    KL_TRY(c->of->batch(c->of, ret, err));
+    KL_TRY(c->inner->batch(c->inner, ret, err));
     *c->rows += (*ret)->n;
     return KL_OK;
 }
 
 static enum kl_rc counted_skip(struct kl_source *source, uint64_t n, uint64_t *ret, struct kl_err *err) {
     struct counted *c = KL_CONTAINER_OF(source, struct counted, source);
-    return c->of->skip(c->of, n, ret, err);
+    return c->inner->skip(c->inner, n, ret, err);
 }
 
 static void counted_close(struct kl_source *source) {
     struct counted *c = KL_CONTAINER_OF(source, struct counted, source);
-    c->of->close(c->of);
+    c->inner->close(c->inner);
     free(c);
 }
 
-struct kl_source *kl__count_rows(struct kl_source *of, uint64_t *rows) {
+struct kl_source *kl__count_rows(struct kl_source *inner, uint64_t *rows) {
     struct counted *c = kl_xcalloc(1, sizeof(*c));
-    c->source = (struct kl_source){
-        .next = counted_next, .close = counted_close, .fill = of->fill ? counted_fill : NULL, .n_first = of->n_first};
-    c->source.again = of->again ? counted_again : NULL;
-    c->source.batch = of->batch ? counted_batch : NULL;
-    c->source.skip = of->skip ? counted_skip : NULL;
-    c->of = of;
+    c->source = (struct kl_source){.next = counted_next,
+        .close = counted_close,
+        .fill = inner->fill ? counted_fill : NULL,
+        .n_first = inner->n_first};
+    c->source.rescan = inner->rescan ? counted_rescan : NULL;
+    c->source.batch = inner->batch ? counted_batch : NULL;
+    c->source.skip = inner->skip ? counted_skip : NULL;
+    c->inner = inner;
     c->rows = rows;
     return &c->source;
 }

@@ -25,7 +25,7 @@ static enum kl_rc stream_next(struct kl_source *source, struct kl_val *row, stru
     enum kl_rc rc = KL_E_DECLINED;
     for (; rc == KL_E_DECLINED && s->i < s->n_rows; s->i++) {
         const struct kl__stream_row *r = &s->rows[s->newest_first ? s->n_rows - 1 - s->i : s->i];
-        rc = kl__row_source_take(&s->base, r->bytes, r->seq, true, row, err);
+        rc = kl__row_source_decode(&s->base, r->bytes, r->seq, true, row, err);
     }
     return rc == KL_E_DECLINED ? KL_E_END : rc;
 }
@@ -34,7 +34,7 @@ static void stream_close(struct kl_source *source) { free(KL_CONTAINER_OF(source
 
 /* Returns true if the row was written with a newer schema version than the plan knows. This can happen because STREAM
  * partitions have no snapshots, so rows may have been added since the query began. */
-static bool is_of_later_schema(const struct kl_table *t, const struct kl__stream_row *r) {
+static bool has_newer_schema(const struct kl_table *t, const struct kl__stream_row *r) {
     struct kl_row_head head;
     return kl_row_head(r->bytes, r->seq, &head) == KL_OK && head.schema_version > t->version;
 }
@@ -48,7 +48,7 @@ static enum kl_rc open_stream_scan(
     size_t n;
     KL_TRY(kl__stream_read(kl__shard(e, scope.shard)->streams, scan->table->id, scope.user, scan->after_seq,
         scan->upto_seq, false, scan->arena, &rows, &n, err));
-    while (n > 0 && is_of_later_schema(scan->table, &rows[n - 1])) {
+    while (n > 0 && has_newer_schema(scan->table, &rows[n - 1])) {
         n--;
     }
     struct stream_scan *s = kl_xcalloc(1, sizeof(*s) + scan->n_slots * sizeof(int16_t));
@@ -139,8 +139,8 @@ static enum kl_rc open_cached_point(struct kl_engine *e, const struct kl_scan *s
     struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
     struct kl_source *point;
     KL_TRY(kl__scan_point(e, scan, NULL, NULL, &point, err));
-    KL_TRY(kl__point_may_repeat(point, e, scan, path, err));
-    enum kl_rc rc = point->again(point, ev, err);
+    KL_TRY(kl__point_enable_rescan(point, e, scan, path, err));
+    enum kl_rc rc = point->rescan(point, ev, err);
     if (rc != KL_OK) {
         point->close(point);
         return rc;
@@ -161,19 +161,19 @@ enum kl_rc kl__open_path(struct kl_engine *e, const struct kl_scan *scan, const 
         bool none;
         KL_TRY(kl_sql_point_key(path->pk, scan->table, ev, key, &none, err));
         if (none) {
-            *ret = kl__scan_nothing();
+            *ret = kl__scan_empty();
             return KL_OK;
         }
         KL_TRY(kl__scan_point(e, scan, key, cache, ret, err));
-        bool has_moment = scan->snap != NULL || (scan->batch != NULL && scan->is_asked);
-        return has_moment ? kl__point_may_repeat(*ret, e, scan, path, err) : KL_OK;
+        bool has_snapshot = scan->snap != NULL || (scan->batch != NULL && scan->plan_checked);
+        return has_snapshot ? kl__point_enable_rescan(*ret, e, scan, path, err) : KL_OK;
     }
     bool has_rows = true;
     if (path->when != NULL) {
         KL_TRY(kl_expr_test_row(path->when, ev, &has_rows, err));
     }
     if (!has_rows) {
-        *ret = kl__scan_nothing();
+        *ret = kl__scan_empty();
         return KL_OK;
     }
     if (stored && kl_access_reads_entries(path)) {
@@ -182,7 +182,8 @@ enum kl_rc kl__open_path(struct kl_engine *e, const struct kl_scan *scan, const 
         }
         return kl__scan_ranges(e, scan, path, ev, ret, err);
     }
-    struct kl_source *skipping = stored && path->n_others > 0 ? kl__scan_skipping(e, scan, path->others, ev) : NULL;
+    struct kl_source *skipping =
+        stored && path->n_alternatives > 0 ? kl__scan_skipping(e, scan, path->alternatives, ev) : NULL;
     if (skipping != NULL) {
         *ret = skipping;
         return KL_OK;
@@ -191,7 +192,7 @@ enum kl_rc kl__open_path(struct kl_engine *e, const struct kl_scan *scan, const 
     bounded.filter_ranges = kl__path_ranges(e, scan->table, path, ev, scan->filter_ranges);
     enum kl_rc rc = bound_scan(path, ev, &bounded, err);
     if (rc == KL_E_END) {
-        *ret = kl__scan_nothing();
+        *ret = kl__scan_empty();
         return KL_OK;
     }
     KL_TRY(rc);
@@ -212,7 +213,7 @@ enum kl_rc kl_engine_path_seqs(struct kl_engine *e, const struct kl_scan *scan, 
         .slots = slots,
         .n_slots = 1,
         .arena = scan->arena,
-        .sees_all = true};
+        .bypass_policies = true};
     struct kl_source *source;
     struct kl_val seq;
     struct kl_err ignored = {0};

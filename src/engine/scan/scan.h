@@ -6,9 +6,9 @@
 #include "types/rows.h"
 
 /* Additional pseudo columns that a scan can return. */
-#define KL_COL_ORIGIN (-3)                 /* the row's origin_seq, as BIGINT */
-#define KL_COL_PREV (-4)                   /* the row's prev_seq, as BIGINT */
-#define KL__HERE_BYTES ((size_t)512 << 10) /* maximum row bytes that an event loop reads for one statement */
+#define KL_COL_ORIGIN (-3)                     /* the row's origin_seq, as BIGINT */
+#define KL_COL_PREV (-4)                       /* the row's prev_seq, as BIGINT */
+#define KL__LOOP_BYTES_MAX ((size_t)512 << 10) /* maximum row bytes that an event loop reads for one statement */
 /* The max_deleted limit for iterators on an event loop or a writer thread, where a slow scan delays other clients.
  * After a large UPDATE, the deleted versions precede the first live row, and skipping them takes a fraction of a
  * second. */
@@ -30,14 +30,14 @@ struct kl_scan {
     /* on the shard's writer thread, the write batch to read on top of the store (snap is then NULL); otherwise NULL */
     struct kl_batch *batch;
     /* the scan or its batch reads a snapshot, and the plan was validated after that snapshot was taken */
-    bool is_asked;
+    bool plan_checked;
     /* the statement's read view, whose snapshot is `snap`, or NULL; set only inside the engine */
     const struct kl__read_view *view;
     struct kl__scanned *scanned; /* collects statistics about the scan, or NULL; set only inside the engine */
     /* The scan runs on an event loop. It returns KL_E_ARCHIVED instead of waiting for a disk, and KL_E_COSTLY instead
-     * of reading more than KL__HERE_BYTES. */
-    bool here;
-    const struct kl_until *until; /* limits the wait for a storage; NULL waits until the engine stops */
+     * of reading more than KL__LOOP_BYTES_MAX. */
+    bool on_loop;
+    const struct kl_deadline *until; /* limits the wait for a storage; NULL waits until the engine stops */
     const int16_t *slots;
     size_t n_slots;
     int64_t after_seq; /* return only rows with a greater _seq; 0 means no lower bound */
@@ -50,9 +50,9 @@ struct kl_scan {
     struct kl_arena *arena; /* holds values that cannot point into the row's bytes */
     /* A table with row-level security requires one of the next two fields, so that no scan can omit its policies by
      * mistake. */
-    const struct kl_guard *guard; /* the scan never returns a row that fails this filter */
-    bool sees_all; /* the scan reads for the server itself, or for a caller that is exempt from policies */
-    struct kl_guarding *guarding; /* required if policy_filter is set; see policy_state.h */
+    const struct kl_policy_filter *policy_filter; /* the scan never returns a row that fails this filter */
+    bool bypass_policies; /* the scan reads for the server itself, or for a caller that is exempt from policies */
+    struct kl_policy_state *policy_state; /* required if policy_filter is set; see policy_state.h */
 };
 /* Opens a source over the rows of one partition in _seq order. The caller closes *ret. */
 enum kl_rc kl_engine_scan(struct kl_engine *e, const struct kl_scan *scan, struct kl_source **ret, struct kl_err *err);
@@ -65,7 +65,7 @@ int64_t kl_engine_gc_horizon(struct kl_engine *e, struct kl_table *t, struct kl_
 enum kl_rc kl__fill_slots(const struct kl_table *t, const struct kl_row_view *v, const int16_t *slots, size_t n,
     struct kl_arena *arena, struct kl_val *row);
 /* Decodes the value of a primary key entry into the _seq of its row. Returns false if the value is corrupt. */
-bool kl__place_decode(struct kl_slice value, int64_t *ret_seq);
+bool kl__pk_entry_decode(struct kl_slice value, int64_t *ret_seq);
 /* Opens a source that returns the row with this primary key, if it exists. `cache` is the row cache of the calling
  * event loop, or NULL. */
 enum kl_rc kl__scan_point(struct kl_engine *e, const struct kl_scan *scan, const struct kl_val *key,
@@ -90,7 +90,7 @@ enum kl_rc kl__index_still_ready(struct kl_engine *e, uint32_t table, uint32_t i
 /* Moves the iterator to the last key below `key`. The iterator becomes invalid if there is no such key. */
 void kl__iter_before(struct kl_iter *it, struct kl_slice key);
 /* Returns a source without rows. The caller closes it. */
-struct kl_source *kl__scan_nothing(void);
+struct kl_source *kl__scan_empty(void);
 /* Returns a source of one row without columns, for SELECT without FROM. The caller closes it. */
 struct kl_source *kl__scan_dual(void);
 /* Returns a source over an array of `n_rows` rows with `width` values each, from which `slots` selects the columns. The
@@ -108,10 +108,10 @@ enum kl_rc kl__table_has_other_users(
 struct kl__scanned {
     uint64_t rows;
     struct kl_map files; /* set of the archived files that were read, keyed by path */
-    struct kl_ways *ways;
+    struct kl_path_stats_list *path_stats;
 };
 /* Wraps the source `inner` in one that adds the number of returned rows to *rows. Takes ownership of `inner`. */
-struct kl_source *kl__count_rows(struct kl_source *of, uint64_t *rows);
+struct kl_source *kl__count_rows(struct kl_source *inner, uint64_t *rows);
 
 /* ---- rows found by text and vector indexes (find_rows.c) ---- */
 /* The result of an index search: a list of _seq values, some of which may belong to deleted rows. The index does not
@@ -152,7 +152,7 @@ enum kl_rc kl__each_partition(
     struct kl_engine *e, uint32_t table, kl__visit_partition *visit, void *ctx, struct kl_err *err);
 /* Calls `visit` for every partition that has keys of the table or index `id` in a column family. Pass KL_CF_ROW for hot
  * rows and KL_CF_SEG for archived rows. */
-enum kl_rc kl__each_in(
+enum kl_rc kl__each_partition_in(
     struct kl_engine *e, enum kl_cf cf, uint32_t id, kl__visit_partition *visit, void *ctx, struct kl_err *err);
 /* Selects the keys of a table or index in one column family and snapshot. */
 struct kl__keys_at {
@@ -160,8 +160,8 @@ struct kl__keys_at {
     uint32_t id;
     struct kl_snapshot *snap;
 };
-/* Calls `visit` like kl__each_in, but reads the snapshot at->snap. */
-enum kl_rc kl__each_at(
+/* Calls `visit` like kl__each_partition_in, but reads the snapshot at->snap. */
+enum kl_rc kl__each_partition_at(
     struct kl_engine *e, const struct kl__keys_at *at, kl__visit_partition *visit, void *ctx, struct kl_err *err);
 /* Identifies a partition and the snapshot or write batch in which to read it. */
 struct kl__partition_at {
@@ -177,8 +177,8 @@ typedef enum kl_rc kl__visit_row(void *ctx, struct kl_slice bytes, int64_t seq, 
 enum kl_rc kl__each_row(
     struct kl_engine *e, const struct kl__partition_at *at, kl__visit_row *visit, void *ctx, struct kl_err *err);
 /* Counts the live rows of the partition, up to `max`. This reads the rows, because no count is stored. */
-enum kl_rc kl__count_partition(struct kl_engine *e, const struct kl__partition_at *at, uint64_t most,
-    const struct kl_until *until, uint64_t *ret, struct kl_err *err);
+enum kl_rc kl__count_partition(struct kl_engine *e, const struct kl__partition_at *at, uint64_t max,
+    const struct kl_deadline *until, uint64_t *ret, struct kl_err *err);
 
 /* ---- rows buffered in memory between two steps of a statement (row_buffer.c) ---- */
 #define KL__ROWS_MAX_BYTES ((size_t)512 << 20)

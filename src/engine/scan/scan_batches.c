@@ -13,9 +13,9 @@
 struct kl__batches {
     struct kl_row_batch batch;
     struct kl__cached_scan *scan;
-    bool guarding;                /* the policy filter is running, so slot numbers are column numbers */
-    struct kl_batch_filter guard; /* vectorized form of the first policy filter in the chain */
-    struct kl_val *guarded_row;   /* values for row-by-row policy tests, indexed by column */
+    bool in_policy_filter;                /* the policy filter is running, so slot numbers are column numbers */
+    struct kl_batch_filter policy_filter; /* vectorized form of the first policy filter in the chain */
+    struct kl_val *policy_row;            /* values for row-by-row policy tests, indexed by column */
     /* views of the chunk's rows, created when a vector must be built; layout is NULL for an unreadable row */
     struct kl_row_view *views;
     bool has_views;                   /* `views` belongs to the current chunk */
@@ -65,43 +65,44 @@ static bool read_cell(struct kl__cached_column *c, const struct kl_row_view *vie
 /* Builds the vector of one column for the current chunk. A row that is dead or newer than the scan may be unreadable
  * with the scan's table definition. Another scan may need that row, so the vector is cached only if all rows were
  * readable. */
-static enum kl_rc make_column(struct kl__batches *b, int col, struct kl__cached_column **ret, struct kl_err *err) {
+static enum kl_rc build_column(struct kl__batches *b, int col, struct kl__cached_column **ret, struct kl_err *err) {
     struct kl__cached_scan *s = b->scan;
     struct kl__cached_column *c =
         kl__cached_column_new(s->base.table, col, kl__cached_partition_chunk_number(&s->pos), s->pos.end);
-    bool missing[KL_BATCH_ROWS], whole = true;
+    bool missing[KL_BATCH_ROWS], complete = true;
     if (!b->has_views) {
         open_views(b);
     }
     for (size_t at = 0; at < c->n; at++) {
         missing[at] = !read_cell(c, &b->views[at], at);
-        whole &= !missing[at];
+        complete &= !missing[at];
     }
-    for (size_t i = 0; !whole && i < b->batch.n; i++) {
+    for (size_t i = 0; !complete && i < b->batch.n; i++) {
         if (missing[b->batch.rows[i]]) {
             kl__cached_column_release(c);
             return kl__scan_corrupt(s->base.table, b->views[b->batch.rows[i]].head.seq, err);
         }
     }
-    if (whole) {
+    if (complete) {
         kl__column_cache_put(s->partition, c);
     }
     *ret = c;
     return KL_OK;
 }
 
+/* Returns the column vector for a slot of the current batch, from the cache or by building it. */
 static enum kl_rc find_vector(
     struct kl_row_batch *batch, size_t slot, const struct kl_column_vector **ret, struct kl_err *err) {
     struct kl__batches *b = KL_CONTAINER_OF(batch, struct kl__batches, batch);
     const struct kl__cached_scan *s = b->scan;
-    int col = b->guarding ? (int)slot : s->base.slots[slot];
+    int col = b->in_policy_filter ? (int)slot : s->base.slots[slot];
     struct kl__cached_column **c = &b->held[col + KL__PSEUDO_COLS];
     if (*c == NULL) {
         *c = kl__column_cache_get(
             s->partition, s->base.table, col, kl__cached_partition_chunk_number(&s->pos), s->pos.end);
     }
     if (*c == NULL) {
-        KL_TRY(make_column(b, col, c, err));
+        KL_TRY(build_column(b, col, c, err));
     }
     *ret = &(*c)->vector;
     return KL_OK;
@@ -118,40 +119,40 @@ static void release_columns(struct kl__batches *b) {
 /* ---- policy filter ---- */
 
 /* Sets *ret to whether the row at position `at` in the chunk passes the policy filter. */
-static enum kl_rc test_guard(struct kl__batches *b, size_t at, bool *ret, struct kl_err *err) {
+static enum kl_rc test_policy_filter(struct kl__batches *b, size_t at, bool *ret, struct kl_err *err) {
     const struct kl__row_source *s = &b->scan->base;
-    struct kl_eval ev = s->guarding->ev;
+    struct kl_eval ev = s->policy_state->ev;
     struct kl_arena_mark mark = kl_arena_mark(ev.arena);
-    for (const struct kl_guard *g = s->guard; g != NULL; g = g->next) {
+    for (const struct kl_policy_filter *g = s->policy_filter; g != NULL; g = g->next) {
         for (size_t i = 0; i < g->n_cols; i++) {
             const struct kl_column_vector *v;
             KL_TRY(find_vector(&b->batch, (size_t)g->cols[i], &v, err));
-            kl_column_vector_get(v, at, &b->guarded_row[g->cols[i]]);
+            kl_column_vector_get(v, at, &b->policy_row[g->cols[i]]);
         }
     }
-    ev.row = b->guarded_row;
-    KL_TRY(kl_guard_test(s->guard, &ev, ret, err));
+    ev.row = b->policy_row;
+    KL_TRY(kl_policy_filter_test(s->policy_filter, &ev, ret, err));
     kl_arena_rewind(ev.arena, mark);
     return KL_OK;
 }
 
 /* Removes the rows that fail the policy filter from the batch. The vectorized filter runs first, and the remaining rows
  * are tested one by one if it does not cover all conditions. */
-static enum kl_rc apply_guard(struct kl__batches *b, struct kl_err *err) {
+static enum kl_rc apply_policy_filter(struct kl__batches *b, struct kl_err *err) {
     struct kl_row_batch *batch = &b->batch;
-    size_t kept = 0;
-    KL_TRY(kl_batch_filter_apply(&b->guard, batch, err));
-    if (b->guard.n_rest == 0 && b->scan->base.guard->next == NULL) {
+    size_t n_passed = 0;
+    KL_TRY(kl_batch_filter_apply(&b->policy_filter, batch, err));
+    if (b->policy_filter.n_rest == 0 && b->scan->base.policy_filter->next == NULL) {
         return KL_OK;
     }
     for (size_t i = 0; i < batch->n; i++) {
         bool passes;
-        KL_TRY(kl_eval_charge(&b->scan->base.guarding->ev, ROW_STEPS, err));
-        KL_TRY(test_guard(b, batch->rows[i], &passes, err));
-        batch->rows[kept] = batch->rows[i];
-        kept += passes;
+        KL_TRY(kl_eval_charge(&b->scan->base.policy_state->ev, ROW_STEPS, err));
+        KL_TRY(test_policy_filter(b, batch->rows[i], &passes, err));
+        batch->rows[n_passed] = batch->rows[i];
+        n_passed += passes;
     }
-    batch->n = kept;
+    batch->n = n_passed;
     return KL_OK;
 }
 
@@ -163,9 +164,9 @@ static struct kl__batches *new_batches(struct kl__cached_scan *s) {
     b->batch.vector = find_vector;
     b->batch.fill = fill_columns;
     b->scan = s;
-    if (s->base.guard != NULL) {
-        kl_batch_filter_init(&b->guard, s->base.guard->test, 0, &s->base.guarding->ev);
-        b->guarded_row = kl_xcalloc(n_cols, sizeof(*b->guarded_row));
+    if (s->base.policy_filter != NULL) {
+        kl_batch_filter_init(&b->policy_filter, s->base.policy_filter->test, 0, &s->base.policy_state->ev);
+        b->policy_row = kl_xcalloc(n_cols, sizeof(*b->policy_row));
     }
     return b;
 }
@@ -173,8 +174,8 @@ static struct kl__batches *new_batches(struct kl__cached_scan *s) {
 void kl__batches_free(struct kl__batches *b) {
     if (b != NULL) {
         release_columns(b);
-        kl_batch_filter_deinit(&b->guard);
-        free(b->guarded_row);
+        kl_batch_filter_deinit(&b->policy_filter);
+        free(b->policy_row);
         free(b->views);
         free(b);
     }
@@ -187,9 +188,9 @@ enum kl_rc kl__cached_scan_batch(struct kl_source *source, struct kl_row_batch *
     if (!kl__cached_partition_next_chunk(s->partition, &s->pos, s->after, &b->batch)) {
         return KL_E_END;
     }
-    b->guarding = true;
-    enum kl_rc rc = s->base.guard != NULL ? apply_guard(b, err) : KL_OK;
-    b->guarding = false;
+    b->in_policy_filter = true;
+    enum kl_rc rc = s->base.policy_filter != NULL ? apply_policy_filter(b, err) : KL_OK;
+    b->in_policy_filter = false;
     *ret = &b->batch;
     return rc;
 }

@@ -13,7 +13,7 @@ static enum kl_rc cached_next(struct kl_source *source, struct kl_val *row, stru
             (s->pos.backward ? seq <= s->after : s->upto > 0 && seq > s->upto)) {
             return KL_E_END;
         }
-        rc = kl__row_source_take(&s->base, bytes, seq, false, row, err);
+        rc = kl__row_source_decode(&s->base, bytes, seq, false, row, err);
     }
     return rc;
 }
@@ -35,7 +35,7 @@ bool kl__scan_cached_partition(struct kl_engine *e, const struct kl_scan *scan, 
     kl__row_source_init(&s->base, scan, scan->table, s->slots);
     s->base.source.next = cached_next;
     s->base.source.close = cached_close;
-    s->base.source.batch = scan->here ? NULL : kl__cached_scan_batch;
+    s->base.source.batch = scan->on_loop ? NULL : kl__cached_scan_batch;
     s->partition = p;
     s->after = scan->after_seq;
     s->upto = scan->upto_seq;

@@ -6,7 +6,7 @@
 #include <stdlib.h>
 
 #define RECORD_BYTES ((size_t)4 << 20)
-#define MANY_ROWS 16384 /* minimum rows in a cached partition for segment pruning to be worthwhile */
+#define PRUNE_MIN_ROWS 16384 /* minimum rows in a cached partition for segment pruning to be worthwhile */
 
 /* ---- archived rows ---- */
 
@@ -84,7 +84,7 @@ static enum kl_rc next_group(struct cold_scan *s, struct kl_err *err) {
         if (s->backward && s->group == s->segment.n_groups) {
             s->group--;
         }
-        if (!kl__segment_matters(&s->partition, &s->segment)) {
+        if (!kl__segment_may_match(&s->partition, &s->segment)) {
             s->group = s->segment.n_groups;
         }
         s->inside = true;
@@ -121,7 +121,7 @@ static enum kl_rc cold_next(struct kl_source *source, struct kl_val *row, struct
         if (s->mark == seq) {
             continue;
         }
-        enum kl_rc rc = kl__row_source_take(&s->base, bytes, seq, s->tombstones, row, err);
+        enum kl_rc rc = kl__row_source_decode(&s->base, bytes, seq, s->tombstones, row, err);
         if (rc != KL_E_NOT_FOUND && rc != KL_E_DECLINED) {
             return rc;
         }
@@ -138,7 +138,7 @@ static enum kl_rc cached_next(struct kl_source *source, struct kl_val *row, stru
     while (rc == KL_E_DECLINED) {
         if (kl__cached_partition_next(s->cached, &s->pos, &seq, &bytes) && seq > s->after &&
             seq >= s->segment.first_seq) {
-            rc = kl__row_source_take(&s->base, bytes, seq, false, row, err);
+            rc = kl__row_source_decode(&s->base, bytes, seq, false, row, err);
             continue;
         }
         s->group = s->segment.n_groups;
@@ -246,7 +246,7 @@ static struct tiers *new_tiers(struct kl_engine *e, size_t n_slots) {
     return t;
 }
 
-struct kl_source *kl__scan_both(
+struct kl_source *kl__scan_concat(
     struct kl_engine *e, size_t n_slots, struct kl_source *first, struct kl_source *second) {
     struct tiers *t = new_tiers(e, n_slots);
     t->parts[0] = first;
@@ -278,10 +278,10 @@ static enum kl_rc open_tiers(
 
 /* Returns true if a cached partition should be read segment by segment. This is the case if segment statistics exclude
  * more than half of its rows, or are likely to after the newest rows have been read. */
-static bool skips_segments(const struct kl__partition *p, const struct kl_scan *scan) {
+static bool should_prune_segments(const struct kl__partition *p, const struct kl_scan *scan) {
     const struct kl_range_values *ranges = p->filter_ranges;
     if (ranges == NULL || (ranges->col < 0 && ranges->next == NULL && !scan->newest_likely) || p->snap == NULL ||
-        !kl__cold_any(p->engine, p->table->id)) {
+        !kl__may_have_segments(p->engine, p->table->id)) {
         return false;
     }
     size_t rows = kl__cached_partition_size(p->engine->partition_cache, p->table, p->scope.user), skipped = 0, n;
@@ -289,9 +289,9 @@ static bool skips_segments(const struct kl__partition *p, const struct kl_scan *
     struct kl_segment *list;
     struct kl_err ignored = {0};
     kl_arena_init(&arena, RECORD_BYTES);
-    if (rows >= MANY_ROWS && kl__segments(p, &arena, &list, &n, &ignored) == KL_OK) {
+    if (rows >= PRUNE_MIN_ROWS && kl__segments(p, &arena, &list, &n, &ignored) == KL_OK) {
         for (size_t i = 0; i < n; i++) {
-            skipped += (scan->newest_likely && i + 1 < n) || !kl__segment_matters(p, &list[i]) ? list[i].rows : 0;
+            skipped += (scan->newest_likely && i + 1 < n) || !kl__segment_may_match(p, &list[i]) ? list[i].rows : 0;
         }
     }
     kl_arena_deinit(&arena);
@@ -303,12 +303,12 @@ static bool skips_segments(const struct kl__partition *p, const struct kl_scan *
 enum kl_rc kl__scan_tiers(struct kl_engine *e, const struct kl_scan *scan, struct kl_source **ret, struct kl_err *err) {
     struct kl__partition p = kl__partition_of(e, scan);
     int64_t watermark;
-    if (!skips_segments(&p, scan) && kl__scan_cached_partition(e, scan, ret)) {
+    if (!should_prune_segments(&p, scan) && kl__scan_cached_partition(e, scan, ret)) {
         return KL_OK;
     }
-    if (!kl__cold_any(e, scan->table->id)) {
+    if (!kl__may_have_segments(e, scan->table->id)) {
         KL_TRY(kl__scan_rows(e, scan, ret));
-        if (!kl__cold_any(e, scan->table->id)) {
+        if (!kl__may_have_segments(e, scan->table->id)) {
             return KL_OK;
         }
         (*ret)->close(*ret);
@@ -331,7 +331,7 @@ enum kl_rc kl__scan_tiers(struct kl_engine *e, const struct kl_scan *scan, struc
 
 /* ---- visiting raw rows ---- */
 
-static struct kl_slice bytes_of(struct kl_source *s) {
+static struct kl_slice current_row_bytes(struct kl_source *s) {
     if (s->next == tiers_next) {
         const struct tiers *t = KL_CONTAINER_OF(s, struct tiers, source);
         s = t->parts[t->at];
@@ -351,13 +351,13 @@ enum kl_rc kl__each_row(
         .batch = at->batch,
         .slots = slots,
         .n_slots = 1,
-        .sees_all = true,
+        .bypass_policies = true,
         .arena = &arena};
     kl_arena_init(&arena, RECORD_BYTES);
     enum kl_rc rc = kl__scan_tiers(e, &scan, &source, err);
     if (rc == KL_OK) {
         while ((rc = source->next(source, &seq, err)) == KL_OK &&
-               (rc = visit(ctx, bytes_of(source), seq.i, err)) == KL_OK) {
+               (rc = visit(ctx, current_row_bytes(source), seq.i, err)) == KL_OK) {
         }
         source->close(source);
     }
@@ -378,7 +378,7 @@ enum kl_rc kl__visit_row_at(
         kl_pinned_release(&hot);
         return rc;
     }
-    if (rc != KL_E_NOT_FOUND || !kl__cold_any(p->engine, p->table->id)) {
+    if (rc != KL_E_NOT_FOUND || !kl__may_have_segments(p->engine, p->table->id)) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
     rc = kl__cold_is_dead(p, seq, err);
@@ -394,8 +394,8 @@ enum kl_rc kl__visit_row_at(
 }
 
 struct count {
-    uint64_t n, most;
-    const struct kl_until *until;
+    uint64_t n, max;
+    const struct kl_deadline *until;
 };
 
 static enum kl_rc count_row(void *ctx, struct kl_slice bytes, int64_t seq, struct kl_err *err) {
@@ -403,14 +403,14 @@ static enum kl_rc count_row(void *ctx, struct kl_slice bytes, int64_t seq, struc
     (void)bytes;
     (void)seq;
     if (c->n++ % 4096 == 0 && c->until != NULL) {
-        KL_TRY(kl_until_check(c->until, err));
+        KL_TRY(kl_deadline_check(c->until, err));
     }
-    return c->n < c->most ? KL_OK : KL_E_END;
+    return c->n < c->max ? KL_OK : KL_E_END;
 }
 
-enum kl_rc kl__count_partition(struct kl_engine *e, const struct kl__partition_at *at, uint64_t most,
-    const struct kl_until *until, uint64_t *ret, struct kl_err *err) {
-    struct count c = {.most = most, .until = until};
+enum kl_rc kl__count_partition(struct kl_engine *e, const struct kl__partition_at *at, uint64_t max,
+    const struct kl_deadline *until, uint64_t *ret, struct kl_err *err) {
+    struct count c = {.max = max, .until = until};
     enum kl_rc rc = kl__each_row(e, at, count_row, &c, err);
     *ret = c.n;
     return rc;

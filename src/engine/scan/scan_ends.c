@@ -1,5 +1,5 @@
 /* Row source for MIN and MAX. For each path in path->ends, it returns the first row that passes the residual filter. */
-#include "engine/scan/note_way.h"
+#include "engine/scan/path_stats.h"
 #include "engine/scan/path_entries.h"
 #include "engine/scan/scan_internal.h"
 #include "sql/expr/node.h"
@@ -27,14 +27,14 @@ static enum kl_rc find_first(struct ends_scan *s, size_t end, struct kl_val *row
         bool passes;
         KL_TRY(s->ends[end]->next(s->ends[end], row, err));
         struct kl_arena_mark mark = kl_arena_mark(ev.arena);
-        KL_TRY(kl_expr_test_row(s->path->ends[end].sieve->test, &ev, &passes, err));
+        KL_TRY(kl_expr_test_row(s->path->ends[end].residual->test, &ev, &passes, err));
         kl_arena_rewind(ev.arena, mark);
         if (passes) {
             return KL_OK;
         }
         const struct kl_access_path *path = &s->path->ends[end];
-        kl__note_way(&s->scan, &(struct kl_way){.path = path, .by = path, .passed_over = 1});
-        KL_TRY(kl__scan_passed_over(&s->scan, &ev, n, err));
+        kl__record_path_stats(&s->scan, &(struct kl_path_stats){.path = path, .chosen = path, .discarded_rows = 1});
+        KL_TRY(kl__scan_charge_discarded(&s->scan, &ev, n, err));
     }
 }
 
@@ -47,12 +47,12 @@ static enum kl_rc ends_next(struct kl_source *source, struct kl_val *row, struct
     return rc;
 }
 
-static enum kl_rc ends_again(struct kl_source *source, struct kl_eval *ev, struct kl_err *err) {
+static enum kl_rc ends_rescan(struct kl_source *source, struct kl_eval *ev, struct kl_err *err) {
     struct ends_scan *s = KL_CONTAINER_OF(source, struct ends_scan, source);
     s->ev = *ev;
     s->at = 0;
     for (size_t i = 0; i < s->n_open; i++) {
-        KL_TRY(s->ends[i]->again(s->ends[i], ev, err));
+        KL_TRY(s->ends[i]->rescan(s->ends[i], ev, err));
     }
     return KL_OK;
 }
@@ -70,7 +70,7 @@ static void ends_close(struct kl_source *source) {
 struct kl_source *kl__scan_ends(
     struct kl_engine *e, struct kl_scan *scan, const struct kl_access_path *path, const struct kl_eval *ev) {
     struct ends_scan *s = kl_xcalloc(1, sizeof(*s) + path->n_ends * sizeof(*s->ends));
-    s->source = (struct kl_source){.next = ends_next, .close = ends_close, .again = ends_again};
+    s->source = (struct kl_source){.next = ends_next, .close = ends_close, .rescan = ends_rescan};
     s->path = path;
     s->scan = *scan;
     s->engine = e;
@@ -85,5 +85,5 @@ struct kl_source *kl__scan_ends(
 void kl__scan_ends_add(struct kl_source *ends, struct kl_source *end) {
     struct ends_scan *s = KL_CONTAINER_OF(ends, struct ends_scan, source);
     s->ends[s->n_open++] = end;
-    ends->again = end->again != NULL ? ends->again : NULL;
+    ends->rescan = end->rescan != NULL ? ends->rescan : NULL;
 }

@@ -2,7 +2,7 @@
 #ifndef KL_ENGINE_SCAN_SCAN_INTERNAL_H
 #define KL_ENGINE_SCAN_SCAN_INTERNAL_H
 
-#include "engine/scan/guard.h"
+#include "engine/scan/policy_state.h"
 #include "engine/scan/tiers.h"
 #include "engine/shard/writer.h"
 
@@ -17,17 +17,17 @@ struct kl__row_source {
     size_t n_slots;
     struct kl_row_view view; /* view of the row that next() returned last; its bytes are valid until the next call */
     struct kl_slice bytes;
-    size_t left; /* number of row bytes that the source may still read */
-    const struct kl_guard *guard;
-    struct kl_guarding *guarding;
+    size_t bytes_left; /* number of row bytes that the source may still read */
+    const struct kl_policy_filter *policy_filter;
+    struct kl_policy_state *policy_state;
 };
 /* Initializes the base from the scan, and copies scan->slots into `slots_buf`, which must hold n_slots elements. The
  * caller sets the next and close callbacks. */
-void kl__row_source_init(struct kl__row_source *s, const struct kl_scan *scan, struct kl_table *t, int16_t *room);
+void kl__row_source_init(struct kl__row_source *s, const struct kl_scan *scan, struct kl_table *t, int16_t *slots_buf);
 /* Makes `bytes` the current row and decodes the columns that next() must return. The caller skips the row on
  * KL_E_NOT_FOUND (an unwanted tombstone) and on KL_E_DECLINED (the row fails the policy filter). Returns KL_E_COSTLY if
  * the row exceeds the source's remaining byte limit. */
-enum kl_rc kl__row_source_take(struct kl__row_source *s, struct kl_slice bytes, int64_t seq, bool tombstones,
+enum kl_rc kl__row_source_decode(struct kl__row_source *s, struct kl_slice bytes, int64_t seq, bool tombstones,
     struct kl_val *row, struct kl_err *err);
 /* Implements kl_source.fill: decodes slots [from, to) of the current row into `row`. */
 enum kl_rc kl__row_source_fill(
@@ -43,7 +43,7 @@ enum kl_rc kl__scan_no_memory(struct kl_err *err);
 /* Returns the max_deleted limit for the scan's iterators: KL__DELETED_MAX on an event loop or a writer thread, and
  * otherwise 0 (unlimited). */
 static inline uint64_t kl__scan_max_deleted(const struct kl_scan *scan) {
-    return scan->here || (scan->batch != NULL && !scan->is_asked) ? KL__DELETED_MAX : 0;
+    return scan->on_loop || (scan->batch != NULL && !scan->plan_checked) ? KL__DELETED_MAX : 0;
 }
 
 /* Opens a source over the partition's hot rows in the store, in _seq order (scan_rows.c). */
@@ -51,12 +51,13 @@ enum kl_rc kl__scan_rows(struct kl_engine *e, const struct kl_scan *scan, struct
 
 /* Returns a source that reads `first` and then `second`, and takes ownership of both. Each must have n_slots slots
  * (scan_cold.c). */
-struct kl_source *kl__scan_both(struct kl_engine *e, size_t n_slots, struct kl_source *first, struct kl_source *second);
+struct kl_source *kl__scan_concat(
+    struct kl_engine *e, size_t n_slots, struct kl_source *first, struct kl_source *second);
 
 /* ---- scan_key.c ---- */
 /* Adds rescan support to a source from kl__scan_point; each rescan evaluates path->pk again. Closes the source on
  * failure. */
-enum kl_rc kl__point_may_repeat(struct kl_source *source, struct kl_engine *e, const struct kl_scan *scan,
+enum kl_rc kl__point_enable_rescan(struct kl_source *source, struct kl_engine *e, const struct kl_scan *scan,
     const struct kl_access_path *path, struct kl_err *err);
 
 /* ---- use_cache.c ---- */
@@ -81,7 +82,7 @@ struct kl__fetch {
     uint64_t cost;     /* accumulated cost of reading rows that were not cached */
     /* hot rows */
     struct kl_iter *rows;
-    bool walking, pinned;
+    bool sequential, pinned;
     int misses;
     struct kl_pinned row;
     struct kl_buf bytes; /* copy of the last row that was read through a write batch */
@@ -89,7 +90,7 @@ struct kl__fetch {
     struct kl_arena record;
     /* segment of the last archived row, allocated in `record`; last_seq is 0 if there is none */
     struct kl_segment segment;
-    bool matters;           /* `segment` may contain rows that match filter_ranges */
+    bool may_match;         /* `segment` may contain rows that match filter_ranges */
     struct kl_block *block; /* block that contains the last archived row */
 };
 /* Initializes a zeroed fetcher. The caller must call kl__fetch_close afterwards, even if kl__fetch_open fails. */
@@ -116,7 +117,7 @@ struct kl_source *kl__scan_skipping(
     struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path, struct kl_eval *ev);
 /* Charges the statement's budget for the nth row that a source has read and discarded, and periodically checks the
  * deadline. Returns KL_E_COSTLY if the budget or the event loop's limit is exceeded. */
-enum kl_rc kl__scan_passed_over(const struct kl_scan *scan, struct kl_eval *ev, uint64_t n, struct kl_err *err);
+enum kl_rc kl__scan_charge_discarded(const struct kl_scan *scan, struct kl_eval *ev, uint64_t n, struct kl_err *err);
 
 /* ---- scan_ends.c: MIN and MAX paths ---- */
 /* Creates a source that returns the first matching row of each path in path->ends. Sets scan->snap to a new snapshot if

@@ -6,7 +6,7 @@
 #include "engine/scan/tiers.h"
 
 /* State that a point scan needs for rescans. */
-struct repeated {
+struct rescan_state {
     struct kl_engine *engine;
     struct kl_scan scan;
     struct kl_access_path path;
@@ -21,7 +21,7 @@ struct point_scan {
     struct kl_buf bytes;                    /* copy of a row that was read through a write batch */
     struct kl_block *block;                 /* block that row.value points into, if the row is archived */
     struct kl__cached_partition *partition; /* cached partition that row.value points into, or NULL */
-    struct repeated *repeated;              /* state for rescans, or NULL if they are not supported */
+    struct rescan_state *rescan;            /* state for rescans, or NULL if they are not supported */
     int64_t seq;
     /* `cached` means that row.value belongs to a cache or to the rescan state and is not pinned */
     bool found, pinned, cached, done;
@@ -29,6 +29,7 @@ struct point_scan {
     int16_t slots[];
 };
 
+/* Returns the row of a primary key lookup on the first call, and KL_E_END afterwards. */
 static enum kl_rc point_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
     struct point_scan *s = KL_CONTAINER_OF(source, struct point_scan, base.source);
     if (!s->found || s->done) {
@@ -40,7 +41,7 @@ static enum kl_rc point_next(struct kl_source *source, struct kl_val *row, struc
         return kl__fill_slots(s->base.table, &s->base.view, s->slots, s->base.n_slots, s->base.arena, row);
     }
     struct kl_slice bytes = s->cached || s->pinned || s->block || s->partition ? s->row.value : kl_buf_view(&s->bytes);
-    enum kl_rc rc = kl__row_source_take(&s->base, bytes, s->seq, false, row, err);
+    enum kl_rc rc = kl__row_source_decode(&s->base, bytes, s->seq, false, row, err);
     if (rc == KL_E_NOT_FOUND) {
         return kl__scan_corrupt(s->base.table, s->seq, err);
     }
@@ -49,9 +50,9 @@ static enum kl_rc point_next(struct kl_source *source, struct kl_val *row, struc
 
 static void point_close(struct kl_source *source) {
     struct point_scan *s = KL_CONTAINER_OF(source, struct point_scan, base.source);
-    if (s->repeated != NULL && s->repeated->entries != NULL) {
-        kl__entries_close(s->repeated->entries);
-        kl__fetch_close(&s->repeated->fetch);
+    if (s->rescan != NULL && s->rescan->entries != NULL) {
+        kl__entries_close(s->rescan->entries);
+        kl__fetch_close(&s->rescan->fetch);
     }
     if (s->pinned) {
         kl_pinned_release(&s->row);
@@ -62,7 +63,7 @@ static void point_close(struct kl_source *source) {
     kl_buf_deinit(&s->bytes);
 }
 
-bool kl__place_decode(struct kl_slice value, int64_t *ret_seq) {
+bool kl__pk_entry_decode(struct kl_slice value, int64_t *ret_seq) {
     struct kl_reader r;
     kl_reader_init(&r, value);
     bool hot = kl_read_u8(&r) == 1;
@@ -74,8 +75,8 @@ bool kl__place_decode(struct kl_slice value, int64_t *ret_seq) {
  * it. */
 static enum kl_rc key_of(struct kl_table *t, const struct kl_scope *scope, const struct kl_val *vals,
     struct kl_key *ret, struct kl_err *err) {
-    char room[KL_PK_MAX + 1];
-    struct kl_buf pk = kl_buf_on(room, sizeof(room));
+    char key_buf[KL_PK_MAX + 1];
+    struct kl_buf pk = kl_buf_on(key_buf, sizeof(key_buf));
     enum kl_rc rc = kl_pk_encode(vals, t->n_pk, &pk, err);
     if (rc == KL_OK) {
         kl_key_pk(ret, scope, t->id, kl_buf_view(&pk));
@@ -83,15 +84,15 @@ static enum kl_rc key_of(struct kl_table *t, const struct kl_scope *scope, const
     return rc == KL_E_TOO_LARGE ? KL_E_NOT_FOUND : rc;
 }
 
-static enum kl_rc damaged_entry(const struct kl_table *t, struct kl_err *err) {
+static enum kl_rc fail_corrupt_entry(const struct kl_table *t, struct kl_err *err) {
     return kl_fail(err, KL_E_CORRUPT, "primary key entry of table \"%s\" is corrupt", t->qualified.ptr);
 }
 
 /* Returns true if the row s->seq was found in the cached partition. The cache is consulted only if the table may have
  * archived rows, because it is not worthwhile otherwise. */
 static bool get_cached(struct kl_engine *e, const struct kl_scan *scan, struct point_scan *s) {
-    if (kl__cold_any(e, scan->table->id) &&
-        (scan->view != NULL || scan->is_asked || scan->here || scan->batch != NULL)) {
+    if (kl__may_have_segments(e, scan->table->id) &&
+        (scan->view != NULL || scan->plan_checked || scan->on_loop || scan->batch != NULL)) {
         s->partition = kl__cached_partition_find(e->partition_cache, scan->table, scan->user);
     }
     s->found = s->partition != NULL && kl__cached_partition_row(s->partition, 0, s->seq, &s->row.value);
@@ -106,7 +107,7 @@ static bool get_cached(struct kl_engine *e, const struct kl_scan *scan, struct p
  * segments. */
 static enum kl_rc get_cold(struct kl_engine *e, const struct kl_scan *scan, struct point_scan *s, struct kl_err *err) {
     struct kl__partition p = kl__partition_of(e, scan);
-    if (!kl__cold_any(e, scan->table->id)) {
+    if (!kl__may_have_segments(e, scan->table->id)) {
         return KL_E_NOT_FOUND;
     }
     kl__rows_missed(&p, KL__COST_SEGMENT);
@@ -122,12 +123,12 @@ static enum kl_rc find_by_key(struct kl_engine *e, const struct kl_scan *scan, c
     enum kl_rc rc = KL_E_NOT_FOUND;
     for (int tries = 0; tries < 16; tries++) {
         /* The primary key entry holds the _seq of the live row version. */
-        struct kl_pinned partition;
-        KL_TRY(kl_store_get(e->o.store, scan->snap, KL_CF_PK, kl_key_view(pk), &partition, err));
-        bool ok = kl__place_decode(partition.value, &s->seq);
-        kl_pinned_release(&partition);
+        struct kl_pinned entry;
+        KL_TRY(kl_store_get(e->o.store, scan->snap, KL_CF_PK, kl_key_view(pk), &entry, err));
+        bool ok = kl__pk_entry_decode(entry.value, &s->seq);
+        kl_pinned_release(&entry);
         if (!ok) {
-            return damaged_entry(scan->table, err);
+            return fail_corrupt_entry(scan->table, err);
         }
         if (!s->needs_row || get_cached(e, scan, s)) {
             s->found = true;
@@ -151,8 +152,8 @@ static enum kl_rc find_in_batch(struct kl_engine *e, const struct kl_scan *scan,
     const struct kl_key *pk, struct point_scan *s, struct kl_err *err) {
     struct kl_key k;
     KL_TRY(kl_batch_get(scan->batch, KL_CF_PK, kl_key_view(pk), &s->bytes, err));
-    if (!kl__place_decode(kl_buf_view(&s->bytes), &s->seq)) {
-        return damaged_entry(scan->table, err);
+    if (!kl__pk_entry_decode(kl_buf_view(&s->bytes), &s->seq)) {
+        return fail_corrupt_entry(scan->table, err);
     }
     if (!s->needs_row || get_cached(e, scan, s)) {
         s->found = true;
@@ -164,7 +165,7 @@ static enum kl_rc find_in_batch(struct kl_engine *e, const struct kl_scan *scan,
     if (rc == KL_E_NOT_FOUND) {
         rc = get_cold(e, scan, s, err);
     }
-    return rc == KL_E_NOT_FOUND ? damaged_entry(scan->table, err) : rc;
+    return rc == KL_E_NOT_FOUND ? fail_corrupt_entry(scan->table, err) : rc;
 }
 
 /* Looks up the row with the given key, using the event loop's row cache for reads of the latest state. On an event
@@ -182,7 +183,7 @@ static enum kl_rc find_row(struct kl_engine *e, const struct kl_scan *scan, cons
     }
     struct kl_slice name = kl_key_view(&pk);
     uint64_t hash = kl_slice_hash(name), stamp = kl__key_stamp(e->key_stamps, hash);
-    if (kl__key_is_large(stamp) && scan->here) {
+    if (kl__key_is_large(stamp) && scan->on_loop) {
         return KL_E_COSTLY;
     }
     if (kl__row_cache_get(cache, hash, name, stamp, &s->seq, &s->row.value)) {
@@ -190,7 +191,7 @@ static enum kl_rc find_row(struct kl_engine *e, const struct kl_scan *scan, cons
         return KL_OK;
     }
     KL_TRY(find_by_key(e, scan, &scope, &pk, s, err));
-    if (s->row.value.len > KL__HERE_BYTES) {
+    if (s->row.value.len > KL__LOOP_BYTES_MAX) {
         kl__key_mark_large(e->key_stamps, hash);
     }
     kl__row_cache_put(cache, hash, name, stamp, s->seq, s->row.value);
@@ -222,10 +223,10 @@ enum kl_rc kl__scan_point(struct kl_engine *e, const struct kl_scan *scan, const
 
 /* Looks up a key for a rescan, opening the primary key on first use. If the key does not exist, returns KL_OK and
  * leaves s->found false. */
-static enum kl_rc find_again(struct point_scan *s, const struct kl_val *key, struct kl_err *err) {
-    struct repeated *r = s->repeated;
-    char room[KL_PK_MAX + 1];
-    struct kl_buf pk = kl_buf_on(room, sizeof(room));
+static enum kl_rc find_for_rescan(struct point_scan *s, const struct kl_val *key, struct kl_err *err) {
+    struct rescan_state *r = s->rescan;
+    char key_buf[KL_PK_MAX + 1];
+    struct kl_buf pk = kl_buf_on(key_buf, sizeof(key_buf));
     struct kl__entry entry;
     if (r->entries == NULL) {
         r->entries = kl__entries_open(r->engine, &r->scan, 0);
@@ -242,7 +243,7 @@ static enum kl_rc find_again(struct point_scan *s, const struct kl_val *key, str
     if (s->needs_row && entry.row.ptr == NULL) {
         rc = kl__fetch_row(&r->fetch, entry.seq, &entry.row, err);
         if (rc == KL_E_NOT_FOUND) {
-            return damaged_entry(s->base.table, err);
+            return fail_corrupt_entry(s->base.table, err);
         }
         KL_TRY(rc);
     }
@@ -252,25 +253,25 @@ static enum kl_rc find_again(struct point_scan *s, const struct kl_val *key, str
     return KL_OK;
 }
 
-static enum kl_rc point_again(struct kl_source *source, struct kl_eval *ev, struct kl_err *err) {
+static enum kl_rc point_rescan(struct kl_source *source, struct kl_eval *ev, struct kl_err *err) {
     struct point_scan *s = KL_CONTAINER_OF(source, struct point_scan, base.source);
     struct kl_val key[KL_PK_COLS_MAX];
     bool none;
     s->found = s->done = false;
-    KL_TRY(kl_sql_point_key(s->repeated->path.pk, s->base.table, ev, key, &none, err));
-    return none ? KL_OK : find_again(s, key, err);
+    KL_TRY(kl_sql_point_key(s->rescan->path.pk, s->base.table, ev, key, &none, err));
+    return none ? KL_OK : find_for_rescan(s, key, err);
 }
 
-enum kl_rc kl__point_may_repeat(struct kl_source *source, struct kl_engine *e, const struct kl_scan *scan,
+enum kl_rc kl__point_enable_rescan(struct kl_source *source, struct kl_engine *e, const struct kl_scan *scan,
     const struct kl_access_path *path, struct kl_err *err) {
     struct point_scan *s = KL_CONTAINER_OF(source, struct point_scan, base.source);
-    s->repeated = KL_ARENA_NEW(scan->arena, struct repeated);
-    if (s->repeated == NULL) {
+    s->rescan = KL_ARENA_NEW(scan->arena, struct rescan_state);
+    if (s->rescan == NULL) {
         point_close(source);
         return kl__scan_no_memory(err);
     }
-    *s->repeated = (struct repeated){.engine = e, .scan = *scan, .path = *path};
-    s->repeated->scan.filter_ranges = NULL;
-    source->again = point_again;
+    *s->rescan = (struct rescan_state){.engine = e, .scan = *scan, .path = *path};
+    s->rescan->scan.filter_ranges = NULL;
+    source->rescan = point_rescan;
     return KL_OK;
 }

@@ -15,7 +15,7 @@ struct row_scan {
     bool newest_first, tombstones, started;
     struct kl__partition partition;
     uint64_t cost;
-    struct kl_buf whole; /* buffer for a tombstone whose values were restored from the archived row */
+    struct kl_buf full_tombstone; /* buffer for a tombstone whose values were restored from the archived row */
     int16_t slots[];
 };
 
@@ -77,10 +77,10 @@ static enum kl_rc complete_tombstone(struct row_scan *s, int64_t seq, struct kl_
         return KL_OK;
     }
     KL_TRY(rc);
-    kl_buf_clear(&s->whole);
-    rc = kl_row_to_tombstone(old, &(struct kl_row_head){.seq = head.prev_seq}, seq, &s->whole);
+    kl_buf_clear(&s->full_tombstone);
+    rc = kl_row_to_tombstone(old, &(struct kl_row_head){.seq = head.prev_seq}, seq, &s->full_tombstone);
     kl_block_release(block);
-    *bytes = kl_buf_view(&s->whole);
+    *bytes = kl_buf_view(&s->full_tombstone);
     return rc == KL_OK ? KL_OK : kl__scan_corrupt(s->base.table, head.prev_seq, err);
 }
 
@@ -102,7 +102,7 @@ static enum kl_rc row_scan_next(struct kl_source *source, struct kl_val *row, st
         if (s->tombstones) {
             KL_TRY(complete_tombstone(s, seq, &bytes, err));
         }
-        enum kl_rc rc = kl__row_source_take(&s->base, bytes, seq, s->tombstones, row, err);
+        enum kl_rc rc = kl__row_source_decode(&s->base, bytes, seq, s->tombstones, row, err);
         if (rc != KL_E_NOT_FOUND && rc != KL_E_DECLINED) {
             return rc;
         }
@@ -113,7 +113,7 @@ static void row_scan_close(struct kl_source *source) {
     struct row_scan *s = KL_CONTAINER_OF(source, struct row_scan, base.source);
     kl__rows_missed(&s->partition, KL__COST_SEEK + s->cost);
     kl_iter_free(s->it);
-    kl_buf_deinit(&s->whole);
+    kl_buf_deinit(&s->full_tombstone);
     free(s);
 }
 

@@ -13,12 +13,12 @@ struct kl__partition kl__partition_of(struct kl_engine *e, const struct kl_scan 
         .scope = kl_table_scope(scan->table, scan->user, e->user_shards),
         .snap = scan->snap,
         .batch = scan->batch,
-        .here = scan->here,
+        .on_loop = scan->on_loop,
         .until = scan->until,
         .filter_ranges = scan->filter_ranges,
         .scanned = scan->scanned,
         .may_use_cache =
-            (scan->view != NULL || scan->is_asked || scan->here) && scan->batch == NULL && !scan->tombstones};
+            (scan->view != NULL || scan->plan_checked || scan->on_loop) && scan->batch == NULL && !scan->tombstones};
 }
 
 struct kl_iter *kl__partition_iter(const struct kl__partition *p, enum kl_cf cf) {
@@ -110,7 +110,7 @@ static bool is_beyond(const struct kl_val *a, const struct kl_val *b, bool or_eq
     return c > 0 || (c == 0 && or_equal);
 }
 
-static bool may_hold(const struct kl_segment_col *c, const struct kl_range_values *d) {
+static bool column_may_match(const struct kl_segment_col *c, const struct kl_range_values *d) {
     for (size_t i = 0; i < d->n_in; i++) {
         if (!is_beyond(&c->min, &d->in[i], false) && !is_beyond(&d->in[i], &c->max, false)) {
             return true;
@@ -121,7 +121,7 @@ static bool may_hold(const struct kl_segment_col *c, const struct kl_range_value
 
 /* The statistics cover all rows of the segment, including dead rows and tombstones. Those can only cause false
  * positives. */
-bool kl__segment_matters(const struct kl__partition *p, const struct kl_segment *s) {
+bool kl__segment_may_match(const struct kl__partition *p, const struct kl_segment *s) {
     for (const struct kl_range_values *d = p->filter_ranges; d != NULL; d = d->next) {
         struct kl_segment_col c;
         if (d->none) {
@@ -131,7 +131,7 @@ bool kl__segment_matters(const struct kl__partition *p, const struct kl_segment 
             continue;
         }
         bool null = d->null != KL_RANGE_VALUE && c.nulls > 0;
-        bool value = d->null != KL_RANGE_NULL && c.nulls < s->rows && may_hold(&c, d);
+        bool value = d->null != KL_RANGE_NULL && c.nulls < s->rows && column_may_match(&c, d);
         if (!null && !value) {
             return false;
         }
@@ -148,17 +148,17 @@ enum kl_rc kl__segment_missing(const struct kl_table *t, const struct kl_segment
 
 enum kl_rc kl__segment_block(const struct kl__partition *p, const struct kl_segment *s, size_t group,
     struct kl_block **ret, struct kl_err *err) {
-    bool waits = p->batch == NULL ? !p->here : kl__writer_may_wait(kl__writer_current());
+    bool may_block = p->batch == NULL ? !p->on_loop : kl__writer_may_wait(kl__writer_current());
     struct kl_cold *files = p->engine->cold->files;
     char path[KL__SEGMENT_PATH_BYTES];
-    if (waits && p->scanned != NULL) {
+    if (may_block && p->scanned != NULL) {
         kl_map_put(&p->scanned->files, kl_slice_str(s->path), p->scanned);
     }
     *ret = kl_cold_cached(files, s, group);
     if (*ret != NULL) {
         return KL_OK;
     }
-    if (!waits) {
+    if (!may_block) {
         return kl_fail(err, KL_E_ARCHIVED, "archived rows must be fetched first");
     }
     KL_TRY(kl_fault_check("segment.read", err));
@@ -224,7 +224,7 @@ static enum kl_rc find_row(
  * read. */
 enum kl_rc kl__cold_row(
     const struct kl__partition *p, int64_t seq, struct kl_block **ret_block, struct kl_slice *ret, struct kl_err *err) {
-    if (p->snap != NULL || p->batch != NULL || p->here) {
+    if (p->snap != NULL || p->batch != NULL || p->on_loop) {
         return find_row(p, seq, ret_block, ret, err);
     }
     struct kl__partition now = *p;

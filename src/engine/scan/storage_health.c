@@ -7,7 +7,7 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-#define TRY_STORAGE_MS 2000
+#define PROBE_TIMEOUT_MS 2000
 #define REMOTE_ROUNDS 12 /* a healthy remote storage is probed only once in this many rounds */
 
 struct failing {
@@ -53,7 +53,7 @@ static bool has_archived(struct kl_engine *e, const struct kl_cat *cat, const ch
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
         const char *id = t->options.storage_id;
-        if (id != NULL && strcmp(id, storage) == 0 && kl__cold_any(e, t->id)) {
+        if (id != NULL && strcmp(id, storage) == 0 && kl__may_have_segments(e, t->id)) {
             return true;
         }
     }
@@ -63,10 +63,10 @@ static bool has_archived(struct kl_engine *e, const struct kl_cat *cat, const ch
 /* Probes a storage by requesting an object that does not exist; "not found" counts as success. A directory on an
  * unmounted disk fails, because its marker file is missing. The directory's existence is checked first, because opening
  * the storage would create it. */
-static enum kl_rc try_storage(
+static enum kl_rc probe_storage(
     struct kl_engine *e, const struct kl_cat *cat, const struct kl_storage *s, struct kl_err *err) {
-    const struct kl_until until = {
-        .deadline_ns = kl_clock_mono_ns() + TRY_STORAGE_MS * 1000000LL, .cancelled = &e->stopping};
+    const struct kl_deadline until = {
+        .deadline_ns = kl_clock_mono_ns() + PROBE_TIMEOUT_MS * 1000000LL, .cancelled = &e->stopping};
     struct kl__open_storage *open;
     uint64_t bytes;
     if (strcmp(s->type, "filesystem") == 0) {
@@ -94,7 +94,7 @@ static struct failing *find_failing(const struct kl__storage_health *h, const ch
     return s;
 }
 
-static void note_failure(struct kl__storage_health *h, const char *id, const char *error) {
+static void record_failure(struct kl__storage_health *h, const char *id, const char *error) {
     struct failing *s = find_failing(h, id);
     if (s == NULL) {
         size_t size = strlen(id) + 1;
@@ -117,9 +117,9 @@ void kl__storage_health_check(struct kl_engine *e) {
         bool due = all || strcmp(s->type, "filesystem") == 0 || find_failing(h, s->id) != NULL;
         struct kl_err err;
         kl_err_clear(&err);
-        if (due && try_storage(e, cat, s, &err) != KL_OK) {
+        if (due && probe_storage(e, cat, s, &err) != KL_OK) {
             pthread_mutex_lock(&h->lock);
-            note_failure(h, s->id, err.msg);
+            record_failure(h, s->id, err.msg);
             pthread_mutex_unlock(&h->lock);
         }
     }

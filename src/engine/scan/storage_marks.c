@@ -1,5 +1,5 @@
-/* Marker files in the directories of filesystem storages (kl_blob_mark). If the disk of a marked storage is not
- * mounted, the missing marker prevents the server from writing to the directory or treating it as empty.
+/* Marker files in the directories of filesystem storages (kl_blob_create_marker). If the disk of a marked storage is
+ * not mounted, the missing marker prevents the server from writing to the directory or treating it as empty.
  *
  * CREATE STORAGE creates the marker. A storage from an older data directory or from RESTORE gets its marker once one of
  * its files is found in the directory, or if it has no known files. This happens only once, because a record in the
@@ -24,9 +24,9 @@ static struct kl_slice record_key(struct kl_slice id, char key[KEY_BYTES]) {
     return kl_slice(key, (size_t)n);
 }
 
-void kl__storage_is_marked(struct kl_batch *b, struct kl_slice id, bool is) {
+void kl__storage_set_marked(struct kl_batch *b, struct kl_slice id, bool is_marked) {
     char key[KEY_BYTES];
-    if (is) {
+    if (is_marked) {
         kl_batch_put(b, KL_CF_META, record_key(id, key), KL_S("\x01"));
     } else {
         kl_batch_del(b, KL_CF_META, record_key(id, key));
@@ -35,7 +35,7 @@ void kl__storage_is_marked(struct kl_batch *b, struct kl_slice id, bool is) {
 
 /* ---- verifying a storage's directory ---- */
 
-struct look {
+struct file_search {
     struct kl__partition partition;
     struct kl_blob *blob;
     const char *id;
@@ -45,8 +45,8 @@ struct look {
 
 /* Checks whether any of the partition's segment files exists in the storage. Returns KL_E_END once a file is found or
  * TRIES_MAX files have been checked. */
-static enum kl_rc look_for_files(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
-    struct look *l = ctx;
+static enum kl_rc find_segment_file(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
+    struct file_search *l = ctx;
     struct kl_segment *list;
     struct kl_arena arena;
     size_t n = 0;
@@ -66,14 +66,14 @@ static enum kl_rc look_for_files(void *ctx, const struct kl_scope *scope, struct
 
 /* Verifies that the directory belongs to the storage. Succeeds if it contains one of the storage's segment files, or if
  * the storage has none. */
-static enum kl_rc is_right(struct kl_engine *e, struct kl_blob *blob, const char *id, struct kl_err *err) {
+static enum kl_rc verify_directory(struct kl_engine *e, struct kl_blob *blob, const char *id, struct kl_err *err) {
     struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
-    struct look l = {.partition.engine = e, .blob = blob, .id = id};
+    struct file_search l = {.partition.engine = e, .blob = blob, .id = id};
     enum kl_rc rc = KL_OK;
     for (size_t i = 0; rc == KL_OK && i < kl_cat_n_tables(cat); i++) {
         l.partition.table = kl_cat_table_at(cat, i);
-        if (kl__cold_any(e, l.partition.table->id)) {
-            rc = kl__each_in(e, KL_CF_SEG, l.partition.table->id, look_for_files, &l, err);
+        if (kl__may_have_segments(e, l.partition.table->id)) {
+            rc = kl__each_partition_in(e, KL_CF_SEG, l.partition.table->id, find_segment_file, &l, err);
         }
     }
     kl_cat_release(cat);
@@ -94,7 +94,7 @@ struct record {
 
 static enum kl_rc apply_record(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     (void)w;
-    kl__storage_is_marked(s->batch, kl_slice_str(KL_CONTAINER_OF(c, struct record, awaited.cmd)->id), true);
+    kl__storage_set_marked(s->batch, kl_slice_str(KL_CONTAINER_OF(c, struct record, awaited.cmd)->id), true);
     return KL_OK;
 }
 
@@ -102,8 +102,8 @@ static enum kl_rc mark_storage(struct kl_engine *e, const char *id, struct kl_er
     struct kl__open_storage *o;
     struct record r = {.id = id};
     KL_TRY(kl__archive_open(e, id, &o, err));
-    enum kl_rc rc = is_right(e, kl__archive_blob(o), id, err);
-    rc = rc == KL_OK ? kl_blob_mark(kl__archive_blob(o), id, err) : rc;
+    enum kl_rc rc = verify_directory(e, kl__archive_blob(o), id, err);
+    rc = rc == KL_OK ? kl_blob_create_marker(kl__archive_blob(o), id, err) : rc;
     kl__archive_close(e, o);
     KL_TRY(rc);
     kl__awaited_init(&r.awaited, e, KL_SHARD_META, apply_record);
@@ -113,11 +113,11 @@ static enum kl_rc mark_storage(struct kl_engine *e, const char *id, struct kl_er
 static bool was_marked(struct kl_engine *e, const char *id) {
     struct kl_pinned found;
     char key[KEY_BYTES];
-    bool was = kl_store_get(e->o.store, NULL, KL_CF_META, record_key(kl_slice_str(id), key), &found, NULL) == KL_OK;
-    if (was) {
+    bool marked = kl_store_get(e->o.store, NULL, KL_CF_META, record_key(kl_slice_str(id), key), &found, NULL) == KL_OK;
+    if (marked) {
         kl_pinned_release(&found);
     }
-    return was;
+    return marked;
 }
 
 void kl__storages_mark(struct kl_engine *e) {
@@ -125,9 +125,9 @@ void kl__storages_mark(struct kl_engine *e) {
     for (size_t i = 0; i < kl_cat_n_storages(cat) && !e->stopping; i++) {
         const struct kl_storage *s = kl_cat_storage_at(cat, i);
         struct kl_err err;
-        bool folder = strcmp(s->type, "filesystem") == 0 && kl__storage_base(e, s) != NULL;
+        bool is_filesystem = strcmp(s->type, "filesystem") == 0 && kl__storage_base(e, s) != NULL;
         kl_err_clear(&err);
-        if (folder && !was_marked(e, s->id) && mark_storage(e, s->id, &err) != KL_OK && !e->stopping) {
+        if (is_filesystem && !was_marked(e, s->id) && mark_storage(e, s->id, &err) != KL_OK && !e->stopping) {
             kl_log_warn(TARGET, "storage \"%s\" cannot be used yet: %s", s->id, err.msg);
         }
     }

@@ -13,7 +13,7 @@
 
 /* ---- matching path templates ---- */
 
-static size_t placeholder_takes(const char *placeholder, const char *path) {
+static size_t placeholder_match_len(const char *placeholder, const char *path) {
     bool user = strncmp(placeholder, "{userId}", 8) == 0;
     size_t n = 0;
     while (path[n] != '\0' && path[n] != '/' &&
@@ -42,7 +42,7 @@ static bool template_covers(const char *template, const char *path) {
             }
             continue;
         }
-        size_t n = placeholder_takes(t, p);
+        size_t n = placeholder_match_len(t, p);
         t = strchr(t, '}') + 1;
         if (*t != '/' && *t != '\0') { /* the component has more text after the placeholder, so match any name */
             n = strcspn(p, "/");
@@ -58,15 +58,15 @@ static bool template_covers(const char *template, const char *path) {
 
 /* ---- reserved file names ---- */
 
-static bool is_own_name(const char *path) {
+static bool is_reserved_name(const char *path) {
     static const char *const names[] = {"manifest.json", "backup.json"};
     const char *slash = strrchr(path, '/'), *name = slash != NULL ? slash + 1 : path;
     size_t digits = strspn(name, "0123456789");
-    bool own = digits >= ID_DIGITS || (strncmp(name, "batch-", 6) == 0 && name[6] >= '0' && name[6] <= '9');
+    bool reserved = digits >= ID_DIGITS || (strncmp(name, "batch-", 6) == 0 && name[6] >= '0' && name[6] <= '9');
     for (size_t i = 0; i < KL_LEN(names); i++) {
-        own = own || strcmp(name, names[i]) == 0;
+        reserved = reserved || strcmp(name, names[i]) == 0;
     }
-    return own;
+    return reserved;
 }
 
 /* ---- absolute locations ---- */
@@ -79,11 +79,11 @@ static char *address_of(const struct kl_engine *e, const struct kl_storage *s) {
         return NULL;
     }
     if (strcmp(s->type, "filesystem") == 0) {
-        char *folder = realpath(base, NULL);
-        if (folder != NULL && strcmp(folder, "/") == 0) {
-            folder[0] = '\0'; /* paths below the root add their own leading slash */
+        char *dir = realpath(base, NULL);
+        if (dir != NULL && strcmp(dir, "/") == 0) {
+            dir[0] = '\0'; /* paths below the root add their own leading slash */
         }
-        return folder;
+        return dir;
     }
     const char *scheme = strstr(base, "://");
     char *address = kl_xprintf("%s:%s", s->type, scheme != NULL ? scheme + 3 : base);
@@ -94,25 +94,25 @@ static char *address_of(const struct kl_engine *e, const struct kl_storage *s) {
 }
 
 /* Returns the part of `address` after the directory `dir`, or NULL if the address is not below that directory. */
-static const char *below(const char *folder, const char *address) {
-    size_t n = strlen(folder);
-    return strncmp(folder, address, n) == 0 && address[n] == '/' ? address + n + 1 : NULL;
+static const char *relative_path(const char *dir, const char *address) {
+    size_t n = strlen(dir);
+    return strncmp(dir, address, n) == 0 && address[n] == '/' ? address + n + 1 : NULL;
 }
 
 /* Returns true if the file is in the data directory or in a system directory. The default storage is always accessible,
  * wherever the operator has put the data directory. */
-static bool is_closed(const struct kl_engine *e, const char *address) {
-    static const char *const closed[] = {"/etc", "/root", "/proc", "/sys", "/dev", "/run", "/boot", "/var/log"};
-    if (e->o.storage_dir != NULL && below(e->o.storage_dir, address) != NULL) {
+static bool is_protected(const struct kl_engine *e, const char *address) {
+    static const char *const protected_dirs[] = {"/etc", "/root", "/proc", "/sys", "/dev", "/run", "/boot", "/var/log"};
+    if (e->o.storage_dir != NULL && relative_path(e->o.storage_dir, address) != NULL) {
         return false;
     }
     char *data = e->o.data_dir != NULL ? realpath(e->o.data_dir, NULL) : NULL;
-    bool is = data != NULL && below(data, address) != NULL;
+    bool matches = data != NULL && relative_path(data, address) != NULL;
     free(data);
-    for (size_t i = 0; i < KL_LEN(closed); i++) {
-        is = is || below(closed[i], address) != NULL;
+    for (size_t i = 0; i < KL_LEN(protected_dirs); i++) {
+        matches = matches || relative_path(protected_dirs[i], address) != NULL;
     }
-    return is;
+    return matches;
 }
 
 static bool storages_cover(const struct kl_engine *e, const struct kl_cat *cat, const char *address) {
@@ -120,7 +120,7 @@ static bool storages_cover(const struct kl_engine *e, const struct kl_cat *cat, 
     for (size_t i = 0; !covered && i < kl_cat_n_storages(cat); i++) {
         const struct kl_storage *s = kl_cat_storage_at(cat, i);
         char *base = address_of(e, s);
-        const char *path = base != NULL ? below(base, address) : NULL;
+        const char *path = base != NULL ? relative_path(base, address) : NULL;
         covered =
             path != NULL && (template_covers(s->user_template, path) || template_covers(s->shared_template, path));
         free(base);
@@ -128,16 +128,16 @@ static bool storages_cover(const struct kl_engine *e, const struct kl_cat *cat, 
     return covered;
 }
 
-bool kl__storage_path_is_own(
+bool kl__storage_path_is_reserved(
     const struct kl_engine *e, const struct kl_cat *cat, const struct kl_storage *s, const char *path) {
     char *base = address_of(e, s);
     if (base == NULL) {
         return true; /* the location cannot be resolved, so deny access */
     }
     char *address = kl_xprintf("%s/%s", base, path);
-    bool own = is_own_name(path) || storages_cover(e, cat, address) ||
-               (strcmp(s->type, "filesystem") == 0 && is_closed(e, address));
+    bool reserved = is_reserved_name(path) || storages_cover(e, cat, address) ||
+                    (strcmp(s->type, "filesystem") == 0 && is_protected(e, address));
     free(address);
     free(base);
-    return own;
+    return reserved;
 }

@@ -13,7 +13,7 @@ struct kl__open_storage {
     unsigned refs;      /* one reference per user, plus one for the list while `current` is true */
     bool current;
     struct kl_blob *blob;
-    bool is_folder;
+    bool is_filesystem;
     bool marked; /* this cluster node has created the marker file in its directory at some point */
 };
 struct claim {
@@ -36,7 +36,7 @@ const char *kl__storage_base(const struct kl_engine *e, const struct kl_storage 
 
 /* Decrypts the storage's credentials, parses its configuration, and opens an object store client for it. */
 static enum kl_rc open_blob(struct kl_engine *e, const struct kl_storage *s, struct kl_blob **ret, struct kl_err *err) {
-    struct kl_blob_texts texts = {.id = s->id,
+    struct kl_blob_definition definition = {.id = s->id,
         .type = s->type,
         .base = kl__storage_base(e, s),
         .credentials = s->credentials,
@@ -47,19 +47,19 @@ static enum kl_rc open_blob(struct kl_engine *e, const struct kl_storage *s, str
     kl_arena_init(&arena, (size_t)1 << 20);
     if (s->credentials != NULL && strcmp(s->type, "filesystem") != 0) {
         struct kl_slice secret = kl_slice_str(e->o.credentials_secret != NULL ? e->o.credentials_secret : "");
-        rc = secret.len > 0 ? kl_blob_unseal(secret, s->id, s->credentials, &arena, &texts.credentials, err)
+        rc = secret.len > 0 ? kl_blob_unseal(secret, s->id, s->credentials, &arena, &definition.credentials, err)
                             : kl_fail(err, KL_E_INVALID_CREDENTIALS,
                                   "cannot open storage \"%s\" without storage.credentials_secret", s->id);
     }
     if (rc == KL_OK) {
-        rc = kl_blob_read_config(&texts, &arena, &c, err);
+        rc = kl_blob_read_config(&definition, &arena, &c, err);
     }
     if (rc == KL_OK) {
         c.connect_timeout_ms = e->o.remote_connect_timeout_ms;
         c.stall_timeout_ms = e->o.remote_stall_timeout_ms;
         c.attempts = ATTEMPTS;
         /* --check runs without writer threads and must not modify anything */
-        c.mark = e->writers != NULL ? s->id : NULL;
+        c.marker = e->writers != NULL ? s->id : NULL;
         rc = kl_blob_open(&c, ret, err);
     }
     kl_arena_deinit(&arena);
@@ -69,18 +69,18 @@ static enum kl_rc open_blob(struct kl_engine *e, const struct kl_storage *s, str
 /* Creates the marker file in this cluster node's own storage directory, which may initially be empty. This is done only
  * once, and is recorded by an empty file named marks/<id>-<creation time> in the data directory. Returns false on
  * failure. */
-static bool mark_own_folder(struct kl_engine *e, const struct kl_storage *s, struct kl_blob *blob) {
+static bool mark_node_directory(struct kl_engine *e, const struct kl_storage *s, struct kl_blob *blob) {
     struct kl_err ignored;
     if (e->o.data_dir == NULL || e->writers == NULL) {
         return false;
     }
     /* a new node has its own creation time for `local` until it restarts */
-    int64_t made_us = strcmp(s->id, "local") == 0 ? 0 : s->created_us;
-    kl_autofree char *folder = kl_xprintf("%s/marks", e->o.data_dir);
-    kl_autofree char *note = kl_xprintf("%s/%s-%lld", folder, s->id, (long long)made_us);
-    return kl_path_exists(note) ||
-           (kl_blob_mark(blob, s->id, &ignored) == KL_OK && kl_dir_make(folder, 0700, &ignored) == KL_OK &&
-               kl_file_write_atomic(note, KL_S(""), 0600, &ignored) == KL_OK);
+    int64_t created_us = strcmp(s->id, "local") == 0 ? 0 : s->created_us;
+    kl_autofree char *dir = kl_xprintf("%s/marks", e->o.data_dir);
+    kl_autofree char *record_path = kl_xprintf("%s/%s-%lld", dir, s->id, (long long)created_us);
+    return kl_path_exists(record_path) ||
+           (kl_blob_create_marker(blob, s->id, &ignored) == KL_OK && kl_dir_create(dir, 0700, &ignored) == KL_OK &&
+               kl_file_write_atomic(record_path, KL_S(""), 0600, &ignored) == KL_OK);
 }
 
 /* Releases a reference, and closes the storage after the last one. The caller holds the lock. */
@@ -98,6 +98,7 @@ static void release_storage(struct kl__archive *a, struct kl__open_storage *s) {
     free(s);
 }
 
+/* Returns a new reference to the open handle of the storage, or NULL. Retires handles of outdated definitions. */
 static struct kl__open_storage *find_storage(struct kl__archive *a, const struct kl_storage *s) {
     for (struct kl__open_storage *o = a->open, *next; o != NULL; o = next) {
         next = o->next;
@@ -131,8 +132,8 @@ enum kl_rc kl__archive_open(struct kl_engine *e, const char *id, struct kl__open
             a->open = o;
         }
     }
-    if (rc == KL_OK && o->is_folder && !o->marked && e->o.follows) {
-        o->marked = mark_own_folder(e, s, o->blob);
+    if (rc == KL_OK && o->is_filesystem && !o->marked && e->o.follows) {
+        o->marked = mark_node_directory(e, s, o->blob);
     }
     pthread_mutex_unlock(&a->lock);
     kl_cat_release(cat);
@@ -145,7 +146,7 @@ struct kl_blob *kl__archive_blob(struct kl__open_storage *s) {
 }
 
 const char *kl__archive_id(const struct kl__open_storage *s) { return s->id; }
-bool kl__archive_is_folder(const struct kl__open_storage *s) { return s->is_folder; }
+bool kl__archive_is_filesystem(const struct kl__open_storage *s) { return s->is_filesystem; }
 
 void kl__archive_close(struct kl_engine *e, struct kl__open_storage *s) {
     struct kl__archive *a = e->cold->archive;
@@ -241,7 +242,7 @@ void kl__archive_put_user(struct kl_slice user, struct kl_buf *out) {
     }
 }
 
-enum kl_rc kl__archive_folder(const struct kl_storage *s, const struct kl_table *t, const struct kl_scope *scope,
+enum kl_rc kl__archive_partition_dir(const struct kl_storage *s, const struct kl_table *t, const struct kl_scope *scope,
     struct kl_buf *out, struct kl_err *err) {
     const char *p = t->type == KL_TABLE_USER ? s->user_template : s->shared_template;
     while (*p != '\0') {
@@ -270,7 +271,7 @@ enum kl_rc kl__archive_folder(const struct kl_storage *s, const struct kl_table 
     return KL_OK;
 }
 
-void kl__manifest_beside(const char *path, char ret[KL_BLOB_PATH_MAX + sizeof(KL__MANIFEST)]) {
+void kl__manifest_path(const char *path, char ret[KL_BLOB_PATH_MAX + sizeof(KL__MANIFEST)]) {
     const char *name = strrchr(path, '/');
     snprintf(ret, KL_BLOB_PATH_MAX + sizeof(KL__MANIFEST), "%.*s" KL__MANIFEST,
         name != NULL ? (int)(name + 1 - path) : 0, path);
@@ -292,29 +293,29 @@ struct removal {
     struct kl_engine *engine;
     const struct kl_storage *storage;
     const struct kl_scope *user;
-    const struct kl_until *until;
+    const struct kl_deadline *until;
 };
 
 /* Deletes all objects in the directory that the storage's template yields for this user and table. */
-static enum kl_rc remove_folder(
+static enum kl_rc remove_directory(
     const struct removal *r, const struct kl_storage *s, const struct kl_table *t, struct kl_err *err) {
     struct kl__open_storage *o;
-    struct kl_buf folder = {0};
+    struct kl_buf dir = {0};
     uint64_t removed;
-    enum kl_rc rc = kl__archive_folder(s, t, r->user, &folder, err);
-    kl_buf_u8(&folder, 0);
+    enum kl_rc rc = kl__archive_partition_dir(s, t, r->user, &dir, err);
+    kl_buf_u8(&dir, 0);
     if (rc == KL_OK) {
         rc = kl__archive_open(r->engine, s->id, &o, err);
     }
     if (rc == KL_OK) {
-        rc = kl_blob_delete_prefix(o->blob, folder.data, &removed, r->until, err);
+        rc = kl_blob_delete_prefix(o->blob, dir.data, &removed, r->until, err);
         kl__archive_close(r->engine, o);
     }
-    kl_buf_deinit(&folder);
+    kl_buf_deinit(&dir);
     return rc;
 }
 
-static enum kl_rc lies_there(const struct removal *r, const struct kl_table *t, bool *ret, struct kl_err *err) {
+static enum kl_rc table_uses_storage(const struct removal *r, const struct kl_table *t, bool *ret, struct kl_err *err) {
     struct kl_arena arena;
     const char *id;
     *ret = false;
@@ -329,19 +330,19 @@ static enum kl_rc lies_there(const struct removal *r, const struct kl_table *t, 
 }
 
 enum kl_rc kl__archive_remove_user(struct kl_engine *e, const struct kl_storage *s, const struct kl_scope *user,
-    const struct kl_until *until, struct kl_err *err) {
+    const struct kl_deadline *until, struct kl_err *err) {
     const struct removal r = {e, s, user, until};
     struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
-    struct kl_storage whole = *s;
+    struct kl_storage effective = *s;
     char *template = user_template(s);
     enum kl_rc rc = KL_OK;
-    bool done = kl__storage_base(e, s) == NULL, there;
-    whole.user_template = template != NULL ? template : s->user_template;
+    bool done = kl__storage_base(e, s) == NULL, uses_storage;
+    effective.user_template = template != NULL ? template : s->user_template;
     for (size_t i = 0; rc == KL_OK && !done && i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
-        rc = lies_there(&r, t, &there, err);
-        if (rc == KL_OK && there) {
-            rc = remove_folder(&r, &whole, t, err);
+        rc = table_uses_storage(&r, t, &uses_storage, err);
+        if (rc == KL_OK && uses_storage) {
+            rc = remove_directory(&r, &effective, t, err);
             done = template != NULL;
         }
     }

@@ -20,7 +20,7 @@ struct kl_blob *kl__archive_blob(struct kl__open_storage *s);
 /* Returns the storage's id, which is valid until the handle is released. */
 const char *kl__archive_id(const struct kl__open_storage *s);
 /* Returns true if the storage is a filesystem directory. */
-bool kl__archive_is_folder(const struct kl__open_storage *s);
+bool kl__archive_is_filesystem(const struct kl__open_storage *s);
 /* Releases a handle from kl__archive_open. Accepts NULL. */
 void kl__archive_close(struct kl_engine *e, struct kl__open_storage *s);
 
@@ -30,7 +30,7 @@ void kl__archive_close(struct kl_engine *e, struct kl__open_storage *s);
 void kl__storages_mark(struct kl_engine *e);
 /* Records in the write batch that the storage has a marker file, or deletes that record when the storage is dropped.
  * Use the batch that commits the corresponding change. */
-void kl__storage_is_marked(struct kl_batch *b, struct kl_slice id, bool is);
+void kl__storage_set_marked(struct kl_batch *b, struct kl_slice id, bool is_marked);
 
 /* Creates an empty list of unreachable storages (storage_health.c). Free it with kl__storage_health_free. */
 struct kl__storage_health *kl__storage_health_new(void);
@@ -51,7 +51,7 @@ struct kl__storage_files {
     char first[480]; /* description of the problem with the first bad file */
 };
 /* Checks the files that all tables have in a storage (check_storage.c). Both members of `until` must be set. */
-enum kl_rc kl__storage_check_files(struct kl_engine *e, const struct kl_storage *s, const struct kl_until *until,
+enum kl_rc kl__storage_check_files(struct kl_engine *e, const struct kl_storage *s, const struct kl_deadline *until,
     struct kl__storage_files *ret, struct kl_err *err);
 
 /* Acquires the exclusive right to write or remove the object at a path. Both strings must stay valid until
@@ -61,13 +61,13 @@ bool kl__archive_claim(struct kl_engine *e, const char *storage_id, const char *
 void kl__archive_release(struct kl_engine *e, const char *storage_id, const char *path);
 
 /* Creates the disk cache for files of storages other than `local` (file_cache.c). kl__segment_file reads through it. */
-struct kl__copies *kl__copies_new(const struct kl_engine *e);
+struct kl__file_cache *kl__file_cache_new(const struct kl_engine *e);
 /* Frees the file cache's state, but keeps the files on disk. No file may be in use. */
-void kl__copies_free(struct kl__copies *c);
+void kl__file_cache_free(struct kl__file_cache *c);
 
 /* Returns true if SQL statements must not access this path in the storage, because the server manages the file or it is
  * in a protected directory (storage_paths.c). */
-bool kl__storage_path_is_own(
+bool kl__storage_path_is_reserved(
     const struct kl_engine *e, const struct kl_cat *cat, const struct kl_storage *s, const char *path);
 
 /* Returns the storage's base directory or URL. For `local`, this defaults to the server's storage directory. */
@@ -79,18 +79,18 @@ enum kl_rc kl__archive_storage(struct kl_engine *e, const struct kl_table *t, st
     struct kl_arena *arena, const char **ret, struct kl_err *err);
 /* Expands the storage's path template for a partition and appends the directory, with a trailing '/', to `out`. Returns
  * KL_E_TOO_LARGE if the path does not fit. */
-enum kl_rc kl__archive_folder(const struct kl_storage *s, const struct kl_table *t, const struct kl_scope *scope,
+enum kl_rc kl__archive_partition_dir(const struct kl_storage *s, const struct kl_table *t, const struct kl_scope *scope,
     struct kl_buf *out, struct kl_err *err);
 /* Name of the manifest file in each directory of segment files. */
 #define KL__MANIFEST "manifest.json"
 /* Writes to `ret` the path of the manifest in the same directory as the segment file `path`. */
-void kl__manifest_beside(const char *path, char ret[KL_BLOB_PATH_MAX + sizeof(KL__MANIFEST)]);
+void kl__manifest_path(const char *path, char ret[KL_BLOB_PATH_MAX + sizeof(KL__MANIFEST)]);
 
 /* Removes an object's copy from the file cache, if there is one. */
 void kl__archive_drop_copy(struct kl_engine *e, const char *storage_id, const char *path);
 /* Removes every object in a user's directories in the storage, including objects that no segment references. */
 enum kl_rc kl__archive_remove_user(struct kl_engine *e, const struct kl_storage *s, const struct kl_scope *user,
-    const struct kl_until *until, struct kl_err *err);
+    const struct kl_deadline *until, struct kl_err *err);
 /* Appends a user id to `out` as one path component, percent-encoding unsafe characters. */
 void kl__archive_put_user(struct kl_slice user, struct kl_buf *out);
 

@@ -4,7 +4,7 @@
 enum kl_rc kl__newest_seq(const struct kl__partition *p, int64_t *ret, struct kl_err *err) {
     struct kl_key prefix, from;
     *ret = 0;
-    if (kl__cold_any(p->engine, p->table->id)) {
+    if (kl__may_have_segments(p->engine, p->table->id)) {
         KL_TRY(kl__watermark(p, ret, err));
     }
     kl_key_partition(&prefix, &p->scope, p->table->id);
@@ -22,7 +22,8 @@ bool kl__is_tail_long(const struct kl__partition *p, int64_t upto, size_t rows) 
     struct kl_err ignored;
     int64_t archived = 0;
     size_t n = 0;
-    if (kl__cold_any(p->engine, p->table->id) && kl__watermark(p, &archived, &ignored) == KL_OK && archived > upto) {
+    if (kl__may_have_segments(p->engine, p->table->id) && kl__watermark(p, &archived, &ignored) == KL_OK &&
+        archived > upto) {
         return true;
     }
     kl_key_row(&from, &p->scope, p->table->id, upto + 1);

@@ -6,12 +6,12 @@
 
 /* ---- tables with segments ---- */
 
-bool kl__cold_any(const struct kl_engine *e, uint32_t table) {
+bool kl__may_have_segments(const struct kl_engine *e, uint32_t table) {
     uint64_t word = atomic_load_explicit(&e->cold->tables[table % KL__COLD_TABLE_BITS / 64], memory_order_acquire);
     return word >> (table % 64) & 1;
 }
 
-void kl__cold_note(struct kl_engine *e, uint32_t table) {
+void kl__cold_register_table(struct kl_engine *e, uint32_t table) {
     atomic_fetch_or_explicit(
         &e->cold->tables[table % KL__COLD_TABLE_BITS / 64], UINT64_C(1) << (table % 64), memory_order_acq_rel);
 }
@@ -26,32 +26,32 @@ struct kl_slice kl__cold_table_key(uint32_t table, uint16_t shard, char key[KL__
 
 enum kl_rc kl__cold_start(struct kl_engine *e, struct kl_err *err) {
     /* new segments are built in temp_dir */
-    const char *const folders[] = {e->o.storage_dir, e->o.cache_dir, e->o.temp_dir};
+    const char *const dirs[] = {e->o.storage_dir, e->o.cache_dir, e->o.temp_dir};
     e->cold = kl_xcalloc(1, sizeof(*e->cold));
-    for (size_t i = 0; i < KL_LEN(folders); i++) {
-        if (folders[i] != NULL) {
-            e->cold->folders[e->cold->n_folders++] = folders[i];
+    for (size_t i = 0; i < KL_LEN(dirs); i++) {
+        if (dirs[i] != NULL) {
+            e->cold->dirs[e->cold->n_dirs++] = dirs[i];
         }
     }
     struct kl_cold_options o = {
-        .folders = e->cold->folders, .n_folders = e->cold->n_folders, .cache_bytes = e->o.cold_cache_bytes};
+        .directories = e->cold->dirs, .n_directories = e->cold->n_dirs, .cache_bytes = e->o.cold_cache_bytes};
     e->cold->files = kl_cold_new(&o);
     e->cold->started_ns = kl_clock_mono_ns();
     pthread_mutex_init(&e->cold->removed_lock, NULL);
     e->cold->archive = kl__archive_new();
-    e->cold->copies = kl__copies_new(e);
+    e->cold->file_cache = kl__file_cache_new(e);
     pthread_rwlockattr_t attr;
     pthread_rwlockattr_init(&attr); /* prefer writers, or a flush of many partitions would starve an erasure */
     pthread_rwlockattr_setkind_np(&attr, PTHREAD_RWLOCK_PREFER_WRITER_NONRECURSIVE_NP);
-    for (size_t i = 0; i < KL__COLD_MOVING; i++) {
-        pthread_rwlock_init(&e->cold->moving[i], &attr);
+    for (size_t i = 0; i < KL__COLD_MOVE_LOCKS; i++) {
+        pthread_rwlock_init(&e->cold->move_locks[i], &attr);
     }
     pthread_rwlockattr_destroy(&attr);
     struct kl_iter *it = kl_record_iter(e->o.store, KL_META_COLD, NULL);
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
         struct kl_reader r;
         kl_reader_init(&r, kl_slice_from(kl_iter_key(it), 1));
-        kl__cold_note(e, kl_read_be32(&r));
+        kl__cold_register_table(e, kl_read_be32(&r));
     }
     return kl_iter_end(it, KL_OK, err);
 }
@@ -60,9 +60,9 @@ void kl__cold_free(struct kl_engine *e) {
     if (e->cold != NULL) {
         kl_cold_free(e->cold->files);
         kl__archive_free(e->cold->archive);
-        kl__copies_free(e->cold->copies);
-        for (size_t i = 0; i < KL__COLD_MOVING; i++) {
-            pthread_rwlock_destroy(&e->cold->moving[i]);
+        kl__file_cache_free(e->cold->file_cache);
+        for (size_t i = 0; i < KL__COLD_MOVE_LOCKS; i++) {
+            pthread_rwlock_destroy(&e->cold->move_locks[i]);
         }
         kl_map_deinit(&e->cold->removed);
         pthread_mutex_destroy(&e->cold->removed_lock);
@@ -70,29 +70,29 @@ void kl__cold_free(struct kl_engine *e) {
     }
 }
 
-const char *const *kl__cold_folders(const struct kl_engine *e, size_t *ret_n) {
-    *ret_n = e->cold->n_folders;
-    return e->cold->folders;
+const char *const *kl__cold_dirs(const struct kl_engine *e, size_t *ret_n) {
+    *ret_n = e->cold->n_dirs;
+    return e->cold->dirs;
 }
 
-void kl__cold_hold_still(struct kl_engine *e, uint32_t table) {
-    pthread_rwlock_wrlock(&e->cold->moving[table % KL__COLD_MOVING]);
+void kl__cold_lock_exclusive(struct kl_engine *e, uint32_t table) {
+    pthread_rwlock_wrlock(&e->cold->move_locks[table % KL__COLD_MOVE_LOCKS]);
 }
-void kl__cold_move_partition(struct kl_engine *e, uint32_t table) {
-    pthread_rwlock_rdlock(&e->cold->moving[table % KL__COLD_MOVING]);
+void kl__cold_lock_shared(struct kl_engine *e, uint32_t table) {
+    pthread_rwlock_rdlock(&e->cold->move_locks[table % KL__COLD_MOVE_LOCKS]);
 }
-void kl__cold_let_move(struct kl_engine *e, uint32_t table) {
-    pthread_rwlock_unlock(&e->cold->moving[table % KL__COLD_MOVING]);
+void kl__cold_unlock(struct kl_engine *e, uint32_t table) {
+    pthread_rwlock_unlock(&e->cold->move_locks[table % KL__COLD_MOVE_LOCKS]);
 }
 
-void kl__cold_hold_all_still(struct kl_engine *e) {
-    for (uint32_t i = 0; i < KL__COLD_MOVING; i++) {
-        kl__cold_hold_still(e, i);
+void kl__cold_lock_all(struct kl_engine *e) {
+    for (uint32_t i = 0; i < KL__COLD_MOVE_LOCKS; i++) {
+        kl__cold_lock_exclusive(e, i);
     }
 }
 
-void kl__cold_let_all_move(struct kl_engine *e) {
-    for (uint32_t i = 0; i < KL__COLD_MOVING; i++) {
-        kl__cold_let_move(e, i);
+void kl__cold_unlock_all(struct kl_engine *e) {
+    for (uint32_t i = 0; i < KL__COLD_MOVE_LOCKS; i++) {
+        kl__cold_unlock(e, i);
     }
 }

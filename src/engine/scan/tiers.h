@@ -15,7 +15,7 @@
  * key does not read the row unless it needs the values; scan_rows.c adds them to the tombstone for readers that request
  * them.
  *
- * A scan skips every segment whose statistics show that it has no matching row (kl__segment_matters).
+ * A scan skips every segment whose statistics show that it has no matching row (kl__segment_may_match).
  *
  * Archived rows are read in blocks, each of which is one row group in memory (cold/). Query pool threads read blocks
  * from disk. Event loops and writer threads must not block, so for them an uncached block results in KL_E_ARCHIVED, and
@@ -31,19 +31,21 @@
 #define KL__COLD_KEY_BYTES (KL_TABLE_KEY_BYTES + 2)
 
 #define KL__COLD_TABLE_BITS 4096
-#define KL__COLD_MOVING 32 /* number of row movement locks; ThreadSanitizer tracks at most 64 held locks per thread */
+#define KL__COLD_MOVE_LOCKS                                                                                            \
+    32 /* number of row movement locks; ThreadSanitizer tracks at most 64 held locks per thread */
 struct kl__archive;
-struct kl__copies;
-struct kl__cold {                /* an engine's state for archived rows */
-    struct kl_cold *files;       /* segment reader, which also caches blocks in memory */
-    struct kl__archive *archive; /* registry of open storages */
-    struct kl__copies *copies;   /* disk cache for files of storages other than `local` */
+struct kl__file_cache;
+struct kl__cold {                      /* an engine's state for archived rows */
+    struct kl_cold *files;             /* segment reader, which also caches blocks in memory */
+    struct kl__archive *archive;       /* registry of open storages */
+    struct kl__file_cache *file_cache; /* disk cache for files of storages other than `local` */
     /* Bitmap of the tables that may have segments, indexed by table id modulo its size. A collision only causes
      * unnecessary segment lookups. */
     _Atomic uint64_t tables[KL__COLD_TABLE_BITS / 64];
-    pthread_rwlock_t moving[KL__COLD_MOVING]; /* row movement locks, indexed by table id modulo KL__COLD_MOVING */
-    const char *folders[3];                   /* directories from which archived files may be read */
-    size_t n_folders;
+    pthread_rwlock_t
+        move_locks[KL__COLD_MOVE_LOCKS]; /* row movement locks, indexed by table id modulo KL__COLD_MOVE_LOCKS */
+    const char *dirs[3];                 /* directories from which archived files may be read */
+    size_t n_dirs;
     int64_t started_ns;
     pthread_mutex_t removed_lock; /* leaf lock: no other lock is acquired while it is held */
     /* maps the key of a pending garbage record to the nodes that have removed its file; protected by removed_lock */
@@ -54,23 +56,23 @@ enum kl_rc kl__cold_start(struct kl_engine *e, struct kl_err *err);
 /* Frees e->cold, if it was created. */
 void kl__cold_free(struct kl_engine *e);
 /* Returns true if the table may have segments. This is one atomic read, and may be called from any thread. */
-bool kl__cold_any(const struct kl_engine *e, uint32_t table);
+bool kl__may_have_segments(const struct kl_engine *e, uint32_t table);
 /* Records in memory that the table is about to have segments. May be called from any thread. */
-void kl__cold_note(struct kl_engine *e, uint32_t table);
+void kl__cold_register_table(struct kl_engine *e, uint32_t table);
 /* Builds in `key`, and returns, the key of the record that states that a shard has segments of the table. */
 struct kl_slice kl__cold_table_key(uint32_t table, uint16_t shard, char key[KL__COLD_KEY_BYTES]);
 /* Returns the directories from which archived files may be read. The engine owns the array. */
-const char *const *kl__cold_folders(const struct kl_engine *e, size_t *ret_n);
+const char *const *kl__cold_dirs(const struct kl_engine *e, size_t *ret_n);
 
 /* A partition, together with the snapshot and the options for reading it. */
 struct kl__partition {
     struct kl_engine *engine;
     struct kl_table *table;
     struct kl_scope scope;
-    struct kl_snapshot *snap;     /* snapshot to read, or NULL for the latest state */
-    struct kl_batch *batch;       /* write batch to read through on the shard's writer thread; snap is then NULL */
-    bool here;                    /* the read runs on an event loop and must not block */
-    const struct kl_until *until; /* limits the wait for a storage; NULL means no time limit */
+    struct kl_snapshot *snap;        /* snapshot to read, or NULL for the latest state */
+    struct kl_batch *batch;          /* write batch to read through on the shard's writer thread; snap is then NULL */
+    bool on_loop;                    /* the read runs on an event loop and must not block */
+    const struct kl_deadline *until; /* limits the wait for a storage; NULL means no time limit */
     /* rows outside these ranges may be skipped; NULL means that all rows are needed */
     const struct kl_range_values *filter_ranges;
     struct kl__scanned *scanned; /* records which files are read; may be NULL */
@@ -127,20 +129,20 @@ enum kl_rc kl__segments(
 enum kl_rc kl__cold_count(
     struct kl_engine *e, struct kl_table *t, struct kl_slice user, uint64_t *ret, struct kl_err *err);
 /* Returns false if the segment's statistics prove that none of its rows matches p->filter_ranges. */
-bool kl__segment_matters(const struct kl__partition *p, const struct kl_segment *s);
+bool kl__segment_may_match(const struct kl__partition *p, const struct kl_segment *s);
 /* Returns the index of the first row group that ends at or after `seq`, or n_groups if there is none. */
 size_t kl__segment_group(const struct kl_segment *s, int64_t seq);
 /* Writes to `path` the local path of the segment's file, downloading the file first if necessary. The file can be read
  * until kl__segment_file_done is called. May block until the deadline `until`, or until the engine stops if `until` is
  * NULL. */
-enum kl_rc kl__segment_file(struct kl_engine *e, const struct kl_segment *s, const struct kl_until *until,
+enum kl_rc kl__segment_file(struct kl_engine *e, const struct kl_segment *s, const struct kl_deadline *until,
     char path[KL__SEGMENT_PATH_BYTES], struct kl_err *err);
-/* Releases a path from kl__segment_file or kl__segment_whole, which allows the file cache to evict the file. */
+/* Releases a path from kl__segment_file or kl__segment_file_verified, which allows the file cache to evict the file. */
 void kl__segment_file_done(struct kl_engine *e, const char *path);
 /* Returns a local path like kl__segment_file, and verifies the file's checksum once per process. Intended for readers
  * that do not verify the content themselves. Returns KL_E_CORRUPT on a mismatch, and KL_E_NOT_FOUND if the file is
  * missing. */
-enum kl_rc kl__segment_whole(struct kl_engine *e, const struct kl_segment *s, const struct kl_until *until,
+enum kl_rc kl__segment_file_verified(struct kl_engine *e, const struct kl_segment *s, const struct kl_deadline *until,
     char path[KL__SEGMENT_PATH_BYTES], struct kl_err *err);
 /* Returns one row group as a block, from memory or disk. The caller releases the block. Returns KL_E_ARCHIVED if the
  * block is not cached and the calling thread must not wait. */
@@ -176,7 +178,7 @@ void kl__garbage_drop(struct kl__shard *s, const char *storage_id, const char *p
 struct kl__garbage_segments {
     struct kl_scope scope;
     /* id of a table whose stored segments all count as removed; 0 if the batch already deletes the segments */
-    uint32_t gone;
+    uint32_t dropped_table;
     const struct kl_segment *list;
     size_t n;
 };
@@ -185,7 +187,7 @@ struct kl__garbage_segments {
  * on the shard's writer thread, in the commit that removes the segments. */
 void kl__garbage_segments(struct kl__writer *w, struct kl__shard *s, const struct kl__garbage_segments *g);
 /* Returns true if the files of both segments are in the same directory of the same storage. */
-bool kl__segments_are_neighbours(const struct kl_segment *a, const struct kl_segment *b);
+bool kl__segments_share_dir(const struct kl_segment *a, const struct kl_segment *b);
 typedef void kl__visit_file(void *ctx, const char *storage_id, const char *path);
 /* Calls `visit` for every file that has a garbage record. */
 enum kl_rc kl__garbage_each(struct kl_engine *e, kl__visit_file *visit, void *ctx, struct kl_err *err);
@@ -197,26 +199,26 @@ enum kl_rc kl__garbage_each_at(
 enum kl_rc kl__cleanup_each_file(struct kl_engine *e, kl__visit_file *visit, void *ctx, struct kl_err *err);
 /* Removes the garbage files that no snapshot can read, waiting up to timeout_ms for older snapshots to be released.
  * Files that cannot be removed now are retried in a later sweep. Runs on background threads. */
-void kl__garbage_sweep(struct kl_engine *e, int64_t patience_ms);
+void kl__garbage_sweep(struct kl_engine *e, int64_t timeout_ms);
 /* Runs kl__garbage_sweep without waiting for snapshots. Called by a timer. */
-void kl__garbage_look(struct kl_engine *e);
+void kl__garbage_tick(struct kl_engine *e);
 /* Removes the garbage files of one storage, and returns KL_OK if all listed files were removed. Returns KL_E_TIMEOUT if
  * some may still be read, and KL_E_CLUSTER_UNAVAILABLE if another node has yet to remove its replicas. */
-enum kl_rc kl__garbage_clear(struct kl_engine *e, const char *storage_id, int64_t patience_ms, struct kl_err *err);
+enum kl_rc kl__garbage_clear(struct kl_engine *e, const char *storage_id, int64_t timeout_ms, struct kl_err *err);
 
 /* ---- row movement locks (tiers.c) ---- */
 /* Acquires the table's row movement lock exclusively. Rows move between tiers and segments only under this lock, so
  * readers that must distinguish a moved row from a deleted one also take it. Only background threads may call this, and
  * each holds one such lock at a time. */
-void kl__cold_hold_still(struct kl_engine *e, uint32_t table);
+void kl__cold_lock_exclusive(struct kl_engine *e, uint32_t table);
 /* Acquires the table's row movement lock in shared mode, to move the rows of one partition. Other threads may move the
  * rows of other partitions concurrently. */
-void kl__cold_move_partition(struct kl_engine *e, uint32_t table);
+void kl__cold_lock_shared(struct kl_engine *e, uint32_t table);
 /* Releases the table's row movement lock, in either mode. */
-void kl__cold_let_move(struct kl_engine *e, uint32_t table);
-void kl__cold_hold_all_still(struct kl_engine *e); /* Acquires the row movement locks of all tables exclusively. */
-/* Releases the locks that kl__cold_hold_all_still acquired. */
-void kl__cold_let_all_move(struct kl_engine *e);
+void kl__cold_unlock(struct kl_engine *e, uint32_t table);
+void kl__cold_lock_all(struct kl_engine *e); /* Acquires the row movement locks of all tables exclusively. */
+/* Releases the locks that kl__cold_lock_all acquired. */
+void kl__cold_unlock_all(struct kl_engine *e);
 
 /* ---- delete markers (delete_marks.c); called on the shard's writer thread ---- */
 /* Registers a flush of the partition, and returns the highest _seq that the flush will archive. */
@@ -229,7 +231,7 @@ void kl__flushing_free(struct kl__shard *s);
  * or below this value may be in a segment, so it needs a delete marker when it is removed. */
 enum kl_rc kl__flush_watermark(struct kl__shard *s, const struct kl__partition *p, int64_t *ret, struct kl_err *err);
 /* Adds a delete marker for the row version `seq` to the shard's batch. */
-void kl__cold_mark(struct kl__shard *s, const struct kl__partition *p, int64_t seq);
+void kl__cold_mark_dead(struct kl__shard *s, const struct kl__partition *p, int64_t seq);
 /* Returns KL_OK if the row version has a delete marker, and KL_E_NOT_FOUND if it has none. Reads p->batch if it is set,
  * and otherwise p->snap. */
 enum kl_rc kl__cold_is_dead(const struct kl__partition *p, int64_t seq, struct kl_err *err);

@@ -41,7 +41,7 @@ struct kl__cached_partition *kl__scan_cached(struct kl_engine *e, const struct k
 
 /* Adds the cost of an uncached read to the total for the partition or index, and posts a load task if the total has
  * reached a threshold. */
-static void note_miss(const struct kl__partition *p, bool is_index, uint32_t index, uint64_t cost) {
+static void record_miss(const struct kl__partition *p, bool is_index, uint32_t index, uint64_t cost) {
     struct kl_engine *e = p->engine;
     struct kl_slice user = p->scope.user;
     uint32_t id = kl__missed_id(p->table->id, is_index, index);
@@ -55,7 +55,7 @@ static void note_miss(const struct kl__partition *p, bool is_index, uint32_t ind
         .table = p->table->id,
         .is_index = is_index,
         .index = index,
-        .missed = missed,
+        .miss_cost = missed,
         .user = kl_slice(l + 1, user.len)};
     if (user.len > 0) {
         memcpy(l + 1, user.ptr, user.len);
@@ -65,6 +65,8 @@ static void note_miss(const struct kl__partition *p, bool is_index, uint32_t ind
     }
 }
 
-void kl__rows_missed(const struct kl__partition *p, uint64_t cost) { note_miss(p, false, 0, cost); }
+void kl__rows_missed(const struct kl__partition *p, uint64_t cost) { record_miss(p, false, 0, cost); }
 
-void kl__index_missed(const struct kl__partition *p, uint32_t index, uint64_t cost) { note_miss(p, true, index, cost); }
+void kl__index_missed(const struct kl__partition *p, uint32_t index, uint64_t cost) {
+    record_miss(p, true, index, cost);
+}

@@ -21,18 +21,18 @@ struct kl__peers {
     bool all_present;
 };
 /* Fills *ret with the current status of the other members. */
-void kl__peers_look(struct kl_engine *e, struct kl__peers *ret);
+void kl__peers_status(struct kl_engine *e, struct kl__peers *ret);
 #define KL__SELF_BIT UINT64_C(1)
 
 /* Sends a request to a node, waits for the response and discards its body. Setting *stop cancels the wait. If stop is
  * NULL, engine shutdown cancels it. */
-enum kl_rc kl__peer_ask(struct kl_engine *e, uint16_t node, const char *name, struct kl_slice text,
+enum kl_rc kl__peer_call(struct kl_engine *e, uint16_t node, const char *name, struct kl_slice text,
     const _Atomic bool *stop, struct kl_err *err);
 
 /* Returns the index of the last Raft log entry that changed the store, or 0 if it cannot be read. Any thread. */
 uint64_t kl__stored_index(struct kl_engine *e);
 /* Waits until the store has applied the log entry `index`. Returns KL_E_TIMEOUT after timeout_ms. */
-enum kl_rc kl__wait_stored(struct kl_engine *e, uint64_t index, int64_t patience_ms, struct kl_err *err);
+enum kl_rc kl__wait_stored(struct kl_engine *e, uint64_t index, int64_t timeout_ms, struct kl_err *err);
 /* Waits until the store has applied everything that was committed before the call. Fails if there is no leader. */
 enum kl_rc kl__wait_current(struct kl_engine *e, struct kl_err *err);
 /* Registers the handler for the request that kl__wait_current sends to the leader. */

@@ -26,7 +26,7 @@ void kl__worker_free(struct kl__worker *w) {
     if (w == NULL) {
         return;
     }
-    kl__spare_duck_give(w->engine, w->duck);
+    kl__spare_duck_put(w->engine, w->duck);
     kl_duck_free(w->duck_files);
     kl_duck_free(w->duck_joins);
     kl_duck_free(w->duck_deep);
@@ -54,7 +54,7 @@ void kl__pools_start(struct kl_engine *e) {
         .threads = threads,
         .spare = KL__POOL_SPARE,
         .share = threads,
-        .lowered = QUERY_LOWERED,
+        .nice = QUERY_LOWERED,
         .capacity = KL__POOL_BOX,
         .thread_init = worker_init,
         .thread_deinit = worker_deinit,
@@ -74,16 +74,16 @@ enum kl_rc kl_engine_pool_post(struct kl_engine *e, struct kl_task *t) {
     return e->stopping ? KL_E_SHUTTING_DOWN : kl_pool_post(e->pool, t);
 }
 
-void kl_engine_pool_post_for(struct kl_engine *e, struct kl_turn *t, struct kl_slice user) {
+void kl_engine_pool_post_for(struct kl_engine *e, struct kl_fair_task *t, struct kl_slice user) {
     t->owner = kl_slice_hash(user);
-    kl_pool_post_turn_always(e->pool, t);
+    kl_pool_post_fair_always(e->pool, t);
 }
 
 /* ---- periodic work ---- */
 
 static void run_timer(struct kl_task *task) {
     struct kl__timer *t = KL_CONTAINER_OF(task, struct kl__timer, task);
-    t->posted = false; /* cleared first, so that a kl__timer_hurry during this run triggers another */
+    t->posted = false; /* cleared first, so that a kl__timer_run_now during this run triggers another */
     t->run(t->engine);
 }
 
@@ -107,7 +107,7 @@ void kl__timer_add(
         .due_ns = kl_clock_mono_ns() + first_ms * 1000000};
 }
 
-void kl__timer_hurry(struct kl_engine *e, void (*run)(struct kl_engine *e)) {
+void kl__timer_run_now(struct kl_engine *e, void (*run)(struct kl_engine *e)) {
     for (size_t i = 0; i < e->n_timers; i++) {
         if (e->timers[i].run == run) {
             post_timer(&e->timers[i]);

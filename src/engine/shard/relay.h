@@ -1,5 +1,5 @@
 /* The relay replicates state that the leader keeps only in memory, outside the Raft log: the rows of STREAM tables and
- * the leases on topic messages. Nothing is synced to disk, and no write waits for a quorum. See docs/adr/046 for the
+ * the leases on topic messages. Nothing is synced to disk, and no write waits for a quorum. See ADR 046 for the
  * reasons.
  *
  * Each follower long-polls the leader for new records over a dedicated connection (cluster/bulk.h). A series of such
@@ -27,12 +27,12 @@
 enum kl__relay_stage { KL__RELAY_COPYING, KL__RELAY_FIRST, KL__RELAY_FOLLOWING };
 enum kl__relay_kind {
     KL__RELAY_ROWS = 1, /* the first four kinds are described in stream_relay.c */
-    KL__RELAY_GONE,
+    KL__RELAY_REMOVED,
     KL__RELAY_USER,
     KL__RELAY_SHARD,
-    KL__RELAY_LEASES, /* leases on topic messages; see topic/leases.c */
-    KL__RELAY_WHOLE,  /* marks the end of the initial copy; has no body */
-    KL__RELAY_CLEAR,  /* see stream_relay.c; added in format 4 */
+    KL__RELAY_LEASES,    /* leases on topic messages; see topic/leases.c */
+    KL__RELAY_COPY_DONE, /* marks the end of the initial copy; has no body */
+    KL__RELAY_CLEAR,     /* see stream_relay.c; added in format 4 */
 };
 struct kl__relay_record {
     uint8_t kind;
@@ -53,10 +53,10 @@ struct kl__relay_out *kl__relay_out_new(struct kl_engine *e, struct kl_cluster *
 /* Frees the leader side. Call after the cluster has stopped. Accepts NULL. */
 void kl__relay_out_free(struct kl__relay_out *o);
 /* Notifies the relay that this node is the leader in `term`, or a follower if term is 0. Writer thread only. */
-void kl__relay_lead(struct kl_engine *e, uint64_t term);
+void kl__relay_set_term(struct kl_engine *e, uint64_t term);
 /* Queues a change for the followers. Changes to a shard's rows must be sent from the writer thread. Other changes use
  * KL_SHARD_META and may be sent from any thread. */
-void kl__relay_tell(struct kl_engine *e, enum kl__relay_kind kind, uint16_t shard, const struct kl_buf *body);
+void kl__relay_send(struct kl_engine *e, enum kl__relay_kind kind, uint16_t shard, const struct kl_buf *body);
 /* Waits up to three seconds, before a leadership transfer, until the next leader has a complete copy. The next leader
  * is node `target`, or any active voter if `target` is 0. Returns KL_E_TIMEOUT if the transfer could lose STREAM rows.
  * Must not be called on an event loop or the writer thread. */
@@ -75,7 +75,7 @@ void kl__relay_in_stop(struct kl__relay_in *in);
 void kl__relay_in_free(struct kl__relay_in *in);
 /* Abandons the current session so that a new one starts. Use when records in transit may be older than a change that
  * arrived through the log. Writer thread only. */
-void kl__relay_again(struct kl_engine *e);
+void kl__relay_restart(struct kl_engine *e);
 /* Applies the previous leader's remaining records, if that node is still in contact. Call on the writer thread before
  * this node starts to lead. Blocks for at most half a second. */
 void kl__relay_finish(struct kl_engine *e);
@@ -88,11 +88,11 @@ enum kl_rc kl__relay_wait(struct kl_engine *e, struct kl_err *err);
 /* ---- stream_relay.c; writer thread only ---- */
 
 /* Starts or stops relaying changes to STREAM rows, depending on whether this node is the leader. */
-void kl__streams_lead(struct kl_engine *e, bool leads);
+void kl__streams_set_leader(struct kl_engine *e, bool leads);
 /* Appends the body of a KL__RELAY_SHARD record to `out`. known_seq is the highest _seq that the follower has. */
 void kl__streams_copy(struct kl__streams *s, int64_t known_seq, struct kl_buf *out);
 /* Applies a record on a follower. The resulting changes borrow from the record until kl__writer_end_batch. After an
  * error, the caller must start a new session. */
-enum kl_rc kl__streams_follow(struct kl__writer *w, const struct kl__relay_record *r, struct kl_err *err);
+enum kl_rc kl__streams_apply_record(struct kl__writer *w, const struct kl__relay_record *r, struct kl_err *err);
 
 #endif

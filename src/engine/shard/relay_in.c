@@ -9,13 +9,13 @@
 #include <unistd.h>
 
 #define TARGET "cluster"
-#define ANSWER_MS (KL__RELAY_POLL_MS + 2000) /* response timeout, after which the leader is considered lost */
-#define AGAIN_MS 20                          /* delay between sessions */
-#define IDLE_MS 50                           /* delay between checks for a leader to follow */
-#define LOG_MS 5000                          /* how long a record waits for its log entry to be applied */
+#define RESPONSE_MS (KL__RELAY_POLL_MS + 2000) /* response timeout, after which the leader is considered lost */
+#define RETRY_MS 20                            /* delay between sessions */
+#define IDLE_MS 50                             /* delay between checks for a leader to follow */
+#define LOG_MS 5000                            /* how long a record waits for its log entry to be applied */
 #define FINISH_MS 500
-#define HEARD_MS 300 /* a leader that has been silent this long is considered lost */
-#define READ_MS 1000 /* how long a read waits for records */
+#define CONTACT_MS 300 /* a leader that has been silent this long is considered lost */
+#define READ_MS 1000   /* how long a read waits for records */
 
 struct kl__relay_in {
     struct kl_task task;
@@ -37,7 +37,7 @@ struct session {
     struct kl__relay_in *in;
     uint64_t id, restarts;
     uint16_t leader;
-    bool begun, whole;
+    bool begun, copy_done;
     struct kl_buf bytes; /* bytes received but not yet applied */
     int64_t clock_ns;
     /* Completion signal and results of apply_bytes, which runs on the writer thread. */
@@ -66,18 +66,18 @@ static bool next_record(struct kl_slice *bytes, struct kl__relay_record *ret) {
 }
 
 static enum kl_rc apply_record(struct session *s, const struct kl__relay_record *r) {
-    s->whole = s->whole || r->kind == KL__RELAY_WHOLE;
+    s->copy_done = s->copy_done || r->kind == KL__RELAY_COPY_DONE;
     if (r->kind == KL__RELAY_LEASES) {
         return kl_topics_follow_leases(s->in->engine->topics, r->body, s->clock_ns, &s->err);
     }
-    return kl__streams_follow(kl__writer_current(), r, &s->err);
+    return kl__streams_apply_record(kl__writer_current(), r, &s->err);
 }
 
 /* Applies the session's buffered records, stopping at one that is incomplete or ahead of the applied log. Stores the
  * result in s->rc and wakes the relay thread. */
 static void apply_bytes(struct session *s) {
     struct kl_engine *e = s->in->engine;
-    struct kl_slice left = kl_buf_view(&s->bytes), behind = left;
+    struct kl_slice left = kl_buf_view(&s->bytes), rest = left;
     struct kl__relay_record r = {.clock_ns = s->clock_ns};
     s->rc = s->restarts == s->in->restarts && !e->leads ? KL_OK : KL_E_CANCELLED;
     s->lacks_log = false;
@@ -85,10 +85,10 @@ static void apply_bytes(struct session *s) {
         kl_topics_forget_leases(e->topics);
         s->begun = true;
     }
-    while (s->rc == KL_OK && next_record(&behind, &r) && !(s->lacks_log = r.index > e->applied.index)) {
+    while (s->rc == KL_OK && next_record(&rest, &r) && !(s->lacks_log = r.index > e->applied.index)) {
         s->rc = apply_record(s, &r);
-        left = behind;
-        if (s->rc == KL_OK && s->whole) {
+        left = rest;
+        if (s->rc == KL_OK && s->copy_done) {
             s->in->number = r.number;
         }
     }
@@ -119,10 +119,10 @@ static void run_call(struct kl_shard_call *call) {
     pthread_mutex_unlock(&in->lock);
 }
 
-static bool is_heard(const struct kl_cluster_state *s, uint16_t node) {
+static bool is_in_contact(const struct kl_cluster_state *s, uint16_t node) {
     for (const struct kl_cluster_member *m = s->members + 1; m < s->members + s->n_members; m++) {
         if (m->node == node) {
-            return m->reachable && m->silent_ms < HEARD_MS;
+            return m->reachable && m->silent_ms < CONTACT_MS;
         }
     }
     return false;
@@ -134,7 +134,7 @@ void kl__relay_finish(struct kl_engine *e) {
     int64_t end_ms = kl_clock_mono_ms() + FINISH_MS;
     kl_cluster_state(in->cluster, &state);
     pthread_mutex_lock(&in->lock);
-    for (int64_t left; is_heard(&state, in->source) && (left = end_ms - kl_clock_mono_ms()) > 0;) {
+    for (int64_t left; is_in_contact(&state, in->source) && (left = end_ms - kl_clock_mono_ms()) > 0;) {
         if (in->waiting != NULL) {
             apply_waiting(in);
         } else {
@@ -144,7 +144,7 @@ void kl__relay_finish(struct kl_engine *e) {
     pthread_mutex_unlock(&in->lock);
 }
 
-void kl__relay_again(struct kl_engine *e) {
+void kl__relay_restart(struct kl_engine *e) {
     if (e->relay_in != NULL) {
         e->relay_in->restarts++;
     }
@@ -180,7 +180,7 @@ static enum kl_rc apply_records(struct session *s) {
     int64_t end_ms = kl_clock_mono_ms() + LOG_MS;
     for (useconds_t pause_us = 250;; pause_us = KL_MIN(2 * pause_us, 20000u)) {
         wait_for_writer(s);
-        set_source(in, s->whole ? s->leader : 0);
+        set_source(in, s->copy_done ? s->leader : 0);
         if (s->rc != KL_OK || !s->lacks_log) {
             return s->rc;
         }
@@ -192,23 +192,23 @@ static enum kl_rc apply_records(struct session *s) {
 }
 
 /* Sends one request to the leader. Appends the received bytes to s->bytes and updates the clock offset. */
-static enum kl_rc ask_leader(struct session *s, struct kl_buf *answer) {
-    char room[32];
-    struct kl_buf text = kl_buf_on(room, sizeof(room));
+static enum kl_rc poll_leader(struct session *s, struct kl_buf *response) {
+    char storage[32];
+    struct kl_buf text = kl_buf_on(storage, sizeof(storage));
     struct kl_reader r;
     kl_buf_le64(&text, s->id);
     uint8_t stage = KL__RELAY_FIRST;
     if (s->begun) {
-        stage = s->whole ? KL__RELAY_FOLLOWING : KL__RELAY_COPYING;
+        stage = s->copy_done ? KL__RELAY_FOLLOWING : KL__RELAY_COPYING;
     }
     kl_buf_u8(&text, stage);
     kl_buf_le64(&text, (uint64_t)s->in->engine->stream_seq);
-    const struct kl_until until = {kl_clock_mono_ns() + ANSWER_MS * INT64_C(1000000), &s->in->stopped};
-    const struct kl_peer_question q = {s->leader, KL__RELAY_NAME "/", kl_buf_view(&text), &until};
+    const struct kl_deadline until = {kl_clock_mono_ns() + RESPONSE_MS * INT64_C(1000000), &s->in->stopped};
+    const struct kl_peer_request q = {s->leader, KL__RELAY_NAME "/", kl_buf_view(&text), &until};
     KL_TRY(kl_fault_check("relay.receive", &s->err));
-    kl_buf_clear(answer);
-    KL_TRY(kl_peer_ask(s->in->cluster, &q, answer, &s->err));
-    kl_reader_init(&r, kl_buf_view(answer));
+    kl_buf_clear(response);
+    KL_TRY(kl_peer_call(s->in->cluster, &q, response, &s->err));
+    kl_reader_init(&r, kl_buf_view(response));
     s->clock_ns = (int64_t)((uint64_t)kl_clock_mono_ns() - kl_read_le64(&r));
     kl_buf_append(&s->bytes, r.ptr, (size_t)(r.end - r.ptr));
     return r.failed || s->bytes.failed ? kl_fail(&s->err, KL_E_CORRUPT, "the response is too short or too long")
@@ -226,14 +226,14 @@ static uint16_t other_leader(struct kl__relay_in *in) {
 static enum kl_rc run_session(struct kl__relay_in *in, uint16_t leader, struct kl_err *err) {
     struct session s = {.in = in, .id = kl_random_u64() | 1, .restarts = in->restarts, .leader = leader};
     size_t rows_max = in->engine->o.stream_max_bytes;
-    struct kl_buf answer = {0};
+    struct kl_buf response = {0};
     enum kl_rc rc = KL_OK;
     kl_buf_init(&s.bytes, rows_max > 0 ? KL__RELAY_BACKLOG + 2 * rows_max : SIZE_MAX / 2);
     kl__wait_init(&s.wait);
     while (rc == KL_OK && !in->stopped) {
-        rc = ask_leader(&s, &answer);
+        rc = poll_leader(&s, &response);
         rc = rc == KL_OK ? apply_records(&s) : rc;
-        if (s.bytes.len == 0 && s.bytes.cap > KL_PEER_TEXT_MAX) {
+        if (s.bytes.len == 0 && s.bytes.cap > KL_PEER_BODY_MAX) {
             kl_buf_fit(&s.bytes);
         }
     }
@@ -241,22 +241,22 @@ static enum kl_rc run_session(struct kl__relay_in *in, uint16_t leader, struct k
     *err = s.err;
     kl__wait_deinit(&s.wait);
     kl_buf_deinit(&s.bytes);
-    kl_buf_deinit(&answer);
+    kl_buf_deinit(&response);
     return rc;
 }
 
 static void run_sessions(struct kl_task *t) {
     struct kl__relay_in *in = KL_CONTAINER_OF(t, struct kl__relay_in, task);
-    bool told = false;
+    bool logged = false;
     while (!in->stopped) {
         struct kl_err err;
         uint16_t leader = other_leader(in);
         enum kl_rc rc = leader != 0 ? run_session(in, leader, &err) : KL_OK;
-        if (rc == KL_E_CORRUPT && !told) { /* other errors are expected when the leader changes or is unreachable */
+        if (rc == KL_E_CORRUPT && !logged) { /* other errors are expected when the leader changes or is unreachable */
             kl_log_error(TARGET, "could not copy the rows of STREAM tables from node %u: %s", leader, err.msg);
         }
-        told = rc == KL_E_CORRUPT;
-        usleep((leader != 0 && !told ? AGAIN_MS : IDLE_MS) * 1000);
+        logged = rc == KL_E_CORRUPT;
+        usleep((leader != 0 && !logged ? RETRY_MS : IDLE_MS) * 1000);
     }
 }
 
@@ -291,24 +291,24 @@ void kl__relay_in_free(struct kl__relay_in *in) {
 
 /* ---- reads ---- */
 
-static bool has(const struct kl_engine *e, uint64_t number) {
+static bool has_applied(const struct kl_engine *e, uint64_t number) {
     return !e->follows || e->relay_in->number >= KL_MAX(number, 1u);
 }
 
 bool kl__relay_is_current(const struct kl_engine *e) {
-    return e->relay_in == NULL || has(e, kl_cluster_heard_beside(e->cluster));
+    return e->relay_in == NULL || has_applied(e, kl_cluster_leader_relay_seq(e->cluster));
 }
 
 enum kl_rc kl__relay_wait(struct kl_engine *e, struct kl_err *err) {
     struct kl__relay_in *in = e->relay_in;
-    uint64_t number = kl_cluster_heard_beside(e->cluster);
+    uint64_t number = kl_cluster_leader_relay_seq(e->cluster);
     int64_t end_ms = kl_clock_mono_ms() + READ_MS;
     kl_pool_wait_begin();
     pthread_mutex_lock(&in->lock);
-    for (int64_t left; !has(e, number) && (left = end_ms - kl_clock_mono_ms()) > 0;) {
+    for (int64_t left; !has_applied(e, number) && (left = end_ms - kl_clock_mono_ms()) > 0;) {
         kl__relay_wait_ms(&in->changed, &in->lock, left);
     }
     pthread_mutex_unlock(&in->lock);
     kl_pool_wait_end();
-    return has(e, number) ? KL_OK : kl__fail_not_leader(e, err);
+    return has_applied(e, number) ? KL_OK : kl__fail_not_leader(e, err);
 }

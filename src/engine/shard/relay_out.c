@@ -13,10 +13,10 @@
 #include <time.h>
 #include <unistd.h>
 
-#define SESSIONS 9                      /* maximum number of cluster members */
-#define PIECE_BYTES ((size_t)1 << 20)   /* maximum size of the records in one response */
-#define SILENT_MS 10000                 /* a session ends if its follower sends no request for this long */
-#define ASKS_MS (2 * KL__RELAY_POLL_MS) /* a follower that keeps up sends a request at least this often */
+#define SESSIONS 9                        /* maximum number of cluster members */
+#define PIECE_BYTES ((size_t)1 << 20)     /* maximum size of the records in one response */
+#define SILENT_MS 10000                   /* a session ends if its follower sends no request for this long */
+#define ACTIVE_MS (2 * KL__RELAY_POLL_MS) /* a follower that keeps up sends a request at least this often */
 #define COPIES_MS 3000
 #define COPIES_POLL_US 2000
 #define DRAIN_MS 500
@@ -27,9 +27,9 @@ struct session {
     uint16_t node;
     unsigned copied;   /* number of shards copied so far */
     int64_t known_seq; /* highest _seq known to the follower, from its first request */
-    int64_t asked_ms;
-    bool whole; /* the follower has applied the full copy */
-    bool waits; /* the follower has applied everything that was sent, and has a request open */
+    int64_t last_request_ms;
+    bool copy_done; /* the follower has applied the full copy */
+    bool waits;     /* the follower has applied everything that was sent, and has a request open */
     struct kl_buf queue;
     size_t sent; /* number of bytes at the start of the queue that have been sent */
 };
@@ -80,22 +80,22 @@ static void add_record(
         kl_buf_le64(&s->queue, index);
         kl_buf_slice(&s->queue, kl_buf_view(body));
     }
-    if (s->queue.failed || kl_clock_mono_ms() - s->asked_ms > SILENT_MS) {
+    if (s->queue.failed || kl_clock_mono_ms() - s->last_request_ms > SILENT_MS) {
         end_session(s);
     }
 }
 
-void kl__relay_tell(struct kl_engine *e, enum kl__relay_kind kind, uint16_t shard, const struct kl_buf *body) {
+void kl__relay_send(struct kl_engine *e, enum kl__relay_kind kind, uint16_t shard, const struct kl_buf *body) {
     struct kl__relay_out *o = e->relay_out;
-    bool of_rows = shard != KL_SHARD_META;
+    bool is_row_change = shard != KL_SHARD_META;
     pthread_mutex_lock(&o->lock);
     if (o->leads) {
         /* leases do not advance the number, because reads do not wait for them */
-        kl_cluster_tell_beside(o->cluster, o->number += of_rows);
+        kl_cluster_set_relay_seq(o->cluster, o->number += is_row_change);
     }
     for (struct session *s = o->sessions; s < o->sessions + SESSIONS; s++) {
-        if (o->leads && s->id != 0 && (!of_rows || shard < s->copied)) {
-            add_record(o, s, kind, of_rows ? e->applied.index : 0, body);
+        if (o->leads && s->id != 0 && (!is_row_change || shard < s->copied)) {
+            add_record(o, s, kind, is_row_change ? e->applied.index : 0, body);
         }
     }
     pthread_mutex_unlock(&o->lock);
@@ -132,7 +132,7 @@ static bool copy_shard(const struct copying *c, struct kl_buf *body) {
         add_record(o, s, KL__RELAY_SHARD, e->applied.index, body);
     }
     if (s->id == c->id && s->copied == e->n_shards) {
-        add_record(o, s, KL__RELAY_WHOLE, e->applied.index, &(struct kl_buf){0});
+        add_record(o, s, KL__RELAY_COPY_DONE, e->applied.index, &(struct kl_buf){0});
     }
     return true;
 }
@@ -164,22 +164,22 @@ static void copy_more(struct kl__relay_out *o, struct session *s) {
 /* ---- requests from followers ---- */
 
 /* Returns the node's session slot or, if it has none, the slot with the oldest last request. */
-static struct session *place_of(struct kl__relay_out *o, uint16_t node) {
+static struct session *find_slot(struct kl__relay_out *o, uint16_t node) {
     struct session *found = o->sessions;
     for (struct session *s = o->sessions; s < o->sessions + SESSIONS && found->node != node; s++) {
-        found = s->node == node || s->asked_ms < found->asked_ms ? s : found;
+        found = s->node == node || s->last_request_ms < found->last_request_ms ? s : found;
     }
     return found;
 }
 
 /* Writes the response: the current monotonic time, followed by up to PIECE_BYTES from the session's queue. */
-static void take_piece(struct session *s, struct kl_buf *answer) {
+static void write_response(struct session *s, struct kl_buf *response) {
     size_t n = KL_MIN(queued(s), PIECE_BYTES);
-    kl_buf_le64(answer, (uint64_t)kl_clock_mono_ns());
+    kl_buf_le64(response, (uint64_t)kl_clock_mono_ns());
     if (n == 0) {
         return;
     }
-    kl_buf_append(answer, s->queue.data + s->sent, n);
+    kl_buf_append(response, s->queue.data + s->sent, n);
     s->sent += n;
     if (s->sent >= queued(s)) {
         memmove(s->queue.data, s->queue.data + s->sent, queued(s));
@@ -194,12 +194,13 @@ static void take_piece(struct session *s, struct kl_buf *answer) {
 /* Continues the initial copy if necessary, then waits up to KL__RELAY_POLL_MS for records. The caller holds the
  * lock. */
 static void wait_for_records(struct kl__relay_out *o, struct session *s, uint64_t id) {
-    int64_t end_ms = (s->asked_ms = kl_clock_mono_ms()) + KL__RELAY_POLL_MS;
-    bool was_whole = s->whole; /* kl__relay_await_copies resets copy_done to make the follower send a new request */
+    int64_t end_ms = (s->last_request_ms = kl_clock_mono_ms()) + KL__RELAY_POLL_MS;
+    bool was_copy_done =
+        s->copy_done; /* kl__relay_await_copies resets copy_done to make the follower send a new request */
     if (s->copied < o->engine->n_shards && queued(s) < PIECE_BYTES) {
         copy_more(o, s);
     }
-    for (int64_t left; o->leads && s->id == id && s->whole == was_whole && queued(s) == 0 &&
+    for (int64_t left; o->leads && s->id == id && s->copy_done == was_copy_done && queued(s) == 0 &&
                        (left = end_ms - kl_clock_mono_ms()) > 0;) {
         s->waits = true;
         kl__relay_wait_ms(&o->changed, &o->lock, left);
@@ -209,60 +210,60 @@ static void wait_for_records(struct kl__relay_out *o, struct session *s, uint64_
 
 /* Handles a follower's request, starting a new session on the first one. Returns KL_E_NOT_LEADER if the session has
  * ended. */
-static enum kl_rc answer_follower(
-    void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
+static enum kl_rc serve_follower(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
     struct kl__relay_out *o = ctx;
     struct kl_reader r;
-    kl_reader_init(&r, question);
+    kl_reader_init(&r, request);
     uint64_t id = kl_read_le64(&r);
     uint8_t stage = kl_read_u8(&r);
     int64_t known_seq = (int64_t)kl_read_le64(&r);
-    if (r.failed || id == 0 || known_seq < 0 || known_seq >= KL_OWN_SEQ) {
+    if (r.failed || id == 0 || known_seq < 0 || known_seq >= KL_PROVISIONAL_SEQ) {
         return kl_fail(err, KL_E_INVALID_INPUT, "malformed relay request");
     }
     kl_pool_wait_begin();
     pthread_mutex_lock(&o->lock);
-    struct session *s = place_of(o, from);
+    struct session *s = find_slot(o, from);
     if (stage == KL__RELAY_FIRST && o->leads) {
         end_session(s);
-        *s = (struct session){.id = id, .node = from, .known_seq = known_seq, .asked_ms = kl_clock_mono_ms()};
+        *s = (struct session){.id = id, .node = from, .known_seq = known_seq, .last_request_ms = kl_clock_mono_ms()};
         pthread_mutex_unlock(&o->lock);
-        kl_topics_tell_leases(o->engine->topics);
+        kl_topics_replicate_leases(o->engine->topics);
         pthread_mutex_lock(&o->lock);
     }
     if (s->id == id) {
-        s->whole = stage == KL__RELAY_FOLLOWING;
+        s->copy_done = stage == KL__RELAY_FOLLOWING;
         wait_for_records(o, s, id);
     }
     if (s->id == id && !o->leads && queued(s) == 0) {
         end_session(s);
     }
-    bool goes_on = s->id == id;
-    if (goes_on) {
-        take_piece(s, answer);
+    bool is_open = s->id == id;
+    if (is_open) {
+        write_response(s, response);
     }
     pthread_mutex_unlock(&o->lock);
     kl_pool_wait_end();
-    return goes_on ? KL_OK : kl_fail(err, KL_E_NOT_LEADER, "the node is not the leader, or the follower was too slow");
+    return is_open ? KL_OK : kl_fail(err, KL_E_NOT_LEADER, "the node is not the leader, or the follower was too slow");
 }
 
 /* ---- leadership changes ---- */
 
-void kl__relay_lead(struct kl_engine *e, uint64_t term) {
+void kl__relay_set_term(struct kl_engine *e, uint64_t term) {
     struct kl__relay_out *o = e->relay_out;
     pthread_mutex_lock(&o->lock);
     o->leads = term != 0;
     o->number = KL_MAX(o->number + 1, term << TERM_SHIFT);
-    kl_cluster_tell_beside(o->cluster, o->leads ? o->number : 0);
+    kl_cluster_set_relay_seq(o->cluster, o->leads ? o->number : 0);
     for (struct session *s = o->sessions; s < o->sessions + SESSIONS; s++) {
-        if (o->leads || s->copied < e->n_shards || kl_clock_mono_ms() - s->asked_ms > ASKS_MS) {
+        if (o->leads || s->copied < e->n_shards || kl_clock_mono_ms() - s->last_request_ms > ACTIVE_MS) {
             end_session(s);
         }
     }
     pthread_mutex_unlock(&o->lock);
     pthread_cond_broadcast(&o->changed);
-    kl__streams_lead(e, term != 0);
-    kl__relay_again(e);
+    kl__streams_set_leader(e, term != 0);
+    kl__relay_restart(e);
 }
 
 /* Finds a possible successor of this leader that has not confirmed a complete copy. Returns false if there is none. */
@@ -272,10 +273,10 @@ static bool find_lacking(struct kl__relay_out *o, uint16_t target, struct kl_clu
     kl_cluster_state(o->cluster, &state);
     pthread_mutex_lock(&o->lock);
     for (const struct kl_cluster_member *m = state.members + 1; o->leads && m < state.members + state.n_members; m++) {
-        const struct session *s = place_of(o, m->node);
-        bool is_active = m->reachable && m->silent_ms < ASKS_MS && kl_cluster_progress(&state, m) < 0;
-        bool may_lead = m->votes && (target != 0 ? m->node == target : is_active);
-        if (may_lead && !(s->node == m->node && s->whole)) {
+        const struct session *s = find_slot(o, m->node);
+        bool is_active = m->reachable && m->silent_ms < ACTIVE_MS && kl_cluster_progress(&state, m) < 0;
+        bool may_lead = m->is_voter && (target != 0 ? m->node == target : is_active);
+        if (may_lead && !(s->node == m->node && s->copy_done)) {
             *ret = *m;
             found = true;
         }
@@ -295,7 +296,7 @@ enum kl_rc kl__relay_await_copies(struct kl_engine *e, uint16_t target, struct k
     /* A follower may have restarted since its last request, so each one must confirm its copy again. */
     pthread_mutex_lock(&o->lock);
     for (size_t i = 0; i < SESSIONS; i++) {
-        o->sessions[i].whole = false;
+        o->sessions[i].copy_done = false;
     }
     pthread_mutex_unlock(&o->lock);
     pthread_cond_broadcast(&o->changed);
@@ -315,7 +316,7 @@ enum kl_rc kl__relay_await_copies(struct kl_engine *e, uint16_t target, struct k
 static bool is_drained(const struct kl__relay_out *o) {
     int64_t now_ms = kl_clock_mono_ms();
     for (const struct session *s = o->sessions; s < o->sessions + SESSIONS; s++) {
-        if (s->id != 0 && (queued(s) > 0 || !s->waits) && now_ms - s->asked_ms < ASKS_MS) {
+        if (s->id != 0 && (queued(s) > 0 || !s->waits) && now_ms - s->last_request_ms < ACTIVE_MS) {
             return false;
         }
     }
@@ -343,7 +344,7 @@ struct kl__relay_out *kl__relay_out_new(struct kl_engine *e, struct kl_cluster *
     o->cluster = c;
     pthread_mutex_init(&o->lock, NULL);
     kl__relay_cond_init(&o->changed);
-    kl_peer_serve(c, &(struct kl_peer_source){.kind = KL__RELAY_NAME, .answer = answer_follower, .ctx = o});
+    kl_peer_serve(c, &(struct kl_peer_source){.kind = KL__RELAY_NAME, .handle = serve_follower, .ctx = o});
     return o;
 }
 

@@ -10,14 +10,14 @@
 #define ENTRY_MAX ((size_t)1 << 30)   /* largest log entry that the members accept (cluster/frame.c) */
 #define SMALL_ENTRY ((size_t)1 << 20) /* an entry up to this size fits in the reserved log space of every member */
 
-enum kl_rc kl__check_room(struct kl_engine *e, struct kl_err *err) {
-    return e->cluster != NULL ? kl_cluster_check_room(e->cluster, KL_ROOM_AMPLE, err)
-                              : kl_store_check_room(e->o.store, err);
+enum kl_rc kl__check_disk_space(struct kl_engine *e, struct kl_err *err) {
+    return e->cluster != NULL ? kl_cluster_check_disk_space(e->cluster, KL_SPACE_AMPLE, err)
+                              : kl_store_check_space(e->o.store, err);
 }
 
-void kl__spend_reserve(struct kl_engine *e) {
-    if (e->cluster != NULL && kl_cluster_room(e->cluster) == KL_ROOM_NONE && kl_store_is_full(e->o.store) &&
-        kl_store_spend_reserve(e->o.store)) {
+void kl__release_disk_reserve(struct kl_engine *e) {
+    if (e->cluster != NULL && kl_cluster_disk_space(e->cluster) == KL_SPACE_NONE && kl_store_is_full(e->o.store) &&
+        kl_store_release_reserve(e->o.store)) {
         kl_log_warn(
             "cluster", "no quorum has free disk space, so this node is releasing its reserved space for deletions");
     }
@@ -28,7 +28,7 @@ enum kl_rc kl__replicate(struct kl_engine *e, const struct kl_commit *commits, s
     if (e->cluster == NULL) {
         return KL_OK;
     }
-    KL_TRY(kl_cluster_check_room(e->cluster, KL_ROOM_LOW, err));
+    KL_TRY(kl_cluster_check_disk_space(e->cluster, KL_SPACE_LOW, err));
     kl_buf_init(&entry, ENTRY_MAX);
     enum kl_rc rc = kl_commit_log_entry(commits, n, &entry, err);
     if (rc == KL_E_TOO_LARGE) {
@@ -49,7 +49,7 @@ enum kl_rc kl__replicate(struct kl_engine *e, const struct kl_commit *commits, s
 enum kl_rc kl__apply_commits(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err) {
     enum kl_rc rc;
     while ((rc = kl_commit_log_apply(e->log, &e->applied, commits, n, err)) == KL_E_DISK_FULL && !e->stopping) {
-        kl__spend_reserve(e); /* called here because timers cannot fire while this thread is blocked */
+        kl__release_disk_reserve(e); /* called here because timers cannot fire while this thread is blocked */
         nanosleep(&(struct timespec){.tv_nsec = FULL_DISK_MS * 1000000}, NULL);
     }
     for (size_t i = 0; rc == KL_OK && i < n; i++) {
@@ -79,19 +79,19 @@ enum kl_rc kl__commit(struct kl_engine *e, const struct kl_commit *commits, size
     }
     /* The other nodes have the entry. This node must not apply any later one; a restart replays the entry from the
      * log. */
-    const struct kl_err why = *err;
+    const struct kl_err cause = *err;
     e->broken = true;
     e->follows = true;
     if (rc != KL_E_DISK_FULL) { /* KL_E_DISK_FULL means that the server is already stopping */
-        kl__leave_cluster(e, &why);
+        kl__leave_cluster(e, &cause);
     }
     return kl_fail(
-        err, KL_E_COMMIT_UNKNOWN, "the cluster committed the write, but this node could not store it: %s", why.msg);
+        err, KL_E_COMMIT_UNKNOWN, "the cluster committed the write, but this node could not store it: %s", cause.msg);
 }
 
-void kl__leave_cluster(struct kl_engine *e, const struct kl_err *why) {
+void kl__leave_cluster(struct kl_engine *e, const struct kl_err *cause) {
     e->out_of_cluster = true;
-    kl_log_error("cluster", "shutting down because this node is no longer part of the cluster: %s", why->msg);
+    kl_log_error("cluster", "shutting down because this node is no longer part of the cluster: %s", cause->msg);
     kill(getpid(), SIGTERM);
 }
 

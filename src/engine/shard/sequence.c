@@ -82,8 +82,8 @@ void kl__counters_forget(struct kl_engine *e, const struct kl_scope *scope) {
 /* ---- records ---- */
 
 static void put_record(struct kl_batch *b, const struct kl__counter *c, struct position at) {
-    char room[RECORD_BYTES + 1];
-    struct kl_buf record = kl_buf_on(room, sizeof(room));
+    char storage[RECORD_BYTES + 1];
+    struct kl_buf record = kl_buf_on(storage, sizeof(storage));
     kl_buf_le64(&record, (uint64_t)c->since_us);
     kl_buf_le64(&record, (uint64_t)at.value);
     kl_buf_u8(&record, at.is_taken);

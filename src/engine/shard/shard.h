@@ -69,7 +69,7 @@ struct kl_setting {
 
 /* Server information for system.stats, system.settings, system.server_logs and system.cluster. Each callback may be
  * NULL and may be called on any thread. */
-struct kl_engine_facts {
+struct kl_server_info {
     void *ctx;
     uint32_t node_id;
     const char *cluster_id; /* NULL if the server is not in a cluster */
@@ -109,15 +109,15 @@ struct kl_engine_options {
     struct kl_catalog *catalog;
     struct kl_tokens *tokens;
     struct kl_snowflake *ids;
-    bool sync;              /* sync each commit to disk */
-    bool follows;           /* start as a follower, which writes only the changes passed to kl_engine_follow */
-    unsigned writers;       /* number of writer threads; 0 means one per four cores */
-    unsigned query_threads; /* number of query pool threads; 0 means one per core */
-    unsigned job_threads;   /* maximum number of concurrent background jobs; 0 means 2 */
-    unsigned job_retries;   /* number of retries for a job that fails with a transient error */
-    int64_t job_pause_ms;   /* delay before a job's first retry; quadruples with each further retry */
+    bool sync;                  /* sync each commit to disk */
+    bool follows;               /* start as a follower, which writes only the changes passed to kl_engine_follow */
+    unsigned writers;           /* number of writer threads; 0 means one per four cores */
+    unsigned query_threads;     /* number of query pool threads; 0 means one per core */
+    unsigned job_threads;       /* maximum number of concurrent background jobs; 0 means 2 */
+    unsigned job_retries;       /* number of retries for a job that fails with a transient error */
+    int64_t job_retry_delay_ms; /* delay before a job's first retry; quadruples with each further retry */
     enum kl_executor executor;
-    uint64_t random_ways;      /* seed for the random choices of kl_eval_pick in tests; 0 disables them */
+    uint64_t random_path_seed; /* seed for the random choices of kl_eval_pick in tests; 0 disables them */
     size_t query_memory_bytes; /* memory limit of each DuckDB instance */
     const char *data_dir;      /* data directory, in which backups are not allowed; NULL disables backups */
     const char *backups_dir;   /* base directory for relative backup paths; if NULL or empty, it is next to data_dir */
@@ -166,7 +166,7 @@ struct kl_engine_options {
     uint32_t flush_rows, flush_interval_s; /* flush thresholds for tables without a FLUSH_POLICY; 0 disables each */
     uint32_t deleted_retention_hours;      /* default retention period of deleted rows; 0 means 168 */
     struct kl_engine_listener listener;    /* may be all zeros */
-    struct kl_engine_facts facts;          /* may be all zeros */
+    struct kl_server_info server_info;     /* may be all zeros */
 };
 
 /* ---- accessors and task submission ---- */
@@ -213,7 +213,7 @@ void kl_engine_call_in_batch(struct kl_engine *e, struct kl_shard_call *c);
 enum kl_rc kl_engine_pool_post(struct kl_engine *e, struct kl_task *t) KL_MUST_CHECK;
 /* Posts a user's task to the query pool, where users take turns. The task is never rejected, so the caller must limit
  * how many it posts. */
-void kl_engine_pool_post_for(struct kl_engine *e, struct kl_turn *t, struct kl_slice user);
+void kl_engine_pool_post_for(struct kl_engine *e, struct kl_fair_task *t, struct kl_slice user);
 /* Returns the number of tasks queued for a writer thread. Must not be called after kl_engine_stop has begun. */
 size_t kl_engine_writer_queue(struct kl_engine *e, unsigned writer);
 

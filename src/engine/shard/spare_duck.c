@@ -3,7 +3,7 @@
 
 #include <stdlib.h>
 
-struct making {
+struct create_task {
     struct kl_task task;
     struct kl_engine *engine;
 };
@@ -14,34 +14,34 @@ struct kl_duck_options kl__duck_options(const struct kl_engine *e) {
     return o;
 }
 
-void kl__spare_duck_give(struct kl_engine *e, struct kl_duck *d) {
+void kl__spare_duck_put(struct kl_engine *e, struct kl_duck *d) {
     kl_duck_free(d != NULL ? atomic_exchange(&e->spare_duck, d) : NULL);
 }
 
 /* Creates the spare instance on the background thread. A failure is not retried here; the next statement that needs an
  * instance reports the error. */
-static void make_spare(struct kl_task *task) {
-    struct making *m = KL_CONTAINER_OF(task, struct making, task);
+static void create_spare(struct kl_task *task) {
+    struct create_task *m = KL_CONTAINER_OF(task, struct create_task, task);
     struct kl_engine *e = m->engine;
     const struct kl_duck_options o = kl__duck_options(e);
     struct kl_err ignored = {0};
     struct kl_duck *d;
     free(m);
     if (!e->stopping && kl_duck_new(&o, &d, &ignored) == KL_OK) {
-        kl__spare_duck_give(e, d);
-        e->makes_spare_duck = false;
+        kl__spare_duck_put(e, d);
+        e->creating_spare_duck = false;
     }
 }
 
-void kl__spare_duck_want(struct kl_engine *e) {
-    if (e->spare_duck != NULL || e->makes_spare_duck || atomic_exchange(&e->makes_spare_duck, true)) {
+void kl__spare_duck_prepare(struct kl_engine *e) {
+    if (e->spare_duck != NULL || e->creating_spare_duck || atomic_exchange(&e->creating_spare_duck, true)) {
         return;
     }
-    struct making *m = kl_xmalloc(sizeof(*m));
-    *m = (struct making){.task.run = make_spare, .engine = e};
+    struct create_task *m = kl_xmalloc(sizeof(*m));
+    *m = (struct create_task){.task.run = create_spare, .engine = e};
     if (kl_pool_post(e->background, &m->task) != KL_OK) {
         free(m);
-        e->makes_spare_duck = false;
+        e->creating_spare_duck = false;
     }
 }
 
@@ -51,6 +51,6 @@ enum kl_rc kl__spare_duck_take(struct kl_engine *e, struct kl_duck **ret, struct
     if (*ret == NULL) {
         KL_TRY(kl_duck_new(&o, ret, err));
     }
-    kl__spare_duck_want(e);
+    kl__spare_duck_prepare(e);
     return KL_OK;
 }

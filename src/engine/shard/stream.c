@@ -24,10 +24,10 @@
 
 #define GAPS_MIN 64 /* a ring with this few empty entries is not worth compacting */
 /* Each user's share of a shared stream is small, because every reader scans all rows. */
-#define GUARDED_ROWS 1000   /* row limit per user subject to policies, unless the table sets MAX_BUFFER */
-#define GUARDED_PARTS 64    /* a user subject to policies may hold 1/N of stream_max_bytes in a shared stream */
-#define GUARANTEED_PARTS 16 /* every user is guaranteed 1/N of stream_max_bytes */
-#define EXCESS_PARTS 8      /* stream_max_bytes may be exceeded by 1/N until eviction catches up */
+#define POLICY_USER_ROWS 1000 /* row limit per user subject to policies, unless the table sets MAX_BUFFER */
+#define POLICY_USER_PARTS 64  /* a user subject to policies may hold 1/N of stream_max_bytes in a shared stream */
+#define GUARANTEED_PARTS 16   /* every user is guaranteed 1/N of stream_max_bytes */
+#define EXCESS_PARTS 8        /* stream_max_bytes may be exceeded by 1/N until eviction catches up */
 
 struct share {
     uint64_t rows, bytes;
@@ -144,7 +144,7 @@ struct kl__ring *kl__ring_find(struct kl__streams *s, uint32_t table, struct kl_
 }
 
 /* Finds or creates the partition, and sets its table version to t. The caller holds the write lock. */
-static struct kl__ring *part_make(struct kl__streams *s, struct kl_table *t, struct kl_slice user) {
+static struct kl__ring *part_get_or_create(struct kl__streams *s, struct kl_table *t, struct kl_slice user) {
     char key[4 + KL_USER_ID_MAX];
     struct kl__ring *p = kl__ring_find(s, t->id, user);
     if (p == NULL) {
@@ -194,7 +194,7 @@ static void part_detach(struct kl__streams *s, struct kl__ring *p) {
     const struct kl_map_entry *en;
     s->gc_horizon = KL_MAX(s->gc_horizon, p->count > 0 ? kl__ring_at(p, p->count - 1)->seq : 0);
     s->gc_horizon = KL_MAX(s->gc_horizon, p->gc_horizon);
-    s->engine->stream_rows -= p->count - p->gone;
+    s->engine->stream_rows -= p->count - p->n_removed;
     s->engine->stream_bytes -= p->bytes;
     if (p->user_len > 0 && p->bytes > 0) {
         count_held(s, kl_slice(p->user, p->user_len), -p->bytes);
@@ -254,31 +254,31 @@ static void part_push(struct kl__ring *p, const struct kl__ring_row *row) {
  * author's share. */
 static void count_row(struct kl__streams *s, struct kl__ring *p, const struct kl__ring_row *r, int sign) {
     struct kl_engine *e = s->engine;
-    uint64_t bytes = (uint64_t)((int64_t)sign * (int64_t)(r->len + r->key_len + r->writer_len + sizeof(*r)));
+    uint64_t bytes = (uint64_t)((int64_t)sign * (int64_t)(r->len + r->key_len + r->author_len + sizeof(*r)));
     e->stream_rows += (uint64_t)(int64_t)sign;
     e->stream_bytes += bytes;
     p->bytes += bytes;
-    count_held(s, r->writer_len > 0 ? kl__ring_writer(r) : kl_slice(p->user, p->user_len), bytes);
-    if (r->writer_len == 0) {
+    count_held(s, r->author_len > 0 ? kl__ring_author(r) : kl_slice(p->user, p->user_len), bytes);
+    if (r->author_len == 0) {
         return;
     }
-    struct share *share = kl_map_get(&p->shares, kl__ring_writer(r));
+    struct share *share = kl_map_get(&p->shares, kl__ring_author(r));
     if (share == NULL) {
         share = kl_xcalloc(1, sizeof(*share));
         share->from_seq = r->seq;
-        kl_map_put(&p->shares, kl__ring_writer(r), share);
+        kl_map_put(&p->shares, kl__ring_author(r), share);
     }
     share->rows += (uint64_t)(int64_t)sign;
     share->bytes += bytes;
     if (share->rows == 0) {
-        kl_map_del(&p->shares, kl__ring_writer(r));
+        kl_map_del(&p->shares, kl__ring_author(r));
         free(share);
     }
 }
 
 /* Records the deletion of a row. Builds a tombstone so that subscribers see the same event as for any other
  * deletion. */
-static void tell_deleted(struct kl__writer *w, struct kl_change c, const struct kl__ring_row *r) {
+static void record_deletion(struct kl__writer *w, struct kl_change c, const struct kl__ring_row *r) {
     struct kl_row_head head;
     struct kl_slice bytes = kl_slice(r->bytes, r->len);
     kl_buf_clear(&w->row);
@@ -293,14 +293,15 @@ static void tell_deleted(struct kl__writer *w, struct kl_change c, const struct 
 }
 
 /* Records the deletion of an expired or evicted row, and relays it to the followers. */
-static void tell_gone(struct kl__streams *s, struct kl__writer *w, struct kl__ring *p, const struct kl__ring_row *r) {
+static void record_eviction(
+    struct kl__streams *s, struct kl__writer *w, struct kl__ring *p, const struct kl__ring_row *r) {
     const struct kl_change c = {.table = p->table,
         .shard = s->shard,
         .user = kl_arena_dup(&w->drain, kl_slice(p->user, p->user_len)),
         .seq = kl_snowflake_next(s->engine->o.ids)};
-    tell_deleted(w, c, r);
+    record_deletion(w, c, r);
     if (s->listener != NULL) {
-        s->listener->gone(s, p, r->seq, c.seq);
+        s->listener->removed(s, p, r->seq, c.seq);
     }
 }
 
@@ -339,7 +340,7 @@ static void close_gaps(struct kl__ring *p) {
         }
     }
     p->count = n;
-    p->gone = 0;
+    p->n_removed = 0;
 }
 
 /* Removes a row from the partition. The caller holds the write lock, and must fix the partition's heap position. */
@@ -351,13 +352,13 @@ static void drop_row(struct kl__streams *s, struct kl__ring *p, struct kl__ring_
     }
     free(r->bytes);
     r->bytes = NULL;
-    p->gone++;
+    p->n_removed++;
     while (p->count > 0 && kl__ring_at(p, 0)->bytes == NULL) {
         p->head = (p->head + 1) % p->cap;
         p->count--;
-        p->gone--;
+        p->n_removed--;
     }
-    if (p->gone > p->count / 2 + GAPS_MIN) {
+    if (p->n_removed > p->count / 2 + GAPS_MIN) {
         close_gaps(p);
     }
 }
@@ -373,7 +374,7 @@ static void drop_key(struct kl__streams *s, struct kl__ring *p, struct kl_slice 
 
 /* Records a change for each new row. The change is an update if the row replaces one with the same key, either in the
  * partition or earlier in the statement. Nothing in the append may fail after this call. */
-static enum kl_rc tell_rows(struct kl__streams *s, struct kl__writer *w, struct kl_change of,
+static enum kl_rc record_rows(struct kl__streams *s, struct kl__writer *w, struct kl_change of,
     const struct kl__stream_rows *x, struct kl_err *err) {
     const struct kl__stream_row *rows = x->rows;
     size_t n = x->n;
@@ -413,11 +414,11 @@ static void push_row(struct kl__streams *s, struct kl__ring *p, const struct kl_
         .deadline_ns = from->deadline_ns,
         .len = (uint32_t)from->bytes.len,
         .key_len = (uint16_t)from->key.len,
-        .writer_len = (uint16_t)from->writer.len,
-        .bytes = kl_xmalloc(from->bytes.len + from->key.len + from->writer.len + 1)};
-    KL_ASSERT(r.key_len == from->key.len && r.writer_len == from->writer.len);
-    if (from->writer.len > 0) {
-        memcpy(r.bytes + r.len + r.key_len, from->writer.ptr, from->writer.len);
+        .author_len = (uint16_t)from->author.len,
+        .bytes = kl_xmalloc(from->bytes.len + from->key.len + from->author.len + 1)};
+    KL_ASSERT(r.key_len == from->key.len && r.author_len == from->author.len);
+    if (from->author.len > 0) {
+        memcpy(r.bytes + r.len + r.key_len, from->author.ptr, from->author.len);
     }
     memcpy(r.bytes, from->bytes.ptr, from->bytes.len);
     if (from->key.len > 0) {
@@ -439,7 +440,7 @@ struct bounds {
 
 static uint64_t max_rows_of(const struct kl__streams *s, const struct kl__stream_rows *x) {
     uint64_t rows = s->engine->o.stream_max_rows > 0 ? s->engine->o.stream_max_rows : UINT64_MAX;
-    rows = x->is_guarded ? KL_MIN(rows, GUARDED_ROWS) : rows;
+    rows = x->has_policy ? KL_MIN(rows, POLICY_USER_ROWS) : rows;
     return x->table->options.max_buffer > 0 ? x->table->options.max_buffer : rows;
 }
 
@@ -455,33 +456,33 @@ enum kl_rc kl__stream_check_count(const struct kl__streams *s, const struct kl__
 /* Returns the limits for appending these rows, whose total size is `bytes`. */
 static struct bounds bounds_of(const struct kl__streams *s, const struct kl__stream_rows *x, uint64_t bytes) {
     const struct kl_engine *e = s->engine;
-    struct kl_slice user = x->rows[0].writer.len > 0 ? x->rows[0].writer : x->scope.user;
+    struct kl_slice user = x->rows[0].author.len > 0 ? x->rows[0].author : x->scope.user;
     uint64_t all = e->o.stream_max_bytes > 0 ? e->o.stream_max_bytes : UINT64_MAX;
     bool is_guaranteed = all != UINT64_MAX && kl__stream_held(s, user) + bytes <= all / GUARANTEED_PARTS;
     return (struct bounds){.rows = max_rows_of(s, x),
-        .bytes = x->is_guarded ? all / GUARDED_PARTS : all,
+        .bytes = x->has_policy ? all / POLICY_USER_PARTS : all,
         .all_bytes = is_guaranteed ? all + all / EXCESS_PARTS : all};
 }
 
 /* Returns an author's usage in a partition. A private partition has a single author with an empty name. p may be
  * NULL. */
-static struct share share_of(const struct kl__ring *p, struct kl_slice writer) {
-    if (p != NULL && writer.len == 0) {
-        return (struct share){.rows = p->count - p->gone, .bytes = p->bytes};
+static struct share share_of(const struct kl__ring *p, struct kl_slice author) {
+    if (p != NULL && author.len == 0) {
+        return (struct share){.rows = p->count - p->n_removed, .bytes = p->bytes};
     }
-    const struct share *found = p != NULL ? kl_map_get(&p->shares, writer) : NULL;
+    const struct share *found = p != NULL ? kl_map_get(&p->shares, author) : NULL;
     return found != NULL ? *found : (struct share){0};
 }
 
 /* Returns the author's oldest row. The author must have at least one row in the partition. */
-static struct kl__ring_row *oldest_of(struct kl__ring *p, struct kl_slice writer) {
-    if (writer.len == 0) {
+static struct kl__ring_row *oldest_of(struct kl__ring *p, struct kl_slice author) {
+    if (author.len == 0) {
         return kl__ring_at(p, 0);
     }
-    struct share *share = kl_map_get(&p->shares, writer);
+    struct share *share = kl_map_get(&p->shares, author);
     for (size_t i = first_from(p, share->from_seq); i < p->count; i++) {
         struct kl__ring_row *r = kl__ring_at(p, i);
-        if (r->bytes != NULL && kl_slice_eq(kl__ring_writer(r), writer)) {
+        if (r->bytes != NULL && kl_slice_eq(kl__ring_author(r), author)) {
             share->from_seq = r->seq;
             return r;
         }
@@ -492,19 +493,19 @@ static struct kl__ring_row *oldest_of(struct kl__ring *p, struct kl_slice writer
 /* Rejects rows that would not fit even if all of the author's existing rows were evicted, because of the share's limits
  * or the memory that other users hold. */
 static enum kl_rc check_bounds(
-    struct kl__streams *s, const struct kl__stream_rows *x, struct bounds most, uint64_t bytes, struct kl_err *err) {
+    struct kl__streams *s, const struct kl__stream_rows *x, struct bounds limits, uint64_t bytes, struct kl_err *err) {
     const struct kl_engine *e = s->engine;
-    const struct share own = share_of(kl__ring_find(s, x->table->id, x->scope.user), x->rows[0].writer);
-    if (x->n > most.rows || bytes > most.all_bytes) {
+    const struct share own = share_of(kl__ring_find(s, x->table->id, x->scope.user), x->rows[0].author);
+    if (x->n > limits.rows || bytes > limits.all_bytes) {
         return fail_buffer(s, x, err);
     }
-    if (bytes > most.bytes) {
+    if (bytes > limits.bytes) {
         return kl_fail(err, KL_E_TOO_LARGE,
             "per-user limit of %llu bytes in stream table \"%s\" (1/%d of stream.max_memory_bytes) exceeded by rows of "
             "%llu bytes",
-            (unsigned long long)most.bytes, x->table->qualified.ptr, GUARDED_PARTS, (unsigned long long)bytes);
+            (unsigned long long)limits.bytes, x->table->qualified.ptr, POLICY_USER_PARTS, (unsigned long long)bytes);
     }
-    if (e->stream_bytes - own.bytes + bytes > most.all_bytes) {
+    if (e->stream_bytes - own.bytes + bytes > limits.all_bytes) {
         return kl_fail(err, KL_E_OVERLOADED,
             "stream tables have reached their memory limit of %zu bytes; memory is freed as rows expire",
             e->o.stream_max_bytes);
@@ -512,15 +513,16 @@ static enum kl_rc check_bounds(
     return KL_OK;
 }
 
-static bool needs_room(const struct kl_engine *e, struct share own, struct bounds most, size_t rows, uint64_t bytes) {
-    return own.rows > 0 &&
-           (own.rows + rows > most.rows || own.bytes + bytes > most.bytes || e->stream_bytes + bytes > most.all_bytes);
+static bool needs_eviction(
+    const struct kl_engine *e, struct share own, struct bounds limits, size_t rows, uint64_t bytes) {
+    return own.rows > 0 && (own.rows + rows > limits.rows || own.bytes + bytes > limits.bytes ||
+                               e->stream_bytes + bytes > limits.all_bytes);
 }
 
 /* Evicts the author's oldest row and records the deletion. The caller holds the write lock. */
-static void evict_oldest(struct kl__streams *s, struct kl__writer *w, struct kl__ring *p, struct kl_slice writer) {
-    struct kl__ring_row *r = oldest_of(p, writer);
-    tell_gone(s, w, p, r);
+static void evict_oldest(struct kl__streams *s, struct kl__writer *w, struct kl__ring *p, struct kl_slice author) {
+    struct kl__ring_row *r = oldest_of(p, author);
+    record_eviction(s, w, p, r);
     drop_row(s, p, r);
 }
 
@@ -529,32 +531,32 @@ static void evict_oldest(struct kl__streams *s, struct kl__writer *w, struct kl_
 enum kl_rc kl__stream_append(
     struct kl__streams *s, struct kl__writer *w, const struct kl__stream_rows *x, struct kl_err *err) {
     KL_ASSERT(x->n > 0);
-    struct kl_slice writer = x->rows[0].writer;
+    struct kl_slice author = x->rows[0].author;
     uint64_t bytes = 0;
     for (size_t i = 0; i < x->n; i++) {
-        bytes += x->rows[i].bytes.len + x->rows[i].key.len + writer.len + sizeof(struct kl__ring_row);
+        bytes += x->rows[i].bytes.len + x->rows[i].key.len + author.len + sizeof(struct kl__ring_row);
     }
-    const struct bounds most = bounds_of(s, x, bytes);
-    KL_TRY(check_bounds(s, x, most, bytes, err));
+    const struct bounds limits = bounds_of(s, x, bytes);
+    KL_TRY(check_bounds(s, x, limits, bytes, err));
     const struct kl_change of = {.table = x->table, .shard = x->scope.shard, .user = x->scope.user};
-    KL_TRY(tell_rows(s, w, of, x, err));
+    KL_TRY(record_rows(s, w, of, x, err));
     if (s->listener != NULL) {
         s->listener->rows(s, &of, x->rows, x->n);
     }
     pthread_rwlock_wrlock(&s->lock);
-    struct kl__ring *p = part_make(s, x->table, x->scope.user);
+    struct kl__ring *p = part_get_or_create(s, x->table, x->scope.user);
     for (size_t i = 0; i < x->n; i++) { /* drop replaced rows before evicting, so that they are not reported twice */
         drop_key(s, p, x->rows[i].key);
     }
-    while (needs_room(s->engine, share_of(p, writer), most, x->n, bytes)) {
-        evict_oldest(s, w, p, writer);
+    while (needs_eviction(s->engine, share_of(p, author), limits, x->n, bytes)) {
+        evict_oldest(s, w, p, author);
     }
     for (size_t i = 0; i < x->n; i++) {
         push_row(s, p, &x->rows[i]);
     }
     heap_fix(s, p->heap_at);
     pthread_rwlock_unlock(&s->lock);
-    kl__streams_relieve(s->engine);
+    kl__streams_start_eviction(s->engine);
     return KL_OK;
 }
 
@@ -606,7 +608,7 @@ void kl__stream_remove(struct kl__streams *s, uint32_t table, struct kl_slice us
     struct kl__ring *p = kl__ring_find(s, table, user);
     struct kl__ring_row *r = p != NULL ? find_row(p, seq) : NULL;
     if (r != NULL && s->listener != NULL) {
-        s->listener->gone(s, p, seq, kl_snowflake_more(s->engine->o.ids));
+        s->listener->removed(s, p, seq, kl_snowflake_next_no_clock(s->engine->o.ids));
     }
     if (r != NULL) {
         drop_row(s, p, r);
@@ -618,7 +620,7 @@ void kl__stream_remove(struct kl__streams *s, uint32_t table, struct kl_slice us
     pthread_rwlock_unlock(&s->lock);
 }
 
-void kl__stream_take_clear(struct kl__streams *s, struct kl__writer *w, const struct kl_change *many) {
+void kl__stream_apply_clear(struct kl__streams *s, struct kl__writer *w, const struct kl_change *many) {
     struct kl__ring *p = kl__ring_find(s, many->table->id, many->user);
     if (p == NULL) {
         return;
@@ -632,14 +634,14 @@ void kl__stream_take_clear(struct kl__streams *s, struct kl__writer *w, const st
 
 size_t kl__stream_clear(struct kl__streams *s, struct kl__writer *w, struct kl_table *t, struct kl_slice user) {
     const struct kl__ring *p = kl__ring_find(s, t->id, user);
-    size_t n = p != NULL ? p->count - p->gone : 0;
+    size_t n = p != NULL ? p->count - p->n_removed : 0;
     if (n <= KL__STREAM_STEP_ROWS || (s->listener != NULL && kl_format() < KL_FORMAT_LIMITS)) {
         return 0;
     }
     int64_t seq = kl_snowflake_next(s->engine->o.ids);
     const struct kl_change many = {
         .op = KL_CHANGE_MANY, .table = t, .shard = s->shard, .user = user, .seq = seq, .prev_seq = seq};
-    kl__stream_take_clear(s, w, &many);
+    kl__stream_apply_clear(s, w, &many);
     if (s->listener != NULL) {
         s->listener->cleared(s, &many);
     }
@@ -669,7 +671,7 @@ int64_t kl__streams_expire(struct kl__streams *s, struct kl__writer *w, int64_t 
         struct kl__ring *p = s->heap[0];
         pthread_rwlock_wrlock(&s->lock);
         for (; left > 0 && p->count > 0 && kl__ring_at(p, 0)->deadline_ns <= now_ns; left--) {
-            tell_gone(s, w, p, kl__ring_at(p, 0));
+            record_eviction(s, w, p, kl__ring_at(p, 0));
             drop_first(s, p);
         }
         if (p->count == 0) {
@@ -714,7 +716,7 @@ void kl__streams_drop_user(struct kl__streams *s, struct kl_slice user) {
     }
 }
 
-void kl__streams_drop_writer(struct kl__streams *s, struct kl__writer *w, struct kl_slice user) {
+void kl__streams_drop_author(struct kl__streams *s, struct kl__writer *w, struct kl_slice user) {
     for (size_t i = 0; i < kl_cat_n_tables(w->cat); i++) {
         struct kl_table *t = kl_cat_table_at(w->cat, i);
         if (kl__ring_find(s, t->id, KL_SLICE_NONE) == NULL) {
@@ -722,7 +724,7 @@ void kl__streams_drop_writer(struct kl__streams *s, struct kl__writer *w, struct
         }
         pthread_rwlock_wrlock(&s->lock);
         /* makes the changes refer to the catalog's table, which outlives p */
-        struct kl__ring *p = part_make(s, t, KL_SLICE_NONE);
+        struct kl__ring *p = part_get_or_create(s, t, KL_SLICE_NONE);
         while (share_of(p, user).rows > 0) {
             evict_oldest(s, w, p, user);
         }
@@ -750,9 +752,9 @@ static void evict_user(struct kl__streams *s, struct eviction *x, struct kl__rin
     char copy[KL_USER_ID_MAX];
     KL_ASSERT(name.len <= sizeof(copy));
     struct kl_slice user = kl_slice(memcpy(copy, name.ptr, name.len), name.len);
-    struct kl_slice writer = p->user_len == 0 ? user : KL_SLICE_NONE;
-    for (; wants_more(s, x) && kl__stream_held(s, user) > x->above && share_of(p, writer).rows > 0; x->rows_left--) {
-        evict_oldest(s, x->w, p, writer);
+    struct kl_slice author = p->user_len == 0 ? user : KL_SLICE_NONE;
+    for (; wants_more(s, x) && kl__stream_held(s, user) > x->above && share_of(p, author).rows > 0; x->rows_left--) {
+        evict_oldest(s, x->w, p, author);
     }
 }
 
@@ -767,7 +769,7 @@ void kl__streams_evict(struct kl__streams *s, struct kl__writer *w, uint64_t abo
             continue;
         }
         /* makes the changes refer to the catalog's table, which outlives p */
-        part_make(s, t, kl_slice(p->user, p->user_len));
+        part_get_or_create(s, t, kl_slice(p->user, p->user_len));
         if (p->user_len > 0) {
             evict_user(s, &x, p, kl_slice(p->user, p->user_len));
         }
@@ -806,20 +808,20 @@ static void push_rows(struct kl__streams *s, struct kl__ring *p, const struct kl
     }
 }
 
-enum kl_rc kl__stream_take(struct kl__streams *s, struct kl__writer *w, const struct kl_change *of,
+enum kl_rc kl__stream_apply_rows(struct kl__streams *s, struct kl__writer *w, const struct kl_change *of,
     const struct kl__stream_row *rows, size_t n, struct kl_err *err) {
-    KL_TRY(tell_rows(s, w, *of, &(struct kl__stream_rows){.rows = rows, .n = n}, err));
+    KL_TRY(record_rows(s, w, *of, &(struct kl__stream_rows){.rows = rows, .n = n}, err));
     pthread_rwlock_wrlock(&s->lock);
-    push_rows(s, part_make(s, of->table, of->user), rows, n);
+    push_rows(s, part_get_or_create(s, of->table, of->user), rows, n);
     pthread_rwlock_unlock(&s->lock);
     return KL_OK;
 }
 
-void kl__stream_take_gone(struct kl__streams *s, struct kl__writer *w, const struct kl_change *of) {
+void kl__stream_apply_removal(struct kl__streams *s, struct kl__writer *w, const struct kl_change *of) {
     struct kl__ring *p = kl__ring_find(s, of->table->id, of->user);
     const struct kl__ring_row *r = p != NULL ? find_row(p, of->prev_seq) : NULL;
     if (r != NULL) {
-        tell_deleted(w, *of, r);
+        record_deletion(w, *of, r);
         kl__stream_remove(s, of->table->id, of->user, of->prev_seq);
     }
 }
@@ -827,7 +829,7 @@ void kl__stream_take_gone(struct kl__streams *s, struct kl__writer *w, const str
 void kl__stream_replace(
     struct kl__streams *s, const struct kl_change *of, const struct kl__stream_row *rows, size_t n) {
     pthread_rwlock_wrlock(&s->lock);
-    struct kl__ring *p = part_make(s, of->table, of->user);
+    struct kl__ring *p = part_get_or_create(s, of->table, of->user);
     while (p->count > 0) {
         drop_first(s, p);
     }

@@ -10,7 +10,7 @@
 struct kl__ring_row {
     int64_t seq, deadline_ns;
     uint32_t len;
-    uint16_t key_len, writer_len;
+    uint16_t key_len, author_len;
     /* The encoded row, followed by its encoded primary key and its author. NULL if the row was removed, which is never
      * the case for the first entry of a ring. */
     char *bytes;
@@ -21,8 +21,8 @@ static inline struct kl_slice kl__ring_key(const struct kl__ring_row *r) {
 }
 
 /* Returns the user who wrote the row. Empty unless the stream is shared. */
-static inline struct kl_slice kl__ring_writer(const struct kl__ring_row *r) {
-    return kl_slice(r->bytes + r->len + r->key_len, r->writer_len);
+static inline struct kl_slice kl__ring_author(const struct kl__ring_row *r) {
+    return kl_slice(r->bytes + r->len + r->key_len, r->author_len);
 }
 
 struct kl__ring {
@@ -30,14 +30,14 @@ struct kl__ring {
     struct kl_table *table; /* table version of the newest row, needed for tombstones; holds a reference */
     char *user;
     size_t user_len;
-    struct kl__ring_row *rows;     /* ring buffer of cap entries */
-    size_t cap, head, count, gone; /* count is the number of entries in use, of which n_removed are empty */
-    struct kl_map keys;            /* encoded primary key -> _seq of its row */
-    struct kl_map shares;          /* in a shared stream: author -> struct share (stream.c); owns the values */
-    uint64_t bytes;                /* memory used by the rows, as counted against stream_max_bytes */
-    int64_t gc_horizon;            /* highest _seq of any removed row */
-    size_t heap_at;                /* position in the expiry heap */
-    struct kl__ring *next_removed; /* next in the list of detached partitions that are waiting to be freed */
+    struct kl__ring_row *rows;          /* ring buffer of cap entries */
+    size_t cap, head, count, n_removed; /* count is the number of entries in use, of which n_removed are empty */
+    struct kl_map keys;                 /* encoded primary key -> _seq of its row */
+    struct kl_map shares;               /* in a shared stream: author -> struct share (stream.c); owns the values */
+    uint64_t bytes;                     /* memory used by the rows, as counted against stream_max_bytes */
+    int64_t gc_horizon;                 /* highest _seq of any removed row */
+    size_t heap_at;                     /* position in the expiry heap */
+    struct kl__ring *next_removed;      /* next in the list of detached partitions that are waiting to be freed */
 };
 /* The memory of one user's rows in all partitions of a shard. */
 struct kl__stream_holder {
@@ -47,7 +47,7 @@ struct kl__stream_holder {
 /* Callbacks that report each change that this node makes to STREAM rows. They run on the writer thread. */
 struct kl__stream_listener {
     void (*rows)(struct kl__streams *s, const struct kl_change *of, const struct kl__stream_row *rows, size_t n);
-    void (*gone)(struct kl__streams *s, const struct kl__ring *p, int64_t row_seq, int64_t seq);
+    void (*removed)(struct kl__streams *s, const struct kl__ring *p, int64_t row_seq, int64_t seq);
     void (*user)(struct kl__streams *s, struct kl_slice user); /* all partitions of the user were removed */
     void (*cleared)(struct kl__streams *s, const struct kl_change *many);
 };
@@ -83,19 +83,19 @@ void kl__streams_evict(struct kl__streams *s, struct kl__writer *w, uint64_t abo
 /* ---- stream_evict.c ---- */
 
 /* Starts evicting if the server holds more than stream_max_bytes. The caller holds no lock. */
-void kl__streams_relieve(struct kl_engine *e);
+void kl__streams_start_eviction(struct kl_engine *e);
 
 /* ---- stream.c: changes replicated from the leader ---- */
 
 /* Returns the partition, or NULL if it does not exist. Threads other than the writer thread must hold the lock. */
 struct kl__ring *kl__ring_find(struct kl__streams *s, uint32_t table, struct kl_slice user);
 /* Appends rows without checking any limits, and records the changes for the engine's listener. */
-enum kl_rc kl__stream_take(struct kl__streams *s, struct kl__writer *w, const struct kl_change *of,
+enum kl_rc kl__stream_apply_rows(struct kl__streams *s, struct kl__writer *w, const struct kl_change *of,
     const struct kl__stream_row *rows, size_t n, struct kl_err *err);
 /* Removes the row whose _seq is of->prev_seq, if it exists, and records the deletion with the _seq of->seq. */
-void kl__stream_take_gone(struct kl__streams *s, struct kl__writer *w, const struct kl_change *of);
+void kl__stream_apply_removal(struct kl__streams *s, struct kl__writer *w, const struct kl_change *of);
 /* Removes all rows of the partition, and notifies the listener with `many`, a KL_CHANGE_MANY. */
-void kl__stream_take_clear(struct kl__streams *s, struct kl__writer *w, const struct kl_change *many);
+void kl__stream_apply_clear(struct kl__streams *s, struct kl__writer *w, const struct kl_change *many);
 /* Replaces all rows of the partition with the given ones, without recording any change. */
 void kl__stream_replace(struct kl__streams *s, const struct kl_change *of, const struct kl__stream_row *rows, size_t n);
 

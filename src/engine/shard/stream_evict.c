@@ -26,7 +26,7 @@ static void run_round(struct kl_shard_call *call) {
     }
     free(r);
     e->stream_evicting = false;
-    kl__streams_relieve(e);
+    kl__streams_start_eviction(e);
 }
 
 /* Finds the user who holds the most memory, and stores that user's shard and size in *r. */
@@ -46,7 +46,7 @@ static void find_largest(struct kl_engine *e, struct round *r) {
     }
 }
 
-void kl__streams_relieve(struct kl_engine *e) {
+void kl__streams_start_eviction(struct kl_engine *e) {
     bool is_exceeded = e->o.stream_max_bytes > 0 && e->stream_bytes > e->o.stream_max_bytes;
     if (!is_exceeded || e->follows || atomic_exchange(&e->stream_evicting, true)) {
         return;

@@ -34,50 +34,50 @@ static void put_row(struct kl_buf *b, const struct kl__stream_row *r) {
     kl_buf_le64(b, (uint64_t)r->deadline_ns);
     kl_buf_lstr(b, r->bytes);
     kl_buf_lstr(b, r->key);
-    if (r->writer.len > 0) {
-        kl_buf_lstr(b, r->writer);
+    if (r->author.len > 0) {
+        kl_buf_lstr(b, r->author);
     }
 }
 
-static void tell(struct kl__streams *s, enum kl__relay_kind kind, struct kl_buf *body, int64_t seq) {
+static void send_record(struct kl__streams *s, enum kl__relay_kind kind, struct kl_buf *body, int64_t seq) {
     s->engine->stream_seq = KL_MAX((int64_t)s->engine->stream_seq, seq);
-    kl__relay_tell(s->engine, kind, s->shard, body);
+    kl__relay_send(s->engine, kind, s->shard, body);
     kl_buf_deinit(body);
 }
 
-static void tell_rows(struct kl__streams *s, const struct kl_change *of, const struct kl__stream_row *rows, size_t n) {
+static void send_rows(struct kl__streams *s, const struct kl_change *of, const struct kl__stream_row *rows, size_t n) {
     struct kl_buf b = {.limit = SIZE_MAX / 2}; /* no limit is needed, because stream memory is limited */
     put_partition(&b, of->table->id, of->user);
     kl_buf_varint(&b, n);
     for (size_t i = 0; i < n; i++) {
         put_row(&b, &rows[i]);
     }
-    tell(s, KL__RELAY_ROWS, &b, rows[n - 1].seq);
+    send_record(s, KL__RELAY_ROWS, &b, rows[n - 1].seq);
 }
 
-static void tell_gone(struct kl__streams *s, const struct kl__ring *p, int64_t row_seq, int64_t seq) {
+static void send_removed(struct kl__streams *s, const struct kl__ring *p, int64_t row_seq, int64_t seq) {
     struct kl_buf b = {0};
     put_partition(&b, p->table_id, kl_slice(p->user, p->user_len));
     kl_buf_le64(&b, (uint64_t)row_seq);
     kl_buf_le64(&b, (uint64_t)seq);
-    tell(s, KL__RELAY_GONE, &b, seq);
+    send_record(s, KL__RELAY_REMOVED, &b, seq);
 }
 
-static void tell_user(struct kl__streams *s, struct kl_slice user) {
+static void send_user(struct kl__streams *s, struct kl_slice user) {
     struct kl_buf b = {0};
     kl_buf_lstr(&b, user);
-    tell(s, KL__RELAY_USER, &b, 0);
+    send_record(s, KL__RELAY_USER, &b, 0);
 }
 
 static void send_cleared(struct kl__streams *s, const struct kl_change *many) {
     struct kl_buf b = {0};
     put_partition(&b, many->table->id, many->user);
     kl_buf_le64(&b, (uint64_t)many->seq);
-    tell(s, KL__RELAY_CLEAR, &b, many->seq);
+    send_record(s, KL__RELAY_CLEAR, &b, many->seq);
 }
 
-void kl__streams_lead(struct kl_engine *e, bool leads) {
-    static const struct kl__stream_listener relay = {tell_rows, tell_gone, tell_user, send_cleared};
+void kl__streams_set_leader(struct kl_engine *e, bool leads) {
+    static const struct kl__stream_listener relay = {send_rows, send_removed, send_user, send_cleared};
     for (unsigned i = 0; i < e->n_shards; i++) {
         e->shards[i].streams->listener = leads ? &relay : NULL;
     }
@@ -93,12 +93,12 @@ void kl__streams_copy(struct kl__streams *s, int64_t known_seq, struct kl_buf *o
     for (size_t it = 0; (en = kl_map_next(&s->parts, &it)) != NULL;) {
         const struct kl__ring *p = en->value;
         put_partition(out, p->table_id, kl_slice(p->user, p->user_len));
-        kl_buf_varint(out, p->count - p->gone);
+        kl_buf_varint(out, p->count - p->n_removed);
         for (size_t i = 0; i < p->count; i++) {
             const struct kl__ring_row *r = kl__ring_at(p, i);
             if (r->bytes != NULL) {
                 put_row(out, &(struct kl__stream_row){r->seq, r->deadline_ns, kl_slice(r->bytes, r->len),
-                                 kl__ring_key(r), kl__ring_writer(r)});
+                                 kl__ring_key(r), kl__ring_author(r)});
             }
         }
     }
@@ -139,7 +139,7 @@ static void read_partition(struct reading *x) {
 
 static int64_t read_seq(struct reading *x, int64_t above) {
     int64_t seq = (int64_t)kl_read_le64(&x->r);
-    x->r.failed = x->r.failed || seq <= above || seq >= KL_OWN_SEQ;
+    x->r.failed = x->r.failed || seq <= above || seq >= KL_PROVISIONAL_SEQ;
     return seq;
 }
 
@@ -155,55 +155,55 @@ static int64_t read_rows(struct reading *x, int64_t seq) {
         row->deadline_ns = (int64_t)(kl_read_le64(&x->r) + (uint64_t)x->clock_ns);
         row->bytes = kl_read_lstr(&x->r);
         row->key = kl_read_lstr(&x->r);
-        row->writer = x->of.user.len == 0 ? read_name(x, false) : KL_SLICE_NONE;
+        row->author = x->of.user.len == 0 ? read_name(x, false) : KL_SLICE_NONE;
         x->r.failed = x->r.failed || row->key.len > UINT16_MAX || kl_row_head(row->bytes, seq, &head) != KL_OK;
     }
     return seq;
 }
 
-static void note_seq(struct reading *x, int64_t seq) {
+static void advance_seq(struct reading *x, int64_t seq) {
     x->engine->stream_seq = seq;
     kl_snowflake_observe(x->engine->o.ids, seq);
 }
 
-static enum kl_rc follow_rows(struct reading *x, struct kl_err *err) {
+static enum kl_rc apply_rows(struct reading *x, struct kl_err *err) {
     read_partition(x);
     int64_t seq = read_rows(x, x->engine->stream_seq);
     if (x->r.failed) {
         return KL_OK;
     }
-    note_seq(x, seq);
-    return x->of.table != NULL ? kl__stream_take(streams_of(x), x->w, &x->of, x->rows, x->n, err) : KL_OK;
+    advance_seq(x, seq);
+    return x->of.table != NULL ? kl__stream_apply_rows(streams_of(x), x->w, &x->of, x->rows, x->n, err) : KL_OK;
 }
 
-static void follow_gone(struct reading *x) {
+static void apply_removed(struct reading *x) {
     read_partition(x);
     x->of.prev_seq = read_seq(x, 0);
     x->of.seq = read_seq(x, KL_MAX((int64_t)x->engine->stream_seq, x->of.prev_seq));
     if (!x->r.failed) {
-        note_seq(x, x->of.seq);
+        advance_seq(x, x->of.seq);
     }
     if (!x->r.failed && x->of.table != NULL) {
-        kl__stream_take_gone(streams_of(x), x->w, &x->of);
+        kl__stream_apply_removal(streams_of(x), x->w, &x->of);
     }
 }
 
-static void follow_clear(struct reading *x) {
+static void apply_clear(struct reading *x) {
     read_partition(x);
     x->of.op = KL_CHANGE_MANY;
     x->of.prev_seq = x->of.seq = read_seq(x, x->engine->stream_seq);
     if (!x->r.failed) {
-        note_seq(x, x->of.seq);
+        advance_seq(x, x->of.seq);
     }
     if (!x->r.failed && x->of.table != NULL) {
-        kl__stream_take_clear(streams_of(x), x->w, &x->of);
+        kl__stream_apply_clear(streams_of(x), x->w, &x->of);
     }
 }
 
 /* Returns true if the partition holds exactly these rows. Comparing _seq values is enough, because they are never
  * reused. */
 static bool has_same_rows(const struct kl__ring *p, const struct kl__stream_row *rows, size_t n) {
-    bool same = (p != NULL ? p->count - p->gone : 0) == n;
+    bool same = (p != NULL ? p->count - p->n_removed : 0) == n;
     for (size_t i = 0, k = 0; same && k < n; i++) {
         const struct kl__ring_row *r = kl__ring_at(p, i);
         same = r->bytes == NULL || r->seq == rows[k++].seq;
@@ -239,7 +239,7 @@ static void drop_others(struct reading *x, const struct kl_change *change, const
 }
 
 /* Applies a SHARD record, replacing the contents of all of the shard's partitions. */
-static void follow_shard(struct reading *x) {
+static void apply_shard(struct reading *x) {
     struct kl_change change = {.op = KL_CHANGE_MANY, .shard = kl_read_le16(&x->r)};
     change.prev_seq = kl_engine_cursor(x->engine, KL_TABLE_STREAM);
     struct kl_map named = {0};
@@ -248,7 +248,7 @@ static void follow_shard(struct reading *x) {
         x->r.failed = true;
         return;
     }
-    note_seq(x, change.seq);
+    advance_seq(x, change.seq);
     while (x->r.ptr < x->r.end && !x->r.failed) {
         read_partition(x);
         x->r.failed = read_rows(x, 0) >= change.seq || x->r.failed || x->of.shard != change.shard;
@@ -265,18 +265,18 @@ static void follow_shard(struct reading *x) {
     kl__writer_end_batch(x->w);
 }
 
-enum kl_rc kl__streams_follow(struct kl__writer *w, const struct kl__relay_record *r, struct kl_err *err) {
+enum kl_rc kl__streams_apply_record(struct kl__writer *w, const struct kl__relay_record *r, struct kl_err *err) {
     struct reading x = {.w = w, .engine = w->engine, .clock_ns = r->clock_ns};
     enum kl_rc rc = KL_OK;
     kl_reader_init(&x.r, r->body);
     if (r->kind == KL__RELAY_ROWS) {
-        rc = follow_rows(&x, err);
-    } else if (r->kind == KL__RELAY_GONE) {
-        follow_gone(&x);
+        rc = apply_rows(&x, err);
+    } else if (r->kind == KL__RELAY_REMOVED) {
+        apply_removed(&x);
     } else if (r->kind == KL__RELAY_CLEAR) {
-        follow_clear(&x);
+        apply_clear(&x);
     } else if (r->kind == KL__RELAY_SHARD) {
-        follow_shard(&x);
+        apply_shard(&x);
     } else if (r->kind == KL__RELAY_USER) {
         read_user(&x, false);
         if (!x.r.failed) {

@@ -35,12 +35,12 @@ void kl__watch_end(struct kl_engine *e, struct kl__watch *x) {
     *at = x->next;
     e->n_watches--;
     pthread_mutex_unlock(&e->watches_lock);
-    kl__watched_free(&x->noted);
+    kl__watched_free(&x->recorded);
 }
 
 /* Returns a copy of the user name that w owns. Reuses the previous row's copy if possible, because rows of one user
  * tend to arrive together. */
-static struct kl_slice keep_user(struct kl__watched *w, struct kl_slice user) {
+static struct kl_slice intern_user(struct kl__watched *w, struct kl_slice user) {
     struct kl_slice last = w->n > 0 ? w->rows[w->n - 1].user : KL_SLICE_NONE;
     if (user.len == 0 || kl_slice_eq(last, user)) {
         return user.len == 0 ? KL_SLICE_NONE : last;
@@ -51,27 +51,27 @@ static struct kl_slice keep_user(struct kl__watched *w, struct kl_slice user) {
     return kl_slice(copy, user.len);
 }
 
-static void note_row(struct kl__watched *w, const struct kl_change *c) {
+static void record_row(struct kl__watched *w, const struct kl_change *c) {
     if (w->n == ROWS_MAX) {
         w->too_many = true;
         return;
     }
     KL_GROW(w->rows, w->cap, w->n + 1);
-    struct kl_slice user = keep_user(w, c->user);
+    struct kl_slice user = intern_user(w, c->user);
     w->rows[w->n++] = (struct kl__watched_row){c->seq, user};
 }
 
-void kl__watch_note(struct kl_engine *e, const struct kl_change *changes, size_t n) {
+void kl__watch_record(struct kl_engine *e, const struct kl_change *changes, size_t n) {
     pthread_mutex_lock(&e->watches_lock);
     for (struct kl__watch *x = e->watches; x != NULL; x = x->next) {
         for (size_t i = 0; i < n; i++) {
             if (changes[i].table->id != x->table) {
                 continue;
             }
-            x->noted.any_updated |= changes[i].op == KL_CHANGE_UPDATE;
-            x->noted.any_deleted |= changes[i].op == KL_CHANGE_DELETE;
+            x->recorded.any_updated |= changes[i].op == KL_CHANGE_UPDATE;
+            x->recorded.any_deleted |= changes[i].op == KL_CHANGE_DELETE;
             if (changes[i].op != KL_CHANGE_DELETE) {
-                note_row(&x->noted, &changes[i]);
+                record_row(&x->recorded, &changes[i]);
             }
         }
     }
@@ -80,8 +80,8 @@ void kl__watch_note(struct kl_engine *e, const struct kl_change *changes, size_t
 
 struct kl__watched kl__watch_take(struct kl_engine *e, struct kl__watch *x) {
     pthread_mutex_lock(&e->watches_lock);
-    struct kl__watched taken = x->noted;
-    x->noted = (struct kl__watched){.too_many = taken.too_many};
+    struct kl__watched taken = x->recorded;
+    x->recorded = (struct kl__watched){.too_many = taken.too_many};
     pthread_mutex_unlock(&e->watches_lock);
     return taken;
 }

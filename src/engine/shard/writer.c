@@ -33,7 +33,7 @@ static __thread struct kl__writer *current_writer;
 struct kl__writer *kl__writer_current(void) {
     return current_writer;
 }
-void kl__writer_act_as(struct kl__writer *w) { current_writer = w; }
+void kl__writer_set_current(struct kl__writer *w) { current_writer = w; }
 
 struct kl__shard *kl__shard(struct kl_engine *e, uint16_t id) {
     KL_ASSERT(id < e->n_shards);
@@ -78,7 +78,7 @@ static void run_cmd(struct kl_task *t) {
     if (c->rc != KL_OK) {
         kl_batch_rollback(s->batch);
         w->n_changes = changes;
-        kl_publisher_cut(w->publisher, topic_ops);
+        kl_publisher_truncate(w->publisher, topic_ops);
         s->last_seq = last_seq;
     } else if (kl_batch_count(s->batch) != ops || kl_publisher_count(w->publisher) != topic_ops) {
         c->durable = true;
@@ -199,22 +199,22 @@ enum kl_rc kl__writer_change(struct kl__writer *w, const struct kl_change *c, st
 
 int64_t kl__writer_seq(struct kl__writer *w, struct kl__shard *s) {
     if (w->kind == KL__PRIVATE) {
-        return KL_OWN_SEQ + w->n_seqs++;
+        return KL_PROVISIONAL_SEQ + w->n_seqs++;
     }
-    int64_t seq = kl_snowflake_more(w->engine->o.ids);
+    int64_t seq = kl_snowflake_next_no_clock(w->engine->o.ids);
     s->last_seq = KL_MAX(s->last_seq, seq);
     return seq;
 }
 
 int64_t kl__writer_first_seq(struct kl__writer *w) {
-    return w->kind == KL__PRIVATE ? KL_OWN_SEQ + w->n_seqs : kl_snowflake_next(w->engine->o.ids);
+    return w->kind == KL__PRIVATE ? KL_PROVISIONAL_SEQ + w->n_seqs : kl_snowflake_next(w->engine->o.ids);
 }
 
-enum kl_rc kl__writer_depends(struct kl__writer *w, struct kl__shard *s, enum kl_cf cf, struct kl_slice key,
+enum kl_rc kl__writer_add_read(struct kl__writer *w, struct kl__shard *s, enum kl_cf cf, struct kl_slice key,
     struct kl_slice value, struct kl_err *err) {
     struct kl__key_read *k = KL_ARENA_NEW(&w->drain, struct kl__key_read);
     if (k != NULL) {
-        *k = (struct kl__key_read){.next = w->depends,
+        *k = (struct kl__key_read){.next = w->read_set,
             .shard = s->id,
             .cf = cf,
             .key = kl_arena_dup(&w->drain, key),
@@ -223,29 +223,29 @@ enum kl_rc kl__writer_depends(struct kl__writer *w, struct kl__shard *s, enum kl
     if (k == NULL || k->key.ptr == NULL || (value.ptr != NULL && k->value.ptr == NULL)) {
         return kl_fail(err, KL_E_TOO_LARGE, "the transaction reads too many rows by key");
     }
-    w->depends = k;
+    w->read_set = k;
     return KL_OK;
 }
 
-enum kl_rc kl__writer_read(struct kl__writer *w, struct kl__shard *s, enum kl_cf cf, struct kl_slice key,
+enum kl_rc kl__writer_track_read(struct kl__writer *w, struct kl__shard *s, enum kl_cf cf, struct kl_slice key,
     struct kl_slice value, struct kl_err *err) {
     /* a key in the batch was tracked before it was changed */
-    bool noted = w->kind != KL__PRIVATE || kl_batch_has(s->batch, cf, key);
-    return noted ? KL_OK : kl__writer_depends(w, s, cf, key, value, err);
+    bool is_tracked = w->kind != KL__PRIVATE || kl_batch_has(s->batch, cf, key);
+    return is_tracked ? KL_OK : kl__writer_add_read(w, s, cf, key, value, err);
 }
 
 /* ---- changes of a transaction ---- */
 
 /* Replaces the provisional _seq values in the row header with final ones. The new header is written in place if it
  * fits, which is the usual case; otherwise the row is copied. */
-static enum kl_rc take_row(
+static enum kl_rc renumber_row(
     struct kl_arena *arena, struct kl_slice *row, int64_t seq, const struct kl_snowflake_block *seqs) {
     char bytes[KL_ROW_HEAD_MAX];
     struct kl_slice body;
-    if (row->len == 0 || seq < KL_OWN_SEQ) {
+    if (row->len == 0 || seq < KL_PROVISIONAL_SEQ) {
         return KL_OK;
     }
-    struct kl_slice head = kl_row_taken(*row, seq, seqs, bytes, &body);
+    struct kl_slice head = kl_row_resolve_seqs(*row, seq, seqs, bytes, &body);
     char *at = (char *)body.ptr - head.len; /* the row is in the arena, so it is writable */
     if (at < row->ptr) {
         at = kl_arena_alloc(arena, head.len + body.len);
@@ -265,12 +265,12 @@ enum kl_rc kl__writer_take(
     KL_GROW(w->changing, w->cap_changing, w->n_changing + from->n_changing);
     for (size_t i = 0; i < from->n_changes; i++) {
         struct kl_change c = from->changes[i];
-        if (take_row(&from->drain, &c.new_row, c.seq, seqs) != KL_OK ||
-            take_row(&from->drain, &c.old_row, c.prev_seq, seqs) != KL_OK) {
+        if (renumber_row(&from->drain, &c.new_row, c.seq, seqs) != KL_OK ||
+            renumber_row(&from->drain, &c.old_row, c.prev_seq, seqs) != KL_OK) {
             return kl_fail(err, KL_E_TOO_LARGE, "the changes of the transaction do not fit in memory");
         }
-        c.seq = kl_seq_taken(c.seq, seqs);
-        c.prev_seq = kl_seq_taken(c.prev_seq, seqs);
+        c.seq = kl_seq_resolve(c.seq, seqs);
+        c.prev_seq = kl_seq_resolve(c.prev_seq, seqs);
         w->changes[w->n_changes++] = c;
     }
     for (size_t i = 0; i < from->n_changing; i++) {
@@ -362,23 +362,23 @@ static enum kl_rc commit_gathered(struct kl__writer *w, size_t n, enum kl_rc rc,
 
 /* Returns true if a commit error can be passed to the client unchanged. These errors mean that nothing was written, or
  * that the outcome is decided by the cluster's log. */
-static bool tells_itself(enum kl_rc rc) {
+static bool is_reportable(enum kl_rc rc) {
     return rc == KL_E_DISK_FULL || rc == KL_E_NOT_LEADER || rc == KL_E_COMMIT_UNKNOWN || rc == KL_E_TOO_LARGE;
 }
 
 /* Fails the commands of a batch whose commit failed. A command that changed nothing also fails if it read the batch
  * after a write, because a result such as "no such row" or "the key exists" may have depended on that write. */
 static void fail_durable(struct kl__writer *w, enum kl_rc rc, const struct kl_err *cause) {
-    bool behind_write = false;
+    bool after_write = false;
     for (struct kl__cmd *c = w->first; c != NULL; c = c->next) {
         bool wrote = c->rc == KL_OK && c->durable;
-        behind_write = behind_write || wrote;
-        if (!wrote && !(behind_write && c->reads_batch)) {
+        after_write = after_write || wrote;
+        if (!wrote && !(after_write && c->reads_batch)) {
             continue;
         }
         if (!wrote && rc == KL_E_COMMIT_UNKNOWN) {
             c->rc = kl__fail_not_leader(w->engine, &c->err);
-        } else if (tells_itself(rc)) {
+        } else if (is_reportable(rc)) {
             c->rc = rc;
             c->err = *cause;
         } else {
@@ -386,18 +386,18 @@ static void fail_durable(struct kl__writer *w, enum kl_rc rc, const struct kl_er
         }
     }
     /* Discard the changes to stored rows, which did not take effect. Changes to STREAM rows did. */
-    size_t kept = 0;
+    size_t n_remaining = 0;
     for (size_t i = 0; i < w->n_changes; i++) {
         if (w->changes[i].table->type == KL_TABLE_STREAM) {
-            w->changes[kept++] = w->changes[i];
+            w->changes[n_remaining++] = w->changes[i];
         }
     }
-    w->n_changes = kept;
+    w->n_changes = n_remaining;
 }
 
 /* Finishes the batch's commands, except those with holds. Posts one list per event loop, so that many clients cost only
  * one lock and one wakeup. */
-static void answer_all(struct kl__writer *w) {
+static void finish_commands(struct kl__writer *w) {
     struct kl__cmd *c = w->first;
     w->first = w->last = NULL;
     while (c != NULL) {
@@ -439,7 +439,7 @@ static void answer_all(struct kl__writer *w) {
 }
 
 /* Reports the changes to the listener, each under the index of the writer that owns its shard. */
-static void tell_committed(struct kl__writer *w, bool all) {
+static void notify_committed(struct kl__writer *w, bool all) {
     struct kl_engine *e = w->engine;
     if (!all) {
         e->o.listener.committed(e->o.listener.ctx, w->index, w->changes, w->n_changes);
@@ -461,7 +461,7 @@ static void tell_committed(struct kl__writer *w, bool all) {
 }
 
 /* Frees the change lists if a large transaction has grown them beyond KEEP_CHANGES. */
-static void give_back_memory(struct kl__writer *w) {
+static void shrink_change_lists(struct kl__writer *w) {
     if (w->cap_changes > KEEP_CHANGES) {
         free(w->changes);
         w->changes = NULL;
@@ -477,14 +477,14 @@ static void give_back_memory(struct kl__writer *w) {
 static void end_batch(struct kl__writer *w, bool all) {
     keys_changed(w);
     if (w->engine->n_watches > 0) {
-        kl__watch_note(w->engine, w->changes, w->n_changes);
+        kl__watch_record(w->engine, w->changes, w->n_changes);
     }
     if (w->n_changes > 0 && w->engine->o.listener.committed != NULL) {
-        tell_committed(w, all);
+        notify_committed(w, all);
     }
     w->n_changes = 0;
     w->bytes = 0;
-    give_back_memory(w);
+    shrink_change_lists(w);
     kl_arena_reset(&w->drain);
 }
 
@@ -513,7 +513,7 @@ static void flush_batch(struct kl__writer *w, bool all) {
     }
     kl__cache_commit_end(w->engine->partition_cache, &cached, rc == KL_OK);
     if (rc != KL_OK) {
-        if (!tells_itself(rc)) { /* housekeeping.c logs a full disk once */
+        if (!is_reportable(rc)) { /* housekeeping.c logs a full disk once */
             kl_log_error(TARGET, "commit failed%s: %s",
                 kl_store_failed(w->engine->o.store) ? ", the server no longer accepts writes" : "", err.msg);
         }
@@ -524,7 +524,7 @@ static void flush_batch(struct kl__writer *w, bool all) {
         w->first->committed(w->first, w, rc == KL_OK);
     }
     end_batch(w, all);
-    answer_all(w);
+    finish_commands(w);
 }
 
 void kl__writer_flush(struct kl__writer *w) { flush_batch(w, false); }
@@ -548,11 +548,11 @@ void kl__writer_commit_one(struct kl__writer *w, struct kl__cmd *c) {
 void kl__tables_changed(struct kl_engine *e, const struct kl_cat *before, const struct kl_cat *after, int64_t seq) {
     pthread_mutex_lock(&e->table_log_lock);
     for (struct kl_cat_diff d = {0}; kl_cat_diff(before, after, &d);) {
-        if (d.was != NULL && (d.is == NULL || d.is->version != d.was->version)) {
+        if (d.old_table != NULL && (d.new_table == NULL || d.new_table->version != d.old_table->version)) {
             KL_GROW(e->table_log, e->cap_table_log, e->n_table_log + 1);
-            e->table_log[e->n_table_log++] = (struct kl__table_change){d.was->id, d.is, seq};
-            if (d.is != NULL) {
-                kl_table_ref(d.is);
+            e->table_log[e->n_table_log++] = (struct kl__table_change){d.old_table->id, d.new_table, seq};
+            if (d.new_table != NULL) {
+                kl_table_ref(d.new_table);
             }
         }
     }
@@ -588,7 +588,7 @@ static bool next_table_change(struct kl__writer *w, struct kl__table_change *ret
 }
 
 /* Reports pending table changes to the listener, and discards the cached and STREAM partitions of dropped tables. */
-static void pass_on_table_changes(struct kl__writer *w) {
+static void report_table_changes(struct kl__writer *w) {
     struct kl_engine *e = w->engine;
     struct kl__table_change c;
     while (next_table_change(w, &c)) {
@@ -611,7 +611,7 @@ void kl__writer_refresh(struct kl__writer *w) {
         w->cat = kl_catalog_acquire(w->engine->o.catalog);
         kl_publisher_refresh(w->publisher, w->cat);
         w->engine->standing_ops->refresh(w->engine, NULL);
-        pass_on_table_changes(w);
+        report_table_changes(w);
     }
 }
 

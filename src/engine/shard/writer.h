@@ -98,14 +98,15 @@ struct kl__writer {
     struct kl__shard *own;
     size_t n_own;
     bool reads_before; /* KL__PRIVATE only: queries see only the changes made before kl__workspace_mark */
-    uint32_t n_seqs;   /* KL__PRIVATE only: count of provisional _seq values assigned, starting at KL_OWN_SEQ */
-    struct kl__key_read *depends; /* KL__PRIVATE only: keys in the read set; allocated in `drain` */
+    uint32_t n_seqs;   /* KL__PRIVATE only: count of provisional _seq values assigned, starting at KL_PROVISIONAL_SEQ */
+    struct kl__key_read *read_set; /* KL__PRIVATE only: keys in the read set; allocated in `drain` */
     /* KL__PRIVATE only. Adds a row of a SHARED table that a policy has read to the read set. key is the row's primary
      * key, or NULL for all rows of the table. */
-    enum kl_rc (*rests_on)(struct kl__writer *w, struct kl_table *t, const struct kl_val *key, struct kl_err *err);
+    enum kl_rc (*record_policy_read)(
+        struct kl__writer *w, struct kl_table *t, const struct kl_val *key, struct kl_err *err);
     /* KL__PRIVATE only. Records that a foreign key check has read the partition. entry identifies a parent row that
      * must still exist at commit, or is NULL. */
-    enum kl_rc (*relates)(struct kl__writer *w, struct kl_table *t, struct kl_slice user,
+    enum kl_rc (*record_foreign_key_read)(struct kl__writer *w, struct kl_table *t, struct kl_slice user,
         const struct kl__parent_entry *entry, struct kl_err *err);
     struct kl__deferred deferred;
     bool cat_is_ahead; /* KL__PRIVATE only: `cat` may have indexes whose entries are missing from the snapshot */
@@ -142,7 +143,7 @@ struct kl__writer {
 static inline bool kl__writer_may_wait(const struct kl__writer *w) { return w->kind != KL__ON_WRITER; }
 struct kl__writer *kl__writer_current(void); /* Returns the calling thread's writer, or NULL. */
 /* Makes the KL__PRIVATE writer w the calling thread's writer. Pass NULL to reset it. */
-void kl__writer_act_as(struct kl__writer *w);
+void kl__writer_set_current(struct kl__writer *w);
 /* Initializes the writer's arenas, buffers and publisher. w->engine must be set. */
 void kl__writer_buffers_init(struct kl__writer *w);
 /* Frees the writer's arenas, buffers, publisher and change lists. */
@@ -212,10 +213,10 @@ enum kl_rc kl__remove_scope(struct kl_engine *e, const struct kl_scope *scope, s
 enum kl_rc kl__replicate(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err);
 /* Returns KL_E_DISK_FULL if the remaining disk space, on this node or on a quorum, is reserved for deletions. Call it
  * before commands that add data. */
-enum kl_rc kl__check_room(struct kl_engine *e, struct kl_err *err);
+enum kl_rc kl__check_disk_space(struct kl_engine *e, struct kl_err *err);
 /* Releases this node's reserved disk space if its disk is full and no quorum has space, so that deletions can proceed.
  * Called periodically. Any thread. */
-void kl__spend_reserve(struct kl_engine *e);
+void kl__release_disk_reserve(struct kl_engine *e);
 /* Writes the commits to the store, after kl__replicate. KL_E_COMMIT_UNKNOWN means that the cluster committed them but
  * this node could not store them and is shutting down. */
 enum kl_rc kl__commit(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err);
@@ -224,7 +225,7 @@ enum kl_rc kl__commit(struct kl_engine *e, const struct kl_commit *commits, size
 enum kl_rc kl__fail_not_leader(const struct kl_engine *e, struct kl_err *err);
 /* Logs the cause and shuts down the process, because this node's data may differ from the cluster's and must not be
  * served. The other nodes have the data, and a restart may fix the problem. Any thread. */
-void kl__leave_cluster(struct kl_engine *e, const struct kl_err *why);
+void kl__leave_cluster(struct kl_engine *e, const struct kl_err *cause);
 /* Writes the commits of the replicated log entry at e->applied to the store. Retries while the disk is full. */
 enum kl_rc kl__apply_commits(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err);
 
@@ -261,10 +262,10 @@ int64_t kl__writer_seq(struct kl__writer *w, struct kl__shard *s);
 int64_t kl__writer_first_seq(struct kl__writer *w);
 /* Adds a key that was just read through the batch to the read set. value.ptr is NULL if the key was not found. The
  * commit fails if another transaction changes the key first. Does nothing unless w is KL__PRIVATE. */
-enum kl_rc kl__writer_read(struct kl__writer *w, struct kl__shard *s, enum kl_cf cf, struct kl_slice key,
+enum kl_rc kl__writer_track_read(struct kl__writer *w, struct kl__shard *s, enum kl_cf cf, struct kl_slice key,
     struct kl_slice value, struct kl_err *err);
 /* Adds a key and the value that it has in the snapshot to the read set. w must be KL__PRIVATE. */
-enum kl_rc kl__writer_depends(struct kl__writer *w, struct kl__shard *s, enum kl_cf cf, struct kl_slice key,
+enum kl_rc kl__writer_add_read(struct kl__writer *w, struct kl__shard *s, enum kl_cf cf, struct kl_slice key,
     struct kl_slice value, struct kl_err *err);
 /* Transfers the row changes and changed keys of the KL__PRIVATE writer `from` to w, as if w had just made them.
  * Provisional _seq values are replaced with those in `seqs`. The row bytes stay in the memory of `from`, which must
@@ -316,9 +317,9 @@ struct kl_engine {
     _Atomic int64_t last_change_us;       /* time of the latest commit that recorded history */
     struct kl_position applied;           /* last log entry applied to the store; writer 0 only */
     bool leads;                           /* this node is the leader, as last reported by the cluster; writer 0 only */
-    bool lead_waits;                      /* this node was elected but has not started to lead yet; writer 0 only */
+    bool leadership_pending;              /* this node was elected but has not started to lead yet; writer 0 only */
     bool broken; /* the store is no longer a valid replica, and the server is shutting down; writer 0 only */
-    _Atomic bool out_of_cluster;       /* see kl_engine_is_out */
+    _Atomic bool out_of_cluster;       /* see kl_engine_left_cluster */
     struct kl__key_stamps *key_stamps; /* see row_cache.c */
     struct kl__partition_cache *partition_cache;
     struct kl__vectors *vectors;             /* see index/vector.h */
@@ -336,11 +337,11 @@ struct kl_engine {
     struct kl__open_list *open_txns; /* see txn/open.h */
     struct kl__running_list *queries;
     struct kl__connections *connections;
-    struct kl_budget *long_writes; /* memory budget shared by all optimistic writes */
-    struct kl__hashing *hashing;   /* threads that hash passwords */
-    struct kl_guesses *guesses;    /* failed login attempts, by address and account */
-    pthread_mutex_t admins_lock;   /* held while lacks_admin is recomputed from the store */
-    _Atomic bool lacks_admin;      /* see kl_engine_needs_setup */
+    struct kl_budget *long_writes;      /* memory budget shared by all optimistic writes */
+    struct kl__hashing *hashing;        /* threads that hash passwords */
+    struct kl_throttle *login_throttle; /* failed login attempts, by address and account */
+    pthread_mutex_t admins_lock;        /* held while lacks_admin is recomputed from the store */
+    _Atomic bool lacks_admin;           /* see kl_engine_needs_setup */
     pthread_mutex_t loops_lock;
     struct kl_engine_loop *loops; /* protected by loops_lock */
     /* State of kl__writers_pause. */
@@ -361,11 +362,11 @@ struct kl_engine {
     _Atomic int64_t stream_seq;      /* highest _seq of any STREAM change, in a cluster; set by the writer thread */
     struct kl__relay_out *relay_out; /* see relay.h; this and the next two fields are NULL outside a cluster */
     struct kl__relay_in *relay_in;
-    struct kl__asking *asking;   /* see ask.h */
-    struct kl_pool *building;    /* builds indexes one at a time */
-    _Atomic unsigned n_building; /* number of index builds that have not finished */
-    _Atomic bool has_unfilled;   /* an index build has failed and will be retried; see ddl/index_build.c */
-    struct kl_pool *loading;     /* single thread that loads the cache (scan/load_cache.c) */
+    struct kl__peer_pools *peer_pools; /* see peer_requests.h */
+    struct kl_pool *building;          /* builds indexes one at a time */
+    _Atomic unsigned n_building;       /* number of index builds that have not finished */
+    _Atomic bool has_unbuilt_index;    /* an index build has failed and will be retried; see ddl/index_build.c */
+    struct kl_pool *loading;           /* single thread that loads the cache (scan/load_cache.c) */
     /* task function for `loading`; a pointer because it reads through the same sources that post it */
     void (*load_cache)(struct kl_task *task);
     struct kl_pool *log_reader; /* single thread for backup/log_reader.c */
@@ -374,25 +375,25 @@ struct kl_engine {
     /* backup schedule -> time up to which the log is stored with its backups; protected by logged_lock */
     struct kl_map logged;
     _Atomic(struct kl_duck *) spare_duck; /* see spare_duck.h */
-    _Atomic bool makes_spare_duck;
+    _Atomic bool creating_spare_duck;
     /* Background work, which runs on a single thread. */
     struct kl_pool *background;
     struct kl__timer timers[56];
     size_t n_timers;
-    bool disk_is_full;        /* result of the last periodic disk space check; used only by that timer */
-    struct kl_map looked_at;  /* table id -> _seq, see flush_policy.c; background thread only */
-    struct kl_map files_seen; /* table id -> version, see files/unused.c; background thread only */
+    bool disk_is_full;                /* result of the last periodic disk space check; used only by that timer */
+    struct kl_map flush_checked_seqs; /* table id -> _seq, see flush_policy.c; background thread only */
+    struct kl_map files_seen;         /* table id -> version, see files/unused.c; background thread only */
     pthread_mutex_t gc_horizons_lock;
     struct kl_map gc_horizons; /* table id -> entry defined in retention.c; protected by gc_horizons_lock */
     /* Statistics. */
-    _Atomic uint64_t statements, writes, batch_max, plans, slow, gave_up;
+    _Atomic uint64_t statements, writes, batch_max, plans, slow, duck_fallbacks;
     _Atomic unsigned failing_schedules;      /* number of backup schedules that are failing */
     struct kl__commit_counts *commit_counts; /* one entry per writer; freed after the writers */
     struct kl_histogram flush_ns;            /* durations of flush jobs; written by any job thread */
-    struct kl__history *history;
+    struct kl__stats_history *history;
     struct kl__request_log *requests;
     struct kl__storage_health *storage_health;
-    struct kl__survey *survey;
+    struct kl__size_cache *survey;
     struct kl__digests *digests;
 };
 
@@ -435,7 +436,7 @@ struct kl__watched {
 struct kl__watch {
     struct kl__watch *next;
     uint32_t table;
-    struct kl__watched noted; /* protected by engine->watches_lock */
+    struct kl__watched recorded; /* protected by engine->watches_lock */
 };
 /* Starts recording the rows that are committed to the table. Call while the writers are paused. */
 void kl__watch_begin(struct kl_engine *e, struct kl__watch *x, uint32_t table);
@@ -446,7 +447,7 @@ struct kl__watched kl__watch_take(struct kl_engine *e, struct kl__watch *x);
 /* Frees the recorded rows and resets *w. */
 void kl__watched_free(struct kl__watched *w);
 /* Records committed changes in the watches on their tables. Called after each commit. */
-void kl__watch_note(struct kl_engine *e, const struct kl_change *changes, size_t n);
+void kl__watch_record(struct kl_engine *e, const struct kl_change *changes, size_t n);
 
 /* ---- STREAM partitions (stream.c) ---- */
 /* Creates the empty set of STREAM partitions for a shard. Free it with kl__streams_free. */
@@ -458,7 +459,7 @@ struct kl__stream_row {
     int64_t deadline_ns;
     struct kl_slice bytes;
     struct kl_slice key;    /* encoded primary key; empty when the table has none */
-    struct kl_slice writer; /* user who wrote the row, in a shared stream; otherwise empty */
+    struct kl_slice author; /* user who wrote the row, in a shared stream; otherwise empty */
 };
 /* The rows that one statement appends to a STREAM partition. */
 struct kl__stream_rows {
@@ -466,7 +467,7 @@ struct kl__stream_rows {
     struct kl_scope scope;
     const struct kl__stream_row *rows; /* all have the same author */
     size_t n;
-    bool is_guarded;        /* the author is subject to row-level security policies */
+    bool has_policy;        /* the author is subject to row-level security policies */
     struct kl_steps *steps; /* the statement's step budget, for evaluating the conditions of topic sources */
 };
 /* Returns KL_E_TOO_LARGE if x->n rows exceed the table's buffer. It does not read x->rows, so a statement can call it
@@ -500,7 +501,7 @@ void kl__streams_drop_table(struct kl__streams *s, uint32_t table);
 /* Removes all partitions of a user from the shard, and relays the removal to followers. Writer thread only. */
 void kl__streams_drop_user(struct kl__streams *s, struct kl_slice user);
 /* Removes the rows that a user wrote to shared streams, and records the deletions. Writer thread only. */
-void kl__streams_drop_writer(struct kl__streams *s, struct kl__writer *w, struct kl_slice user);
+void kl__streams_drop_author(struct kl__streams *s, struct kl__writer *w, struct kl_slice user);
 /* Returns true if the table has any STREAM partition in this shard. Any thread. */
 bool kl__streams_any(struct kl__streams *s, uint32_t table);
 
@@ -546,7 +547,7 @@ struct kl__worker {
 void kl__timer_add(
     struct kl_engine *e, void (*run)(struct kl_engine *e), int64_t first_ms, int64_t interval_ms, bool everywhere);
 /* Runs the timer with the callback `run` as soon as possible, regardless of its schedule. Any thread. */
-void kl__timer_hurry(struct kl_engine *e, void (*run)(struct kl_engine *e));
+void kl__timer_run_now(struct kl_engine *e, void (*run)(struct kl_engine *e));
 /* Posts the timers that are due, and returns the time at which the next one is due. Writer 0 only. */
 int64_t kl__timers_tick(struct kl_engine *e, int64_t now_ns);
 /* Starts the query pool and the single-threaded pools for background work. */

@@ -1,4 +1,4 @@
-/* Matches deferred changes in short steps between the commits of other users (docs/adr/087). Runs on the writer thread
+/* Matches deferred changes in short steps between the commits of other users (ADR 087). Runs on the writer thread
  * of the changed rows.
  *
  * A backlog is the queue of one partition's deferred transactions, in commit order. Between two batches, the writer
@@ -46,7 +46,8 @@ struct kl__standing_backlog {
     size_t n_unheld, unheld_bytes;
     bool has_worked; /* the current step had some budget left to spend */
     bool is_listed;  /* the backlog is in the writer's queue, or its step has been posted */
-    int64_t lead;    /* value of engine->first_id when the backlog was created, used to detect a leader change */
+    int64_t
+        leader_first_id; /* value of engine->first_id when the backlog was created, used to detect a leader change */
     int64_t begun_ns;
     uint32_t table;
     struct kl_scope scope; /* scope of the partition; points to `user` */
@@ -84,7 +85,7 @@ static struct kl__standing_backlog *open_backlog(struct kl_engine *e, const stru
         return b;
     }
     b = kl_xcalloc(1, sizeof(*b) + scope->user.len);
-    b->lead = e->first_id;
+    b->leader_first_id = e->first_id;
     b->begun_ns = kl_clock_mono_ns();
     b->table = table;
     b->scope = *scope;
@@ -205,8 +206,8 @@ static void list_backlog(struct kl__standing_writer *own, struct kl__standing_ba
 static bool must_wait(const struct kl__standing_deferred *d) {
     const struct kl__standing_backlog *b = d->backlog;
     bool is_small = d->n_changes <= SMALL_CHANGES && d->bytes <= SMALL_BYTES;
-    bool has_room = b->n_unheld < UNHELD_MAX && b->unheld_bytes < UNHELD_BYTES;
-    return b->scope.kind != KL_SCOPE_SHARED || d->prev == NULL || !is_small || !has_room;
+    bool below_limits = b->n_unheld < UNHELD_MAX && b->unheld_bytes < UNHELD_BYTES;
+    return b->scope.kind != KL_SCOPE_SHARED || d->prev == NULL || !is_small || !below_limits;
 }
 
 void kl__standing_end_commit(struct kl__writer *w, bool committed) {
@@ -265,7 +266,7 @@ static enum kl_rc continue_deferred(struct kl__standing_deferred *d, struct kl_b
 static enum kl_rc apply_step(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *shard) {
     struct kl__standing_backlog *b = KL_CONTAINER_OF(c, struct kl__standing_backlog, step);
     struct kl__standing_writer *own = &w->engine->standing->writers[w->index];
-    if (b->lead != w->engine->first_id || kl__is_erased_since(w->engine, b->scope.user, b->begun_ns)) {
+    if (b->leader_first_id != w->engine->first_id || kl__is_erased_since(w->engine, b->scope.user, b->begun_ns)) {
         return kl_fail(&c->err, KL_E_CANCELLED, "the leader has changed, or the user was dropped");
     }
     KL_TRY(kl_fault_check("standing.backlog", &c->err));

@@ -19,48 +19,48 @@ struct columns {
     int16_t pinned[PINNED_MAX], n_pinned;
     int16_t bounded; /* column that is restricted to a range, or -1 if there is none */
 };
-struct shape {
-    struct shape *next;
+struct pattern {
+    struct pattern *next;
     struct columns columns;
     size_t n_queries;
 };
 struct kl__standing_partition {
-    struct shape *shapes;
-    struct kl__standing_place *places; /* list of the partition's queries; never empty */
+    struct pattern *patterns;
+    struct kl__standing_index_node *nodes; /* list of the partition's queries; never empty */
 };
-struct kl__standing_place {
+struct kl__standing_index_node {
     struct kl__standing_query *query;
-    struct kl__standing_place *next, **link;
-    struct shape *shape;
+    struct kl__standing_index_node *next, **link;
+    struct pattern *pattern;
     uint64_t lo;
     size_t n_hashes;
     uint64_t hashes[];
 };
 struct bucket_key {
-    const struct shape *shape;
+    const struct pattern *pattern;
     uint64_t hash;
 };
 
 #define PARTITION_KEY_BYTES (sizeof(uint32_t) + 1 + KL_USER_ID_MAX)
 
 static struct kl_slice partition_key(
-    uint32_t table, struct kl_slice user, bool limited, char room[PARTITION_KEY_BYTES]) {
-    memcpy(room, &table, sizeof(table));
-    room[sizeof(table)] = limited;
+    uint32_t table, struct kl_slice user, bool limited, char buffer[PARTITION_KEY_BYTES]) {
+    memcpy(buffer, &table, sizeof(table));
+    buffer[sizeof(table)] = limited;
     if (user.len > 0) {
-        memcpy(room + sizeof(table) + 1, user.ptr, user.len);
+        memcpy(buffer + sizeof(table) + 1, user.ptr, user.len);
     }
-    return kl_slice(room, sizeof(table) + 1 + user.len);
+    return kl_slice(buffer, sizeof(table) + 1 + user.len);
 }
 
 struct kl__standing_partition *kl__standing_index_partition(
     const struct kl__standing_index *x, uint32_t table, struct kl_slice user, bool limited) {
-    char room[PARTITION_KEY_BYTES];
-    return kl_map_get(&x->partitions, partition_key(table, user, limited, room));
+    char buffer[PARTITION_KEY_BYTES];
+    return kl_map_get(&x->partitions, partition_key(table, user, limited, buffer));
 }
 
 struct kl_table *kl__standing_index_table(const struct kl__standing_partition *p) {
-    return p->places->query->bound.plan->table;
+    return p->nodes->query->bound.plan->table;
 }
 
 static uint64_t mix_value(uint64_t hash, const struct kl_val *v) {
@@ -71,7 +71,7 @@ static uint64_t mix_value(uint64_t hash, const struct kl_val *v) {
 /* ---- adding and removing queries ---- */
 
 /* The columns and values under which a query is indexed. */
-struct demand {
+struct filter_terms {
     struct columns columns;
     const struct kl_range_values *pinned[PINNED_MAX], *bounded;
     size_t n_hashes; /* number of buckets that the query is added to; 0 if no row can match */
@@ -79,8 +79,8 @@ struct demand {
 
 /* Chooses the filter conditions to index: up to PINNED_MAX equalities, at most one of which is an IN list, and one
  * range, preferably with both bounds. */
-static struct demand choose_columns(const struct kl_range_values *ranges) {
-    struct demand d = {.columns.bounded = -1, .n_hashes = 1};
+static struct filter_terms choose_columns(const struct kl_range_values *ranges) {
+    struct filter_terms d = {.columns.bounded = -1, .n_hashes = 1};
     for (const struct kl_range_values *r = ranges; r != NULL && d.n_hashes > 0; r = r->next) {
         bool fits = r->n_in == 1 || (r->n_in > 1 && r->n_in <= LIST_MAX && d.n_hashes == 1);
         if (r->none) {
@@ -97,22 +97,22 @@ static struct demand choose_columns(const struct kl_range_values *ranges) {
     return d;
 }
 
-static struct shape *enter_shape(struct kl__standing_partition *p, const struct columns *columns) {
-    struct shape *s = p->shapes;
+static struct pattern *acquire_pattern(struct kl__standing_partition *p, const struct columns *columns) {
+    struct pattern *s = p->patterns;
     while (s != NULL && memcmp(&s->columns, columns, sizeof(*columns)) != 0) {
         s = s->next;
     }
     if (s == NULL) {
         s = kl_xcalloc(1, sizeof(*s));
-        *s = (struct shape){.next = p->shapes, .columns = *columns};
-        p->shapes = s;
+        *s = (struct pattern){.next = p->patterns, .columns = *columns};
+        p->patterns = s;
     }
     s->n_queries++;
     return s;
 }
 
-static void leave_shape(struct kl__standing_partition *p, struct shape *s) {
-    struct shape **at = &p->shapes;
+static void release_pattern(struct kl__standing_partition *p, struct pattern *s) {
+    struct pattern **at = &p->patterns;
     if (--s->n_queries > 0) {
         return;
     }
@@ -125,12 +125,13 @@ static void leave_shape(struct kl__standing_partition *p, struct shape *s) {
 
 /* Adds the query's interval to the bucket of each combination of pinned values, and records the hashes in `node` for
  * removal. */
-static void enter_buckets(struct kl__standing_index *x, struct kl__standing_place *place, const struct demand *d) {
+static void add_to_buckets(
+    struct kl__standing_index *x, struct kl__standing_index_node *node, const struct filter_terms *d) {
     const struct kl_range_values *b = d->bounded;
     uint64_t hi = b != NULL && !b->hi.null ? kl_value_order(&b->hi) : UINT64_MAX;
-    place->lo = b != NULL && !b->lo.null ? kl_value_order(&b->lo) : 0;
+    node->lo = b != NULL && !b->lo.null ? kl_value_order(&b->lo) : 0;
     for (size_t i = 0; i < d->n_hashes; i++) {
-        struct bucket_key key = {place->shape, 0};
+        struct bucket_key key = {node->pattern, 0};
         for (int k = 0; k < d->columns.n_pinned; k++) {
             key.hash = mix_value(key.hash, &d->pinned[k]->in[d->pinned[k]->n_in > 1 ? i : 0]);
         }
@@ -139,8 +140,8 @@ static void enter_buckets(struct kl__standing_index *x, struct kl__standing_plac
             bucket = kl_xcalloc(1, sizeof(*bucket));
             kl_map_put(&x->buckets, kl_slice(&key, sizeof(key)), bucket);
         }
-        kl_intervals_add(bucket, place->lo, hi, place->query);
-        place->hashes[place->n_hashes++] = key.hash;
+        kl_intervals_add(bucket, node->lo, hi, node->query);
+        node->hashes[node->n_hashes++] = key.hash;
     }
 }
 
@@ -149,50 +150,50 @@ void kl__standing_index_add(struct kl__standing_index *x, struct kl__standing_qu
     const struct kl_range_values *ranges;
     struct kl_steps steps;
     struct kl_eval ev = kl_standing_eval(&q->bound, scratch, &steps);
-    const struct demand d = choose_columns(kl_standing_ranges(plan, &ev, &ranges) == KL_OK ? ranges : NULL);
-    char room[PARTITION_KEY_BYTES];
-    struct kl_slice key = partition_key(plan->table->id, q->d.user, q->d.is_limited, room);
+    const struct filter_terms d = choose_columns(kl_standing_ranges(plan, &ev, &ranges) == KL_OK ? ranges : NULL);
+    char buffer[PARTITION_KEY_BYTES];
+    struct kl_slice key = partition_key(plan->table->id, q->d.user, q->d.is_limited, buffer);
     struct kl__standing_partition *p = kl_map_get(&x->partitions, key);
     if (p == NULL) {
         p = kl_xcalloc(1, sizeof(*p));
         kl_map_put(&x->partitions, key, p);
     }
-    struct kl__standing_place *place = kl_xmalloc(sizeof(*place) + d.n_hashes * sizeof(uint64_t));
-    *place = (struct kl__standing_place){
-        .query = q, .next = p->places, .link = &p->places, .shape = enter_shape(p, &d.columns)};
-    if (place->next != NULL) {
-        place->next->link = &place->next;
+    struct kl__standing_index_node *node = kl_xmalloc(sizeof(*node) + d.n_hashes * sizeof(uint64_t));
+    *node = (struct kl__standing_index_node){
+        .query = q, .next = p->nodes, .link = &p->nodes, .pattern = acquire_pattern(p, &d.columns)};
+    if (node->next != NULL) {
+        node->next->link = &node->next;
     }
-    p->places = q->place = place;
-    enter_buckets(x, place, &d);
+    p->nodes = q->index_node = node;
+    add_to_buckets(x, node, &d);
 }
 
 void kl__standing_index_remove(struct kl__standing_index *x, struct kl__standing_query *q) {
-    struct kl__standing_place *place = q->place;
-    char room[PARTITION_KEY_BYTES];
-    if (place == NULL) {
+    struct kl__standing_index_node *node = q->index_node;
+    char buffer[PARTITION_KEY_BYTES];
+    if (node == NULL) {
         return;
     }
-    for (size_t i = 0; i < place->n_hashes; i++) {
-        const struct bucket_key key = {place->shape, place->hashes[i]};
+    for (size_t i = 0; i < node->n_hashes; i++) {
+        const struct bucket_key key = {node->pattern, node->hashes[i]};
         struct kl_intervals *bucket = kl_map_get(&x->buckets, kl_slice(&key, sizeof(key)));
-        kl_intervals_remove(bucket, place->lo, q);
+        kl_intervals_remove(bucket, node->lo, q);
         if (bucket->n_blocks == 0) {
             free(kl_map_del(&x->buckets, kl_slice(&key, sizeof(key))));
         }
     }
-    struct kl_slice key = partition_key(q->bound.plan->table->id, q->d.user, q->d.is_limited, room);
+    struct kl_slice key = partition_key(q->bound.plan->table->id, q->d.user, q->d.is_limited, buffer);
     struct kl__standing_partition *p = kl_map_get(&x->partitions, key);
-    leave_shape(p, place->shape);
-    *place->link = place->next;
-    if (place->next != NULL) {
-        place->next->link = place->link;
+    release_pattern(p, node->pattern);
+    *node->link = node->next;
+    if (node->next != NULL) {
+        node->next->link = node->link;
     }
-    if (p->places == NULL) {
+    if (p->nodes == NULL) {
         free(kl_map_del(&x->partitions, key));
     }
-    free(place);
-    q->place = NULL;
+    free(node);
+    q->index_node = NULL;
 }
 
 /* ---- lookup ---- */
@@ -202,7 +203,7 @@ static void add_found(void *list, void *query) { kl__standing_list_add(list, que
 enum kl_rc kl__standing_index_find(const struct kl__standing_index *x, const struct kl__standing_partition *p,
     const struct kl_row_view *row, struct kl_arena *arena, struct kl__standing_list *out) {
     const struct kl_table *t = kl__standing_index_table(p);
-    for (const struct shape *s = p->shapes; s != NULL; s = s->next) {
+    for (const struct pattern *s = p->patterns; s != NULL; s = s->next) {
         const struct columns *c = &s->columns;
         struct bucket_key key = {s, 0};
         struct kl_val v = kl_val_bool(false);
@@ -222,7 +223,7 @@ enum kl_rc kl__standing_index_find(const struct kl__standing_index *x, const str
 }
 
 void kl__standing_index_list(const struct kl__standing_partition *p, struct kl__standing_list *out) {
-    for (const struct kl__standing_place *place = p->places; place != NULL; place = place->next) {
-        kl__standing_list_add(out, place->query);
+    for (const struct kl__standing_index_node *node = p->nodes; node != NULL; node = node->next) {
+        kl__standing_list_add(out, node->query);
     }
 }

@@ -32,11 +32,12 @@ struct kl__standing_query {
     _Atomic bool is_current; /* the topic has received the query's complete result */
     /* the query has missed changes; commits skip it and mark its record as needing a backfill */
     _Atomic bool is_behind;
-    _Atomic bool has_failed; /* evaluating the query has failed for at least one row */
-    _Atomic bool is_gone;    /* the query was dropped, or this object was replaced */
-    _Atomic bool has_waited; /* a failed backfill has already been logged */
-    _Atomic unsigned n_fills;
-    struct kl__standing_place *place; /* the query's node in the index, or NULL; protected by the registry's lock */
+    _Atomic bool has_failed;         /* evaluating the query has failed for at least one row */
+    _Atomic bool is_removed;         /* the query was dropped, or this object was replaced */
+    _Atomic bool has_logged_failure; /* a failed backfill has already been logged */
+    _Atomic unsigned n_backfills;
+    struct kl__standing_index_node
+        *index_node; /* the query's node in the index, or NULL; protected by the registry's lock */
 };
 /* Adds a reference to the query and returns it. */
 static inline struct kl__standing_query *kl__standing_ref(struct kl__standing_query *q) {
@@ -74,16 +75,16 @@ struct kl__standing {
     struct kl_map failures;
     uint64_t version; /* version of the catalog that the queries are bound to */
     /* set of users (empty for the shared scope) whose scope may contain entries of dropped queries */
-    struct kl_map littered;
-    bool all_littered;
+    struct kl_map needs_cleanup;
+    bool all_need_cleanup;
     struct kl_map abandoned; /* marker keys of the deferred transactions that no writer will finish (recover.c) */
     /* The following fields may be accessed without the lock. */
     /* n_broken counts only broken queries over all rows, not those of individual users */
     _Atomic size_t n_queries, n_broken;
-    _Atomic bool has_work;   /* the background task has work to do */
-    _Atomic bool tends;      /* the background task is queued or running */
-    _Atomic uint64_t stamps; /* number of new generation stamps assigned to queries so far */
-    struct kl_task tending;
+    _Atomic bool has_work;           /* the background task has work to do */
+    _Atomic bool maintenance_active; /* the background task is queued or running */
+    _Atomic uint64_t stamps;         /* number of new generation stamps assigned to queries so far */
+    struct kl_task maintenance;
     /* leaky buckets that limit each user's matching time, indexed by a hash of the user (match.c) */
     _Atomic int64_t paid_until_ns[KL__STANDING_LANES];
     struct kl__standing_alarms *alarms; /* one per shard, each owned by the shard's writer thread */
@@ -131,11 +132,11 @@ void kl__standing_marker_key(struct kl__standing_key *k, const struct kl_scope *
 /* The stored state of one row or group of a query's result. An empty slice means that the field has no value. */
 struct kl__standing_entry {
     uint64_t stamp;
-    int64_t due_us;          /* time at which the row's timer is due, or 0 if it has none */
-    uint64_t rows;           /* for a group, its number of rows; for a row, 1 while it is counted in a group */
-    struct kl_slice key;     /* message key under which the row or group is published */
-    struct kl_slice told;    /* columns that were last published to the topic: "{" followed by JSON members */
-    struct kl_slice current; /* current columns of a group, in the same format; they may not be published yet */
+    int64_t due_us;            /* time at which the row's timer is due, or 0 if it has none */
+    uint64_t rows;             /* for a group, its number of rows; for a row, 1 while it is counted in a group */
+    struct kl_slice key;       /* message key under which the row or group is published */
+    struct kl_slice published; /* columns that were last published to the topic: "{" followed by JSON members */
+    struct kl_slice current;   /* current columns of a group, in the same format; they may not be published yet */
     /* encoded slots of a row that is counted in a group or has a timer, or encoded sums of a group */
     struct kl_slice values;
 };
@@ -200,9 +201,9 @@ void kl__standing_registry_deinit(struct kl__standing *s);
 
 /* ---- alarms.c: when to next check the timers of each scope; runs on the writer of the scope's shard ---- */
 struct kl__standing_alarm {
-    int64_t ring_us;
+    int64_t wakeup_us;
     struct kl_slice from; /* lower bound of the scope's timer keys, without their common prefix; owned */
-    size_t place;         /* index in the heap */
+    size_t heap_index;    /* index in the heap */
     uint8_t user_len;
     char user[];
 };
@@ -210,13 +211,13 @@ struct kl__standing_alarms {
     struct kl_map by_user;
     struct kl__standing_alarm **heap; /* min-heap ordered by wakeup_us */
     size_t n, cap;
-    bool is_ringing; /* a command that fires timers is in progress */
+    bool is_firing; /* a command that fires timers is in progress */
 };
 /* Creates the scope's alarm, or moves the existing one to `wakeup_us` and `from` where those are earlier. */
 void kl__standing_alarm_set(
-    struct kl__standing *s, const struct kl_scope *scope, struct kl_slice from, int64_t ring_us);
+    struct kl__standing *s, const struct kl_scope *scope, struct kl_slice from, int64_t wakeup_us);
 /* Ensures that the scope's alarm fires no later than a new timer that is due at `due_us`. */
-void kl__standing_alarm_note(struct kl__standing *s, const struct kl_scope *scope, int64_t due_us);
+void kl__standing_alarm_add_timer(struct kl__standing *s, const struct kl_scope *scope, int64_t due_us);
 /* Removes and returns the shard's earliest alarm if it is due by `now_us`, or returns NULL. The caller must free the
  * alarm. */
 struct kl__standing_alarm *kl__standing_alarm_take(struct kl__standing *s, uint16_t shard, int64_t now_us);
@@ -246,7 +247,7 @@ struct kl__standing_row {
     const struct kl_val *slots; /* values of the columns that the query reads, or NULL if the row is deleted */
 };
 /* Computes ret->pk and ret->key from the values of the primary key, allocating them in the arena. */
-enum kl_rc kl__standing_name_row(const struct kl_table *t, const struct kl_val *pk, struct kl_arena *arena,
+enum kl_rc kl__standing_make_row_keys(const struct kl_table *t, const struct kl_val *pk, struct kl_arena *arena,
     struct kl__standing_row *ret, struct kl_err *err);
 /* Returns true if the row does not match the query now and cannot start to match as time passes, so that it needs no
  * entry. Subtracts the cost from *budget. May be called from any thread. */
@@ -258,11 +259,11 @@ enum kl_rc kl__standing_reconcile(
     struct kl__standing_work *x, struct kl__standing_query *q, const struct kl__standing_row *row);
 /* Fires a row's timer: applies all time-based transitions of the row that are due. Does nothing if the row's entry no
  * longer has this timer. */
-enum kl_rc kl__standing_ring(
+enum kl_rc kl__standing_fire_timer(
     struct kl__standing_work *x, struct kl__standing_query *q, struct kl_slice pk, int64_t due_us);
 /* Finalizes one entry at the end of a backfill: a row with an older stamp is removed from the result, and a group is
  * published in its current state. `name` is the last part of the entry's key. */
-enum kl_rc kl__standing_settle(
+enum kl_rc kl__standing_finalize_entry(
     struct kl__standing_work *x, struct kl__standing_query *q, enum kl__standing_kind kind, struct kl_slice name);
 /* Records that the query misses changes of this commit, by clearing the stamp in its record so that it gets a backfill.
  * Does nothing unless the query is limited. */
@@ -283,8 +284,9 @@ struct kl__standing_matching {
     uint64_t stamps; /* queries that received their stamp after this value of kl__standing.stamps are skipped */
     struct kl__standing_list found; /* queries found for the current change, sorted by ID */
     size_t n_matched;               /* number of queries in `found` that have been processed */
-    struct kl_map passed_over;      /* partitions whose limited queries have fallen behind and are skipped */
-    const struct kl_change *named; /* first change not yet recorded in `last`, or NULL before preparation has started */
+    struct kl_map skipped;          /* partitions whose limited queries have fallen behind and are skipped */
+    const struct kl_change
+        *next_to_prepare; /* first change not yet recorded in `last`, or NULL before preparation has started */
     /* maps each row's key in the store to its last change; empty if no row changes more than once */
     struct kl_map last;
 };
@@ -347,8 +349,8 @@ enum kl_rc kl__standing_timers_load(struct kl_engine *e, struct kl_err *err);
 /* ---- backfill.c ---- */
 /* Runs a backfill for the query and, on success, marks it as current and updates its record. Blocks. After an error,
  * the background task retries. */
-enum kl_rc kl__standing_fill_query(
-    struct kl_engine *e, struct kl__standing_query *q, const struct kl_until *until, struct kl_err *err);
+enum kl_rc kl__standing_backfill_query(
+    struct kl_engine *e, struct kl__standing_query *q, const struct kl_deadline *until, struct kl_err *err);
 /* Posts a command that updates the query's record to match its in-memory state, and then reloads the query. Does not
  * wait for the commit. */
 void kl__standing_store(struct kl_engine *e, struct kl__standing_query *q);

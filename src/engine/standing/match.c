@@ -41,7 +41,7 @@ static void find_queries(
 
 /* Builds the primary key entry key that identifies the changed row. Returns false if the row cannot be read or its
  * table has no primary key. */
-static bool name_change(struct kl__standing_matching *m, const struct kl_change *c, struct kl_key *ret) {
+static bool changed_row_key(struct kl__standing_matching *m, const struct kl_change *c, struct kl_key *ret) {
     struct kl__writer *w = m->work.w;
     const struct kl_table *t = c->table;
     const struct kl_scope scope = kl__standing_scope_of(c);
@@ -73,28 +73,28 @@ static bool may_repeat_rows(const struct kl__standing_matching *m) {
 }
 
 bool kl__standing_match_prepare(struct kl__standing_matching *m) {
-    if (m->named == NULL) {
-        m->named = may_repeat_rows(m) ? m->first : m->end;
+    if (m->next_to_prepare == NULL) {
+        m->next_to_prepare = may_repeat_rows(m) ? m->first : m->end;
     }
-    while (m->named < m->end) {
+    while (m->next_to_prepare < m->end) {
         struct kl_key key;
-        if (name_change(m, m->named, &key)) {
-            kl_map_put(&m->last, kl_key_view(&key), (void *)m->named);
+        if (changed_row_key(m, m->next_to_prepare, &key)) {
+            kl_map_put(&m->last, kl_key_view(&key), (void *)m->next_to_prepare);
         }
-        m->named++;
+        m->next_to_prepare++;
         m->work.steps -= KL__STANDING_ROW_STEPS;
         if (m->work.steps <= 0) {
             break;
         }
     }
-    return m->named == m->end;
+    return m->next_to_prepare == m->end;
 }
 
 static const struct kl_change *find_last_change(struct kl__standing_matching *m, const struct kl_change *of) {
     struct kl_key key;
     while (!kl__standing_match_prepare(m)) {
     }
-    return m->last.count > 0 && name_change(m, of, &key) ? kl_map_get(&m->last, kl_key_view(&key)) : of;
+    return m->last.count > 0 && changed_row_key(m, of, &key) ? kl_map_get(&m->last, kl_key_view(&key)) : of;
 }
 
 static int compare_queries(const void *a, const void *b) {
@@ -130,7 +130,7 @@ static enum kl_rc match_query(
             return KL_E_TYPE;
         }
     }
-    KL_TRY(kl__standing_name_row(p->table, pk, arena, &row, m->work.err));
+    KL_TRY(kl__standing_make_row_keys(p->table, pk, arena, &row, m->work.err));
     return kl__standing_reconcile(&m->work, q, &row);
 }
 
@@ -193,7 +193,7 @@ static enum kl_rc match_found(struct kl__standing_matching *m, const struct kl_c
 static enum kl_rc match_limited(struct kl__standing_matching *m, const struct kl_change *c) {
     struct kl_key name;
     kl_key_partition(&name, &m->work.scope, c->table->id);
-    if (kl_map_get(&m->passed_over, kl_key_view(&name)) != NULL) {
+    if (kl_map_get(&m->skipped, kl_key_view(&name)) != NULL) {
         return KL_OK;
     }
     int64_t since_ns = kl_clock_mono_ns();
@@ -208,7 +208,7 @@ static enum kl_rc match_limited(struct kl__standing_matching *m, const struct kl
     if (!charge_user(m->s, c->user, &since_ns) || rc != KL_OK) {
         return rc;
     }
-    kl_map_put(&m->passed_over, kl_key_view(&name), m);
+    kl_map_put(&m->skipped, kl_key_view(&name), m);
     pthread_rwlock_rdlock(&m->s->lock);
     p = kl__standing_index_partition(&m->s->index, c->table->id, c->user, true);
     if (p != NULL) {
@@ -255,6 +255,6 @@ enum kl_rc kl__standing_match_end(struct kl__standing_matching *m, enum kl_rc rc
     kl__standing_list_clear(&m->found);
     free(m->found.at);
     kl_map_deinit(&m->last);
-    kl_map_deinit(&m->passed_over);
+    kl_map_deinit(&m->skipped);
     return kl__standing_work_end(&m->work, rc);
 }

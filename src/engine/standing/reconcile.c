@@ -36,14 +36,14 @@ struct item {
     struct kl_slice stored; /* the entry's record as read from the store; ptr is NULL if there was none */
     struct kl__standing_entry entry;
     int64_t stored_due_us;
-    bool has_turned; /* the row has entered the result, changed, or left the result */
+    bool has_changed; /* the row has entered the result, changed, or left the result */
 };
 
 static struct kl_batch *batch_of(const struct kl__standing_work *x) {
     return kl__shard(x->w->engine, x->scope.shard)->batch;
 }
 
-static enum kl_rc no_room(struct kl_err *err) {
+static enum kl_rc fail_too_large(struct kl_err *err) {
     return kl_fail(err, KL_E_TOO_LARGE, "a row is too large for a standing query");
 }
 
@@ -55,11 +55,11 @@ static void charge_steps(int64_t *budget, const struct kl__standing_query *q, st
 }
 
 /* Copies x->text into the scratch arena, clears it, and charges steps for its size. */
-static enum kl_rc keep_text(struct kl__standing_work *x, struct kl_slice *ret) {
+static enum kl_rc move_text_to_arena(struct kl__standing_work *x, struct kl_slice *ret) {
     x->steps -= (int64_t)x->text.len * BYTE_STEPS;
     *ret = x->text.failed ? KL_SLICE_NONE : kl_arena_dup(&x->w->scratch, kl_buf_view(&x->text));
     kl_buf_clear(&x->text);
-    return ret->ptr != NULL ? KL_OK : no_room(x->err);
+    return ret->ptr != NULL ? KL_OK : fail_too_large(x->err);
 }
 
 /* ---- keys of rows and groups ---- */
@@ -88,7 +88,7 @@ static void put_key_text(const struct kl_val *vals, const char *const *names, si
     }
 }
 
-enum kl_rc kl__standing_name_row(const struct kl_table *t, const struct kl_val *pk, struct kl_arena *arena,
+enum kl_rc kl__standing_make_row_keys(const struct kl_table *t, const struct kl_val *pk, struct kl_arena *arena,
     struct kl__standing_row *ret, struct kl_err *err) {
     const char *names[KL_PK_COLS_MAX];
     struct kl_buf b = {0};
@@ -102,7 +102,7 @@ enum kl_rc kl__standing_name_row(const struct kl_table *t, const struct kl_val *
     kl_buf_deinit(&b);
     KL_TRY(rc);
     if (both.ptr == NULL) {
-        return no_room(err);
+        return fail_too_large(err);
     }
     ret->pk = kl_slice(both.ptr, len);
     ret->key = kl_slice_from(both, len);
@@ -121,7 +121,7 @@ static enum kl_rc read_item(struct item *it) {
         kl_buf_clear(&x->text);
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
-    KL_TRY(keep_text(x, &it->stored));
+    KL_TRY(move_text_to_arena(x, &it->stored));
     if (!kl__standing_entry_decode(it->stored, &it->entry)) {
         kl_log_error(KL__STANDING_TARGET, "an entry of a standing query of topic \"%s\" is corrupt",
             it->q->topic->qualified.ptr);
@@ -135,7 +135,7 @@ static enum kl_rc read_item(struct item *it) {
 static void adopt_item(struct item *it) {
     const struct kl__standing_entry old = it->entry;
     if (old.stamp != it->q->stamp) {
-        it->entry = (struct kl__standing_entry){.stamp = it->q->stamp, .key = old.key, .told = old.told};
+        it->entry = (struct kl__standing_entry){.stamp = it->q->stamp, .key = old.key, .published = old.published};
     }
 }
 
@@ -144,7 +144,7 @@ static enum kl_rc write_item(struct item *it) {
     struct kl__standing_work *x = it->x;
     const struct kl__standing_entry *en = &it->entry;
     struct kl_slice key = kl__standing_key_view(&it->key);
-    if (en->due_us == 0 && en->rows == 0 && en->told.len == 0 && en->current.len == 0) {
+    if (en->due_us == 0 && en->rows == 0 && en->published.len == 0 && en->current.len == 0) {
         if (it->stored.ptr != NULL) {
             kl_batch_del(batch_of(x), KL_CF_DEAD, key);
         }
@@ -152,7 +152,7 @@ static enum kl_rc write_item(struct item *it) {
     }
     kl__standing_entry_encode(en, &x->text);
     if (x->text.failed) {
-        return no_room(x->err);
+        return fail_too_large(x->err);
     }
     if (!kl_slice_eq(kl_buf_view(&x->text), it->stored)) {
         kl_batch_put(batch_of(x), KL_CF_DEAD, key, kl_buf_view(&x->text));
@@ -171,7 +171,7 @@ static enum kl_rc publish_item(struct item *it, enum kl_change_op change) {
     for (size_t i = 0; s != NULL && i < s->n_output; i++) {
         kl_message_add_type(&types, s->cols[i].name, s->cols[i].type);
     }
-    kl_buf_slice(&x->text, it->entry.told);
+    kl_buf_slice(&x->text, it->entry.published);
     kl_buf_puts(&x->text, "\"_query\":");
     kl_json_str(&x->text, it->q->d.name);
     kl_buf_putc(&x->text, '}');
@@ -182,53 +182,53 @@ static enum kl_rc publish_item(struct item *it, enum kl_change_op change) {
         .value = kl_buf_view(&x->text),
         .types = kl_buf_view(&types),
         .user = x->scope.user};
-    enum kl_rc rc = x->text.failed ? no_room(x->err) : kl_publisher_add(x->w->publisher, &op, x->err);
+    enum kl_rc rc = x->text.failed ? fail_too_large(x->err) : kl_publisher_add(x->w->publisher, &op, x->err);
     kl_buf_clear(&x->text);
     kl_buf_deinit(&types);
-    it->has_turned = true;
+    it->has_changed = true;
     return rc;
 }
 
 /* Publishes the difference between the entry's last published columns and `columns`, which is empty if the row or group
  * is not in the result. A changed key is published as a delete and an insert, which happens only if the table's primary
  * key has changed. */
-static enum kl_rc tell_item(struct item *it, struct kl_slice key, struct kl_slice columns) {
+static enum kl_rc publish_difference(struct item *it, struct kl_slice key, struct kl_slice columns) {
     struct kl__standing_entry *en = &it->entry;
-    if (en->told.len > 0 && (columns.len == 0 || !kl_slice_eq(key, en->key))) {
+    if (en->published.len > 0 && (columns.len == 0 || !kl_slice_eq(key, en->key))) {
         KL_TRY(publish_item(it, KL_CHANGE_DELETE));
-        en->told = KL_SLICE_NONE;
+        en->published = KL_SLICE_NONE;
     }
     en->key = key;
-    if (columns.len == 0 || kl_slice_eq(columns, en->told)) {
+    if (columns.len == 0 || kl_slice_eq(columns, en->published)) {
         return KL_OK;
     }
-    enum kl_change_op change = en->told.len > 0 ? KL_CHANGE_UPDATE : KL_CHANGE_INSERT;
-    en->told = columns;
+    enum kl_change_op change = en->published.len > 0 ? KL_CHANGE_UPDATE : KL_CHANGE_INSERT;
+    en->published = columns;
     return publish_item(it, change);
 }
 
 /* Builds the JSON columns of a row or group in *ret. If `failure` is an error or the projection fails, builds an
  * `_error` member instead. */
 static enum kl_rc make_columns(
-    struct item *it, struct kl_eval *ev, enum kl_rc failure, struct kl_err *why, struct kl_slice *ret) {
+    struct item *it, struct kl_eval *ev, enum kl_rc failure, struct kl_err *row_err, struct kl_slice *ret) {
     struct kl__standing_work *x = it->x;
     kl_buf_putc(&x->text, '{');
-    failure = failure == KL_OK ? kl_standing_project(it->q->bound.plan, ev, &x->text, why) : failure;
-    size_t most = it->q->d.is_limited ? LIMITED_COLUMNS_MAX : COLUMNS_MAX;
-    if (failure == KL_OK && x->text.len > most) {
-        failure = kl_fail(why, KL_E_TOO_LARGE, "the selected columns exceed the limit of %zu bytes", most);
+    failure = failure == KL_OK ? kl_standing_project(it->q->bound.plan, ev, &x->text, row_err) : failure;
+    size_t max_bytes = it->q->d.is_limited ? LIMITED_COLUMNS_MAX : COLUMNS_MAX;
+    if (failure == KL_OK && x->text.len > max_bytes) {
+        failure = kl_fail(row_err, KL_E_TOO_LARGE, "the selected columns exceed the limit of %zu bytes", max_bytes);
     }
     if (failure != KL_OK) {
         kl_buf_clear(&x->text);
         kl_buf_puts(&x->text, "{\"_error\":");
-        kl_json_str(
-            &x->text, failure == KL_E_COSTLY ? KL_S("the query takes too long for this row") : kl_slice_str(why->msg));
+        kl_json_str(&x->text,
+            failure == KL_E_COSTLY ? KL_S("the query takes too long for this row") : kl_slice_str(row_err->msg));
         kl_buf_putc(&x->text, ',');
         if (!atomic_exchange(&it->q->has_failed, true)) {
             x->w->engine->standing->has_work = true;
         }
     }
-    return keep_text(x, ret);
+    return move_text_to_arena(x, ret);
 }
 
 /* ---- groups ---- */
@@ -246,13 +246,14 @@ static void touch_group(struct item *group) {
 
 /* Computes the entry key and the message key of the row's group. Returns KL_E_DECLINED, with the error in `row_err`, if
  * an expression fails. */
-static enum kl_rc name_group(struct item *group, struct kl_eval *ev, struct kl_slice *ret_key, struct kl_err *why) {
+static enum kl_rc make_group_keys(
+    struct item *group, struct kl_eval *ev, struct kl_slice *ret_key, struct kl_err *row_err) {
     struct kl__standing_work *x = group->x;
     const struct kl_plan *p = group->q->bound.plan;
     struct kl_val keys[KL_PK_COLS_MAX];
     size_t n = kl_standing_n_keys(p);
-    enum kl_rc rc = kl_standing_keys(p, ev, keys, why);
-    rc = rc == KL_OK && n > 0 ? kl_index_encode(keys, n, &x->text, why) : rc;
+    enum kl_rc rc = kl_standing_keys(p, ev, keys, row_err);
+    rc = rc == KL_OK && n > 0 ? kl_index_encode(keys, n, &x->text, row_err) : rc;
     if (rc == KL_OK) {
         kl__standing_state_key(&group->key, &x->scope, group->q->d.id, KL__STANDING_GROUP, kl_buf_view(&x->text));
     }
@@ -261,14 +262,14 @@ static enum kl_rc name_group(struct item *group, struct kl_eval *ev, struct kl_s
         return KL_E_DECLINED;
     }
     put_key_text(keys, NULL, n, &x->text);
-    return keep_text(x, ret_key);
+    return move_text_to_arena(x, ret_key);
 }
 
 /* Adds ev->row to its group if `sign` is 1, or subtracts it if `sign` is -1. If `sign` is 0, no row is needed, and the
  * single group of a query without GROUP BY is created if it is missing. Returns KL_E_DECLINED, with the error in
  * `row_err` and nothing changed, if an expression fails for the row. */
 static enum kl_rc count_row(
-    struct kl__standing_work *x, struct kl__standing_query *q, struct kl_eval *ev, int sign, struct kl_err *why) {
+    struct kl__standing_work *x, struct kl__standing_query *q, struct kl_eval *ev, int sign, struct kl_err *row_err) {
     const struct kl_plan *p = q->bound.plan;
     struct item group = {.x = x, .q = q};
     struct kl__standing_entry *en = &group.entry;
@@ -276,39 +277,39 @@ static enum kl_rc count_row(
     struct kl_standing_sum *sums = KL_ARENA_ARRAY(ev->arena, struct kl_standing_sum, p->select->n_aggs + 1);
     charge_steps(&x->steps, q, ev->steps);
     if (sums == NULL) {
-        return no_room(x->err);
+        return fail_too_large(x->err);
     }
-    KL_TRY(name_group(&group, ev, &key, why));
+    KL_TRY(make_group_keys(&group, ev, &key, row_err));
     KL_TRY(read_item(&group));
     adopt_item(&group);
     if (en->values.len > 0 && !kl__standing_sums_decode(en->values, sums, p->select->n_aggs)) {
-        kl_fail(
-            why, KL_E_CORRUPT, "the aggregate state of the row's group is corrupt; drop the query and add it again");
+        kl_fail(row_err, KL_E_CORRUPT,
+            "the aggregate state of the row's group is corrupt; drop the query and add it again");
         return KL_E_DECLINED;
     }
-    if (sign != 0 && kl_standing_count(p, ev, sign, sums, why) != KL_OK) {
+    if (sign != 0 && kl_standing_accumulate(p, ev, sign, sums, row_err) != KL_OK) {
         return KL_E_DECLINED;
     }
     en->rows += (uint64_t)(int64_t)sign;
-    en->key = en->told.len > 0 ? en->key : key;
+    en->key = en->published.len > 0 ? en->key : key;
     en->current = KL_SLICE_NONE;
     kl__standing_sums_encode(sums, p->select->n_aggs, &x->text);
-    KL_TRY(keep_text(x, &en->values));
+    KL_TRY(move_text_to_arena(x, &en->values));
     if (en->rows > 0 || kl_standing_n_keys(p) == 0) {
         bool passes = false;
-        enum kl_rc failure = kl_standing_having(p, ev, sums, &passes, why);
+        enum kl_rc failure = kl_standing_having(p, ev, sums, &passes, row_err);
         if (passes || failure != KL_OK) {
-            KL_TRY(make_columns(&group, ev, failure, why, &en->current));
+            KL_TRY(make_columns(&group, ev, failure, row_err, &en->current));
         }
     }
     touch_group(&group);
     return write_item(&group);
 }
 
-static enum kl_rc tell_group(struct item *group) {
+static enum kl_rc publish_group(struct item *group) {
     KL_TRY(read_item(group));
     adopt_item(group);
-    KL_TRY(tell_item(group, group->entry.key, group->entry.current));
+    KL_TRY(publish_difference(group, group->entry.key, group->entry.current));
     return write_item(group);
 }
 
@@ -326,7 +327,7 @@ enum kl_rc kl__standing_publish_group(struct kl__standing_work *x) {
     kl__standing_append(&group.key, touch->key);
     enum kl_rc rc = kl_key_parse(touch->key, &x->scope, &id, &rest);
     if (rc == KL_OK && group.q != NULL) {
-        rc = tell_group(&group);
+        rc = publish_group(&group);
     }
     kl_arena_rewind(&x->w->scratch, mark);
     kl__standing_unref(group.q);
@@ -360,7 +361,7 @@ bool kl__standing_is_outside(
     bool is_outside = kl_standing_test(q->bound.plan, &ev, &matches, NULL) == KL_OK && !matches;
     charge_steps(budget, q, &steps);
     if (is_outside && q->is_timed) {
-        is_outside = kl_standing_next_turn(q->bound.plan, &ev, &due_us, NULL) == KL_OK && due_us == 0;
+        is_outside = kl_standing_next_transition(q->bound.plan, &ev, &due_us, NULL) == KL_OK && due_us == 0;
         charge_steps(budget, q, &steps);
     }
     return is_outside;
@@ -385,11 +386,11 @@ static enum kl_rc advance_row(struct item *it, struct kl_slice key, const struct
     struct kl_slice columns = KL_SLICE_NONE;
     struct kl_steps steps;
     struct kl_eval ev = kl_standing_eval(&q->bound, &x->w->scratch, &steps);
-    struct kl_err why = {0};
+    struct kl_err row_err = {0};
     bool matches = false, was_counted = en->rows > 0;
     if (was_counted) {
         KL_TRY(read_slots(it, &ev.row));
-        enum kl_rc rc = count_row(x, q, &ev, -1, &why);
+        enum kl_rc rc = count_row(x, q, &ev, -1, &row_err);
         if (rc != KL_OK && rc != KL_E_DECLINED) {
             return rc;
         }
@@ -399,28 +400,28 @@ static enum kl_rc advance_row(struct item *it, struct kl_slice key, const struct
     ev.now_us = at_us;
     en->rows = 0;
     en->due_us = 0;
-    enum kl_rc failure = slots != NULL ? kl_standing_test(q->bound.plan, &ev, &matches, &why) : KL_OK;
+    enum kl_rc failure = slots != NULL ? kl_standing_test(q->bound.plan, &ev, &matches, &row_err) : KL_OK;
     charge_steps(&x->steps, q, &steps);
-    if (slots != NULL && q->is_timed && kl_standing_next_turn(q->bound.plan, &ev, &en->due_us, NULL) != KL_OK) {
+    if (slots != NULL && q->is_timed && kl_standing_next_transition(q->bound.plan, &ev, &en->due_us, NULL) != KL_OK) {
         failure = KL_E_COSTLY;
     }
     if (failure == KL_OK && matches && q->is_grouped) {
-        failure = count_row(x, q, &ev, 1, &why);
+        failure = count_row(x, q, &ev, 1, &row_err);
         if (failure != KL_OK && failure != KL_E_DECLINED) {
             return failure;
         }
         en->rows = failure == KL_OK;
     }
     if (failure != KL_OK || (matches && !q->is_grouped)) {
-        KL_TRY(make_columns(it, &ev, failure, &why, &columns));
+        KL_TRY(make_columns(it, &ev, failure, &row_err, &columns));
     }
     charge_steps(&x->steps, q, &steps);
-    it->has_turned |= was_counted != (en->rows > 0);
+    it->has_changed |= was_counted != (en->rows > 0);
     if (en->rows > 0 || en->due_us != 0) {
         kl__standing_slots_encode(q->bound.plan, slots, &x->text);
     }
-    KL_TRY(keep_text(x, &en->values));
-    return tell_item(it, key, columns);
+    KL_TRY(move_text_to_arena(x, &en->values));
+    return publish_difference(it, key, columns);
 }
 
 static enum kl_rc read_clock(struct item *it, struct kl__standing_key *key, int64_t *ret_us) {
@@ -446,7 +447,7 @@ static void move_timer(struct item *it, struct kl_slice pk) {
     if (to_us != 0 && from_us != to_us) {
         kl__standing_timer_key(&key, &x->scope, to_us, it->q->d.id, pk);
         kl_batch_put(batch_of(x), KL_CF_DEAD, kl__standing_key_view(&key), KL_S(""));
-        kl__standing_alarm_note(x->w->engine->standing, &x->scope, to_us);
+        kl__standing_alarm_add_timer(x->w->engine->standing, &x->scope, to_us);
     }
 }
 
@@ -470,7 +471,7 @@ static enum kl_rc update_row(
     if (row != NULL) {
         KL_TRY(advance_row(it, row->key, row->slots, now_us));
     }
-    if (it->q->is_timed && it->has_turned) {
+    if (it->q->is_timed && it->has_changed) {
         kl_buf_le64(&x->text, (uint64_t)now_us);
         kl_batch_put(batch_of(x), KL_CF_DEAD, kl__standing_key_view(&clock), kl_buf_view(&x->text));
         kl_buf_clear(&x->text);
@@ -496,7 +497,7 @@ enum kl_rc kl__standing_reconcile(
 
 /* The values of an entry with an older stamp cannot be decoded. Such an entry only loses its timer, and the backfill
  * sets a new one. */
-enum kl_rc kl__standing_ring(
+enum kl_rc kl__standing_fire_timer(
     struct kl__standing_work *x, struct kl__standing_query *q, struct kl_slice pk, int64_t due_us) {
     struct item it;
     KL_TRY(open_row(&it, x, q, pk));
@@ -511,19 +512,19 @@ enum kl_rc kl__standing_ring(
     return update_row(&it, pk, NULL, due_us);
 }
 
-enum kl_rc kl__standing_settle(
+enum kl_rc kl__standing_finalize_entry(
     struct kl__standing_work *x, struct kl__standing_query *q, enum kl__standing_kind kind, struct kl_slice name) {
     struct item it = {.x = x, .q = q};
     if (kind == KL__STANDING_GROUP && name.len == 0 && q->is_grouped && kl_standing_n_keys(q->bound.plan) == 0) {
         struct kl_steps steps;
         struct kl_eval ev = kl_standing_eval(&q->bound, &x->w->scratch, &steps);
-        struct kl_err why;
-        enum kl_rc rc = count_row(x, q, &ev, 0, &why);
+        struct kl_err row_err;
+        enum kl_rc rc = count_row(x, q, &ev, 0, &row_err);
         return rc == KL_E_DECLINED ? KL_OK : rc;
     }
     if (kind == KL__STANDING_GROUP) {
         kl__standing_state_key(&it.key, &x->scope, q->d.id, kind, name);
-        return tell_group(&it);
+        return publish_group(&it);
     }
     KL_TRY(open_row(&it, x, q, name));
     if (it.entry.stamp == q->stamp) {

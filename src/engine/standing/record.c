@@ -41,10 +41,10 @@ static void append_number(struct kl__standing_key *k, int64_t n) {
 }
 
 void kl__standing_prefix(struct kl__standing_key *k, const struct kl_scope *scope, enum kl__standing_kind kind) {
-    struct kl_key place;
-    kl_key_partition(&place, scope, KL_QUERIES_ID);
+    struct kl_key partition;
+    kl_key_partition(&partition, scope, KL_QUERIES_ID);
     k->len = 0;
-    kl__standing_append(k, kl_key_view(&place));
+    kl__standing_append(k, kl_key_view(&partition));
     k->data[k->len++] = (char)kind;
 }
 
@@ -112,10 +112,10 @@ enum kl_rc kl__standing_definition_decode(
     struct kl_slice rest = KL_S("");
     struct kl_reader k, r;
     uint32_t id = 0;
-    bool is_whole = kl_key_parse(key, &scope, &id, &rest) == KL_OK && id == KL_QUERIES_ID;
+    bool is_valid = kl_key_parse(key, &scope, &id, &rest) == KL_OK && id == KL_QUERIES_ID;
     kl_reader_init(&k, rest);
     kl_reader_init(&r, record);
-    is_whole = is_whole && kl_read_u8(&k) == KL__STANDING_DEFINITION && kl_read_u8(&r) == FORMAT;
+    is_valid = is_valid && kl_read_u8(&k) == KL__STANDING_DEFINITION && kl_read_u8(&r) == FORMAT;
     d.user = scope.user;
     d.topic = kl_read_be32(&k);
     d.name = kl_slice(k.ptr, (size_t)(k.end - k.ptr));
@@ -131,7 +131,7 @@ enum kl_rc kl__standing_definition_decode(
     d.ns = kl_read_lstr(&r);
     d.table_ns = kl_read_lstr(&r);
     d.table_name = kl_read_lstr(&r);
-    if (!is_whole || k.failed || r.failed || r.ptr != r.end || d.name.len == 0 || d.name.len > KL_STANDING_NAME_MAX ||
+    if (!is_valid || k.failed || r.failed || r.ptr != r.end || d.name.len == 0 || d.name.len > KL_STANDING_NAME_MAX ||
         d.text.len == 0 || (d.is_limited && d.user.len == 0)) {
         return kl_fail(err, KL_E_CORRUPT, "the record of a standing query is corrupt");
     }
@@ -170,7 +170,7 @@ static enum kl_rc walk_scope(void *ctx, const struct kl_scope *scope, struct kl_
 enum kl_rc kl__standing_each_record(
     struct kl_engine *e, struct kl_snapshot *snap, kl__visit_standing *visit, void *ctx, struct kl_err *err) {
     const struct kl__keys_at at = {KL_CF_DEAD, KL_QUERIES_ID, snap};
-    return kl__each_at(e, &at, walk_scope, &(struct walk){e, snap, visit, ctx}, err);
+    return kl__each_partition_at(e, &at, walk_scope, &(struct walk){e, snap, visit, ctx}, err);
 }
 
 /* ---- entries ---- */
@@ -181,7 +181,7 @@ void kl__standing_entry_encode(const struct kl__standing_entry *x, struct kl_buf
     kl_buf_le64(out, (uint64_t)x->due_us);
     kl_buf_varint(out, x->rows);
     kl_buf_lstr(out, x->key);
-    kl_buf_lstr(out, x->told);
+    kl_buf_lstr(out, x->published);
     kl_buf_lstr(out, x->current);
     kl_buf_lstr(out, x->values);
 }
@@ -195,7 +195,7 @@ bool kl__standing_entry_decode(struct kl_slice record, struct kl__standing_entry
     x.due_us = (int64_t)kl_read_le64(&r);
     x.rows = kl_read_varint(&r);
     x.key = kl_read_lstr(&r);
-    x.told = kl_read_lstr(&r);
+    x.published = kl_read_lstr(&r);
     x.current = kl_read_lstr(&r);
     x.values = kl_read_lstr(&r);
     if (r.failed || r.ptr != r.end || format != FORMAT || x.due_us < 0) {

@@ -26,10 +26,10 @@ struct source {
 static struct kl_slice id_key(const int64_t *id) { return kl_slice(id, sizeof(*id)); }
 static struct kl_slice topic_key(const uint32_t *id) { return kl_slice(id, sizeof(*id)); }
 
-static struct kl_slice source_key(const struct kl__standing_definition *d, char room[NAME_BYTES]) {
-    int n = snprintf(room, NAME_BYTES, "%.*s.%.*s", KL_FMT(kl_slice_head(d->table_ns, 64)),
+static struct kl_slice source_key(const struct kl__standing_definition *d, char buffer[NAME_BYTES]) {
+    int n = snprintf(buffer, NAME_BYTES, "%.*s.%.*s", KL_FMT(kl_slice_head(d->table_ns, 64)),
         KL_FMT(kl_slice_head(d->table_name, 64)));
-    return kl_slice(room, (size_t)n);
+    return kl_slice(buffer, (size_t)n);
 }
 
 /* ---- one query ---- */
@@ -91,7 +91,7 @@ static struct kl_val *copy_values(const struct kl_val *vals, size_t n) {
 
 /* Appends the query's fingerprint to `out` and returns it: the default namespace, followed by the tokens of the text
  * with literals blanked out. */
-static struct kl_slice put_shape(const struct kl__standing_definition *d, struct kl_buf *out) {
+static struct kl_slice put_fingerprint(const struct kl__standing_definition *d, struct kl_buf *out) {
     struct kl_lexer scan;
     struct kl_tok t;
     kl_buf_lstr(out, d->ns);
@@ -108,22 +108,24 @@ static struct kl_slice put_shape(const struct kl__standing_definition *d, struct
  * writers wait. */
 static enum kl_rc bind_unless_failed(struct kl__standing *s, const struct kl__standing_definition *d,
     struct kl_cat *cat, struct kl_arena *arena, struct kl_bound *ret, struct kl_err *err) {
-    struct kl_buf shape = {0};
-    const char *known = s->failures.count > 0 ? kl_map_get(&s->failures, put_shape(d, &shape)) : NULL;
-    enum kl_rc rc = known != NULL
-                        ? kl_fail(err, KL_E_EXEC, "%s", known)
+    struct kl_buf fingerprint = {0};
+    const char *cached_error =
+        s->failures.count > 0 ? kl_map_get(&s->failures, put_fingerprint(d, &fingerprint)) : NULL;
+    enum kl_rc rc = cached_error != NULL
+                        ? kl_fail(err, KL_E_EXEC, "%s", cached_error)
                         : kl__standing_bind(d, (struct kl_sql_ctx){.cache = s->plans, .cat = cat}, arena, ret, err);
-    if (rc != KL_OK && known == NULL && strcmp(kl_err_sqlstate(err, rc), UNDEFINED_COLUMN) == 0) {
-        kl_map_put(&s->failures, shape.len > 0 ? kl_buf_view(&shape) : put_shape(d, &shape), kl_xstrdup(err->msg));
+    if (rc != KL_OK && cached_error == NULL && strcmp(kl_err_sqlstate(err, rc), UNDEFINED_COLUMN) == 0) {
+        kl_map_put(&s->failures, fingerprint.len > 0 ? kl_buf_view(&fingerprint) : put_fingerprint(d, &fingerprint),
+            kl_xstrdup(err->msg));
     }
-    kl_buf_deinit(&shape);
+    kl_buf_deinit(&fingerprint);
     return rc;
 }
 
 /* Binds the query and adds it to the index, or stores the error in q->error. Binding user-written text can take
  * milliseconds while all writers wait, so `prebound` is reused if it belongs to the same query and table. */
-static void bind_query(
-    struct kl__standing *s, struct kl__standing_query *q, struct kl_cat *cat, const struct kl__standing_known *known) {
+static void bind_query(struct kl__standing *s, struct kl__standing_query *q, struct kl_cat *cat,
+    const struct kl__standing_prebound *prebound) {
     const struct kl_table *t = kl_cat_table(cat, q->d.table_ns, q->d.table_name);
     struct kl_arena arena;
     struct kl_bound b = {0};
@@ -133,8 +135,9 @@ static void bind_query(
     if (t == NULL) {
         rc = kl_fail(
             &err, KL_E_NOT_FOUND, "table %.*s.%.*s does not exist", KL_FMT(q->d.table_ns), KL_FMT(q->d.table_name));
-    } else if (known != NULL && known->id == q->d.id && known->bound.plan != NULL && known->bound.plan->table == t) {
-        b = known->bound;
+    } else if (prebound != NULL && prebound->id == q->d.id && prebound->bound.plan != NULL &&
+               prebound->bound.plan->table == t) {
+        b = prebound->bound;
         kl_plan_ref(b.plan);
     } else {
         rc = bind_unless_failed(s, &q->d, cat, &arena, &b, &err);
@@ -156,7 +159,7 @@ static void bind_query(
 
 /* Returns true if the query's record shows that no backfill is needed. A broken query needs one only after its table
  * has been dropped, to publish that all rows have left the result. */
-static bool is_filled(const struct kl__standing_query *q, const struct kl_cat *cat) {
+static bool is_backfilled(const struct kl__standing_query *q, const struct kl_cat *cat) {
     const struct kl_table *t = q->bound.plan != NULL ? q->bound.plan->table : NULL;
     if (t == NULL) {
         return q->d.table_id == 0 || kl_cat_table_by_id(cat, q->d.table_id) != NULL;
@@ -173,7 +176,7 @@ static bool is_only_writer(const struct kl_engine *e, const struct kl__standing_
 /* Creates and binds a query from its record, and returns it with one reference. Returns NULL if the record is
  * corrupt. */
 static struct kl__standing_query *new_query(struct kl__standing *s, struct kl_slice key, struct kl_slice record,
-    struct kl_cat *cat, const struct kl__standing_known *known) {
+    struct kl_cat *cat, const struct kl__standing_prebound *prebound) {
     struct kl__standing_query *q = kl_xcalloc(1, sizeof(*q) + key.len + record.len);
     struct kl_err err;
     q->refs = 1;
@@ -187,9 +190,9 @@ static struct kl__standing_query *new_query(struct kl__standing *s, struct kl_sl
     q->topic = kl_map_get(&s->topics, topic_key(&q->d.topic));
     if (q->topic != NULL) {
         kl_topic_ref(q->topic);
-        bind_query(s, q, cat, known);
+        bind_query(s, q, cat, prebound);
     }
-    q->is_counted = q->is_current = q->topic != NULL && is_filled(q, cat);
+    q->is_counted = q->is_current = q->topic != NULL && is_backfilled(q, cat);
     q->stamp = q->is_current ? q->d.stamp : kl_random_u64() | 1;
     q->stamped = q->is_current ? 0 : ++s->stamps;
     q->has_failed = q->d.has_failed;
@@ -212,10 +215,10 @@ static void count_query(struct kl__standing *s, struct source *source, const str
 }
 
 /* Adds a query to the registry's maps, which take over the caller's reference. */
-static void enter_query(struct kl__standing *s, struct kl__standing_query *q, const struct kl_cat *cat) {
-    char room[NAME_BYTES];
+static void add_query(struct kl__standing *s, struct kl__standing_query *q, const struct kl_cat *cat) {
+    char buffer[NAME_BYTES];
     struct kl_map *owner = kl_map_get(&s->owners, q->d.user);
-    struct source *source = kl_map_get(&s->tables, source_key(&q->d, room));
+    struct source *source = kl_map_get(&s->tables, source_key(&q->d, buffer));
     if (owner == NULL) {
         owner = kl_xcalloc(1, sizeof(*owner));
         kl_map_put(&s->owners, q->d.user, owner);
@@ -227,7 +230,7 @@ static void enter_query(struct kl__standing *s, struct kl__standing_query *q, co
         if (source->table != NULL) {
             kl_table_ref(source->table);
         }
-        kl_map_put(&s->tables, source_key(&q->d, room), source);
+        kl_map_put(&s->tables, source_key(&q->d, buffer), source);
     }
     count_query(s, source, q, 1);
     kl_map_put(owner, q->key, q);
@@ -236,10 +239,10 @@ static void enter_query(struct kl__standing *s, struct kl__standing_query *q, co
 
 /* Removes a query from the index and the registry's maps, marks it as removed and releases the registry's reference. */
 static void remove_query(struct kl__standing *s, struct kl__standing_query *q) {
-    char room[NAME_BYTES];
+    char buffer[NAME_BYTES];
     struct kl_map *owner = kl_map_get(&s->owners, q->d.user);
-    struct source *source = kl_map_get(&s->tables, source_key(&q->d, room));
-    q->is_gone = true;
+    struct source *source = kl_map_get(&s->tables, source_key(&q->d, buffer));
+    q->is_removed = true;
     kl__standing_index_remove(&s->index, q);
     kl_map_del(&s->by_id, id_key(&q->d.id));
     kl_map_del(owner, q->key);
@@ -251,7 +254,7 @@ static void remove_query(struct kl__standing *s, struct kl__standing_query *q) {
     if (source->topics.count == 0) {
         kl_map_deinit(&source->topics);
         kl_table_unref(source->table);
-        free(kl_map_del(&s->tables, source_key(&q->d, room)));
+        free(kl_map_del(&s->tables, source_key(&q->d, buffer)));
     }
     kl__standing_unref(q);
 }
@@ -265,22 +268,23 @@ static struct kl__standing_query *find_query(const struct kl__standing *s, struc
     return owner != NULL ? kl_map_get(owner, key) : NULL;
 }
 
-static struct kl__standing_known known_of(const struct kl__standing_query *q) {
-    return (struct kl__standing_known){q->d.id, q->bound};
+static struct kl__standing_prebound prebound_of(const struct kl__standing_query *q) {
+    return (struct kl__standing_prebound){q->d.id, q->bound};
 }
 
 /* Adds, replaces or removes the query with this key so that the registry matches its record. record.ptr is NULL if the
  * record does not exist. */
-static void take_record(struct kl__standing *s, struct kl_slice key, struct kl_slice record, struct kl_cat *cat,
-    const struct kl__standing_known *known) {
+static void apply_record(struct kl__standing *s, struct kl_slice key, struct kl_slice record, struct kl_cat *cat,
+    const struct kl__standing_prebound *prebound) {
     struct kl__standing_query *old = find_query(s, key);
     if (old != NULL && kl_slice_eq(old->record, record) && !old->is_behind) {
         return;
     }
-    const struct kl__standing_known of_old = old != NULL ? known_of(old) : (struct kl__standing_known){0};
+    const struct kl__standing_prebound old_prebound =
+        old != NULL ? prebound_of(old) : (struct kl__standing_prebound){0};
     struct kl__standing_query *q = NULL;
     if (record.ptr != NULL) {
-        q = new_query(s, key, record, cat, known != NULL ? known : &of_old);
+        q = new_query(s, key, record, cat, prebound != NULL ? prebound : &old_prebound);
     }
     if (old != NULL && q != NULL && q->d.id == old->d.id) {
         q->has_failed |= old->has_failed;
@@ -290,25 +294,25 @@ static void take_record(struct kl__standing *s, struct kl_slice key, struct kl_s
             q->is_behind = s->has_work = true;
         }
     } else if (old != NULL && !s->engine->follows) {
-        kl_map_put(&s->littered, old->d.user, s);
-        s->all_littered |= old->d.user.len == 0;
+        kl_map_put(&s->needs_cleanup, old->d.user, s);
+        s->all_need_cleanup |= old->d.user.len == 0;
         s->has_work = true;
     }
     if (old != NULL) {
         remove_query(s, old);
     }
     if (q != NULL) {
-        enter_query(s, q, cat);
+        add_query(s, q, cat);
     }
 }
 
 /* Replaces each query in the list with a new one that is bound against `cat`, and frees the list. */
-static void bind_again(struct kl__standing *s, struct kl__standing_list *list, struct kl_cat *cat) {
+static void rebind_queries(struct kl__standing *s, struct kl__standing_list *list, struct kl_cat *cat) {
     size_t n_broken = 0;
     for (size_t i = 0; i < list->n; i++) {
         struct kl__standing_query *old = list->at[i];
-        const struct kl__standing_known known = known_of(old);
-        struct kl__standing_query *q = new_query(s, old->key, old->record, cat, &known);
+        const struct kl__standing_prebound prebound = prebound_of(old);
+        struct kl__standing_query *q = new_query(s, old->key, old->record, cat, &prebound);
         q->stamped = q->stamp == old->stamp ? old->stamped : q->stamped;
         q->is_behind = old->is_behind;
         q->has_failed = old->has_failed;
@@ -317,7 +321,7 @@ static void bind_again(struct kl__standing *s, struct kl__standing_list *list, s
                 q->topic->qualified.ptr, q->d.user.len == 0 ? q->error : "their table has changed");
         }
         remove_query(s, old);
-        enter_query(s, q, cat);
+        add_query(s, q, cat);
     }
     kl__standing_list_clear(list);
     free(list->at);
@@ -332,7 +336,7 @@ static void read_topic(struct kl__standing *s, uint32_t topic, struct kl_cat *ca
     struct kl_iter *it = kl_iter_new(
         s->engine->o.store, &(struct kl_iter_options){.cf = KL_CF_DEAD, .prefix = kl__standing_key_view(&prefix)});
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
-        take_record(s, kl_iter_key(it), kl_iter_value(it), cat, NULL);
+        apply_record(s, kl_iter_key(it), kl_iter_value(it), cat, NULL);
     }
     if (kl_iter_end(it, KL_OK, &err) != KL_OK) {
         kl_log_error(KL__STANDING_TARGET,
@@ -342,7 +346,7 @@ static void read_topic(struct kl__standing *s, uint32_t topic, struct kl_cat *ca
 
 /* Updates s->topics from the catalog, and loads the queries of new topics, because CREATE TOPIC ... FROM QUERY commits
  * a query together with its topic. Returns true if a topic was dropped. */
-static bool follow_topics(struct kl__standing *s, struct kl_cat *cat) {
+static bool sync_topics(struct kl__standing *s, struct kl_cat *cat) {
     const struct kl_map_entry *en;
     for (size_t i = 0; i < kl_cat_n_topics(cat); i++) {
         struct kl_topic *t = kl_cat_topic_at(cat, i);
@@ -352,19 +356,19 @@ static bool follow_topics(struct kl__standing *s, struct kl_cat *cat) {
             read_topic(s, t->id, cat);
         }
     }
-    bool is_gone = s->topics.count > kl_cat_n_topics(cat);
-    for (size_t it = 0; is_gone && (en = kl_map_next(&s->topics, &it)) != NULL;) {
+    bool any_dropped = s->topics.count > kl_cat_n_topics(cat);
+    for (size_t it = 0; any_dropped && (en = kl_map_next(&s->topics, &it)) != NULL;) {
         struct kl_topic *t = en->value, *now = kl_cat_topic(cat, kl_slice_str(t->ns), kl_slice_str(t->name));
         if (now == NULL || now->id != t->id) {
             kl_topic_unref(kl_map_del(&s->topics, topic_key(&t->id)));
         }
     }
-    return is_gone;
+    return any_dropped;
 }
 
 /* Resolves each source name in the catalog again. Returns true if any table has changed or any name has no table,
  * because that table may have been renamed earlier and dropped now. */
-static bool follow_tables(struct kl__standing *s, const struct kl_cat *cat) {
+static bool sync_tables(struct kl__standing *s, const struct kl_cat *cat) {
     const struct kl_map_entry *en;
     bool any = false;
     for (size_t it = 0; (en = kl_map_next(&s->tables, &it)) != NULL;) {
@@ -385,7 +389,7 @@ static bool follow_tables(struct kl__standing *s, const struct kl_cat *cat) {
 
 /* Discards all cached plans and bind failures. No plan may outlive a catalog change, because a draft's version number
  * may later be reused by another catalog. */
-static void forget_plans(struct kl__standing *s) {
+static void clear_plan_cache(struct kl__standing *s) {
     const struct kl_map_entry *en;
     for (size_t it = 0; (en = kl_map_next(&s->failures, &it)) != NULL;) {
         free(en->value);
@@ -397,26 +401,26 @@ static void forget_plans(struct kl__standing *s) {
 
 /* Brings the registry up to date with `cat`, and rebinds the queries whose table has changed or whose topic was
  * dropped. Returns true if any query was rebound. */
-static bool follow_catalog(struct kl__standing *s, struct kl_cat *cat, bool is_draft) {
+static bool sync_catalog(struct kl__standing *s, struct kl_cat *cat, bool is_draft) {
     struct kl__standing_list stale = {0};
     const struct kl_map_entry *en;
-    char room[NAME_BYTES];
-    forget_plans(s);
-    bool any = follow_tables(s, cat);
-    any |= !is_draft && follow_topics(s, cat);
+    char buffer[NAME_BYTES];
+    clear_plan_cache(s);
+    bool any = sync_tables(s, cat);
+    any |= !is_draft && sync_topics(s, cat);
     for (size_t it = 0; any && (en = kl_map_next(&s->by_id, &it)) != NULL;) {
         struct kl__standing_query *q = en->value;
-        const struct source *source = kl_map_get(&s->tables, source_key(&q->d, room));
-        bool has_lost_rows = q->error != NULL && q->stamp == q->d.stamp && !is_filled(q, cat);
+        const struct source *source = kl_map_get(&s->tables, source_key(&q->d, buffer));
+        bool has_lost_rows = q->error != NULL && q->stamp == q->d.stamp && !is_backfilled(q, cat);
         if (source->has_changed || has_lost_rows ||
             (q->topic != NULL && kl_map_get(&s->topics, topic_key(&q->d.topic)) == NULL)) {
             kl__standing_list_add(&stale, q);
         }
     }
     any = stale.n > 0;
-    bind_again(s, &stale, cat);
+    rebind_queries(s, &stale, cat);
     if (is_draft) {
-        forget_plans(s);
+        clear_plan_cache(s);
     }
     return any;
 }
@@ -424,7 +428,7 @@ static bool follow_catalog(struct kl__standing *s, struct kl_cat *cat, bool is_d
 bool kl__standing_refresh(struct kl__standing *s, struct kl_cat *draft) {
     pthread_rwlock_wrlock(&s->lock);
     struct kl_cat *newest = draft == NULL ? kl_catalog_acquire(s->engine->o.catalog) : NULL;
-    bool any = follow_catalog(s, draft != NULL ? draft : newest, draft != NULL);
+    bool any = sync_catalog(s, draft != NULL ? draft : newest, draft != NULL);
     s->version = newest != NULL ? kl_cat_version(newest) : s->version;
     kl_cat_release(newest);
     pthread_rwlock_unlock(&s->lock);
@@ -433,7 +437,7 @@ bool kl__standing_refresh(struct kl__standing *s, struct kl_cat *draft) {
 
 /* ---- loading from the store ---- */
 
-void kl__standing_reread(struct kl_engine *e, struct kl_slice key, const struct kl__standing_known *known) {
+void kl__standing_reread(struct kl_engine *e, struct kl_slice key, const struct kl__standing_prebound *prebound) {
     struct kl__standing *s = e->standing;
     struct kl_pinned p;
     struct kl_err err;
@@ -441,15 +445,15 @@ void kl__standing_reread(struct kl_engine *e, struct kl_slice key, const struct 
     struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
     if (kl_cat_version(cat) != s->version) {
         /* a newer catalog is published, but its writer has not refreshed the registry yet */
-        follow_catalog(s, cat, false);
+        sync_catalog(s, cat, false);
         s->version = kl_cat_version(cat);
     }
     enum kl_rc rc = kl_store_get(e->o.store, NULL, KL_CF_DEAD, key, &p, &err);
     if (rc == KL_OK) {
-        take_record(s, key, p.value, cat, known);
+        apply_record(s, key, p.value, cat, prebound);
         kl_pinned_release(&p);
     } else if (rc == KL_E_NOT_FOUND) {
-        take_record(s, key, KL_SLICE_NONE, cat, NULL);
+        apply_record(s, key, KL_SLICE_NONE, cat, NULL);
     } else {
         kl_log_error(KL__STANDING_TARGET,
             "could not reload a standing query; its previous state is used until the next startup: %s", err.msg);
@@ -462,7 +466,7 @@ static enum kl_rc load_record(void *ctx, struct kl_slice key, struct kl_slice re
     (void)err;
     struct kl__standing *s = ctx;
     struct kl_cat *cat = kl_catalog_acquire(s->engine->o.catalog);
-    take_record(s, key, record, cat, NULL);
+    apply_record(s, key, record, cat, NULL);
     kl_cat_release(cat);
     return KL_OK;
 }
@@ -491,22 +495,22 @@ void kl__standing_forget_user(struct kl_engine *e, struct kl_slice user) {
 
 /* Queries with an incomplete backfill get a new stamp, because another leader may have overwritten some of the entries
  * that this node wrote during an earlier term. */
-void kl__standing_lead(struct kl_engine *e) {
+void kl__standing_become_leader(struct kl_engine *e) {
     struct kl__standing *s = e->standing;
-    struct kl__standing_list unfilled = {0};
+    struct kl__standing_list incomplete = {0};
     const struct kl_map_entry *en;
     pthread_rwlock_wrlock(&s->lock);
     for (size_t it = 0; (en = kl_map_next(&s->by_id, &it)) != NULL;) {
         struct kl__standing_query *q = en->value;
         if (q->stamp != q->d.stamp) {
-            kl__standing_list_add(&unfilled, q);
+            kl__standing_list_add(&incomplete, q);
         }
     }
     struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
-    bind_again(s, &unfilled, cat);
+    rebind_queries(s, &incomplete, cat);
     kl_cat_release(cat);
     kl__standing_recover(s);
-    s->has_work = s->all_littered = true;
+    s->has_work = s->all_need_cleanup = true;
     pthread_rwlock_unlock(&s->lock);
 }
 
@@ -518,8 +522,8 @@ void kl__standing_registry_deinit(struct kl__standing *s) {
     for (size_t it = 0; (en = kl_map_next(&s->topics, &it)) != NULL;) {
         kl_topic_unref(en->value);
     }
-    forget_plans(s);
-    struct kl_map *const maps[] = {&s->failures, &s->by_id, &s->owners, &s->topics, &s->tables, &s->littered,
+    clear_plan_cache(s);
+    struct kl_map *const maps[] = {&s->failures, &s->by_id, &s->owners, &s->topics, &s->tables, &s->needs_cleanup,
         &s->abandoned, &s->index.partitions, &s->index.buckets};
     for (size_t i = 0; i < KL_LEN(maps); i++) {
         kl_map_deinit(maps[i]);
@@ -542,7 +546,7 @@ struct kl__standing_query *kl__standing_by_id(struct kl__standing *s, int64_t id
 }
 
 struct kl__standing_query *kl__standing_successor(struct kl__standing *s, struct kl__standing_query *q) {
-    if (!q->is_gone) {
+    if (!q->is_removed) {
         return kl__standing_ref(q);
     }
     struct kl__standing_query *now = kl__standing_by_id(s, q->d.id);

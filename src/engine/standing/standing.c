@@ -9,20 +9,20 @@
 
 /* ---- background maintenance ---- */
 
-static bool needs_storing(const struct kl__standing_query *q) {
+static bool needs_record_update(const struct kl__standing_query *q) {
     return q->topic == NULL || q->is_behind ||
            (q->is_current && (q->stamp != q->d.stamp || q->has_failed != q->d.has_failed));
 }
 
 /* Updates the record of each query that needs it, and backfills each query that is not current. */
-static void tend_queries(struct kl__standing *s) {
-    const struct kl_until until = {.cancelled = &s->engine->stopping};
+static void maintain_queries(struct kl__standing *s) {
+    const struct kl_deadline until = {.cancelled = &s->engine->stopping};
     struct kl__standing_list list = {0};
     const struct kl_map_entry *en;
     pthread_rwlock_rdlock(&s->lock);
     for (size_t it = 0; (en = kl_map_next(&s->by_id, &it)) != NULL;) {
         struct kl__standing_query *q = en->value;
-        if (!q->is_current || needs_storing(q)) {
+        if (!q->is_current || needs_record_update(q)) {
             kl__standing_list_add(&list, q);
         }
     }
@@ -30,12 +30,12 @@ static void tend_queries(struct kl__standing *s) {
     for (size_t i = 0; i < list.n && !s->engine->stopping && !s->engine->follows; i++) {
         struct kl__standing_query *q = list.at[i];
         struct kl_err err = {0};
-        if (q->is_gone || q->n_fills > 0) {
+        if (q->is_removed || q->n_backfills > 0) {
             s->has_work = true;
-        } else if (needs_storing(q)) {
+        } else if (needs_record_update(q)) {
             kl__standing_store(s->engine, q);
-        } else if (!q->is_current && kl__standing_fill_query(s->engine, q, &until, &err) != KL_OK &&
-                   err.rc != KL_E_CANCELLED && !atomic_exchange(&q->has_waited, true)) {
+        } else if (!q->is_current && kl__standing_backfill_query(s->engine, q, &until, &err) != KL_OK &&
+                   err.rc != KL_E_CANCELLED && !atomic_exchange(&q->has_logged_failure, true)) {
             kl_log_warn(KL__STANDING_TARGET,
                 "the backfill of a standing query of topic \"%s\" failed and will be retried: %s",
                 q->topic->qualified.ptr, err.msg);
@@ -56,12 +56,12 @@ static void clean_scopes(struct kl__standing *s) {
     const struct kl_map_entry *en;
     struct kl_err err;
     pthread_rwlock_wrlock(&s->lock);
-    struct kl_map users = s->littered;
-    bool all = s->all_littered;
-    s->littered = (struct kl_map){0};
-    s->all_littered = false;
+    struct kl_map users = s->needs_cleanup;
+    bool all = s->all_need_cleanup;
+    s->needs_cleanup = (struct kl_map){0};
+    s->all_need_cleanup = false;
     pthread_rwlock_unlock(&s->lock);
-    enum kl_rc rc = all ? kl__each_in(e, KL_CF_DEAD, KL_QUERIES_ID, clean_scope, e, &err) : KL_OK;
+    enum kl_rc rc = all ? kl__each_partition_in(e, KL_CF_DEAD, KL_QUERIES_ID, clean_scope, e, &err) : KL_OK;
     for (size_t it = 0; !all && rc == KL_OK && (en = kl_map_next(&users, &it)) != NULL;) {
         const struct kl_scope scope = kl__standing_scope(e, kl_slice(en->key, en->key_len));
         rc = kl__standing_clean(e, &scope, &err);
@@ -69,30 +69,31 @@ static void clean_scopes(struct kl__standing *s) {
     kl_map_deinit(&users);
     if (rc != KL_OK) {
         pthread_rwlock_wrlock(&s->lock);
-        s->has_work = s->all_littered = true;
+        s->has_work = s->all_need_cleanup = true;
         pthread_rwlock_unlock(&s->lock);
     }
 }
 
-static void run_tending(struct kl_task *t) {
-    struct kl__standing *s = KL_CONTAINER_OF(t, struct kl__standing, tending);
+static void run_maintenance(struct kl_task *t) {
+    struct kl__standing *s = KL_CONTAINER_OF(t, struct kl__standing, maintenance);
     s->has_work = false;
-    tend_queries(s);
+    maintain_queries(s);
     kl__standing_markers_delete(s);
     clean_scopes(s);
-    s->tends = false;
+    s->maintenance_active = false;
 }
 
-void kl__standing_look(struct kl_engine *e) {
+void kl__standing_schedule_maintenance(struct kl_engine *e) {
     struct kl__standing *s = e->standing;
-    if (s->has_work && !atomic_exchange(&s->tends, true) && kl_pool_post(e->building, &s->tending) != KL_OK) {
-        s->tends = false;
+    if (s->has_work && !atomic_exchange(&s->maintenance_active, true) &&
+        kl_pool_post(e->building, &s->maintenance) != KL_OK) {
+        s->maintenance_active = false;
     }
 }
 
 /* ---- on a follower ---- */
 
-void kl__standing_follow(
+void kl__standing_apply_replicated(
     struct kl_engine *e, const struct kl_scope *scope, const struct kl_op *op, struct kl_map *keys) {
     struct kl_reader r;
     kl_reader_init(&r, op->key);
@@ -115,7 +116,7 @@ void kl__standing_follow(
     } else if (kind == KL__STANDING_TIMER && op->kind == KL_OP_PUT) {
         const struct kl_scope own = kl__standing_scope(e, scope->user);
         int64_t due_us = (int64_t)kl_read_be64(&r);
-        kl__standing_alarm_note(e->standing, &own, due_us);
+        kl__standing_alarm_add_timer(e->standing, &own, due_us);
     }
 }
 
@@ -123,7 +124,7 @@ void kl__standing_follow(
 
 static void refresh_queries(struct kl_engine *e, struct kl_cat *draft) {
     if (kl__standing_refresh(e->standing, draft) && draft == NULL) {
-        kl__timer_hurry(e, kl__standing_look);
+        kl__timer_run_now(e, kl__standing_schedule_maintenance);
     }
 }
 
@@ -135,9 +136,9 @@ enum kl_rc kl__standing_start(struct kl_engine *e, struct kl_err *err) {
     s->alarms = kl_xcalloc(e->n_shards, sizeof(*s->alarms));
     /* sized by the shard count, which is at least the writer count */
     s->writers = kl_xcalloc(e->n_shards, sizeof(*s->writers));
-    s->tending.run = run_tending;
+    s->maintenance.run = run_maintenance;
     s->plans = kl_plan_cache_new(0);
-    s->has_work = s->all_littered = true;
+    s->has_work = s->all_need_cleanup = true;
     pthread_rwlock_init(&s->lock, NULL);
     e->standing = s;
     e->standing_ops = &ops;

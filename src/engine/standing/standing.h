@@ -1,5 +1,5 @@
-/* Standing queries: SELECT statements whose result changes are published to topics (docs/standing-queries.md,
- * docs/adr/077).
+/* Standing queries: SELECT statements whose result changes are published to topics (docs/guides/standing-queries.md,
+ * ADR 077).
  *
  * For each row and group of a result, the store holds an entry with the columns that were last published. Reconciling a
  * row compares its entry with the query's current result, and commits the difference as a message together with the new
@@ -72,18 +72,18 @@ enum kl_rc kl__standing_each_record(
 enum kl_rc kl__standing_bind(const struct kl__standing_definition *d, struct kl_sql_ctx ctx, struct kl_arena *arena,
     struct kl_bound *ret, struct kl_err *err);
 /* An existing bound plan for the query with this ID, which saves binding it again. */
-struct kl__standing_known {
+struct kl__standing_prebound {
     int64_t id;
     struct kl_bound bound;
 };
 /* Updates the registry from the store after a commit has written or deleted the definition with this key. Runs on a
  * writer thread. `prebound` is borrowed and may be NULL. */
-void kl__standing_reread(struct kl_engine *e, struct kl_slice key, const struct kl__standing_known *known);
+void kl__standing_reread(struct kl_engine *e, struct kl_slice key, const struct kl__standing_prebound *prebound);
 /* Removes all queries of a user from the registry, after the user's scope has been erased. */
 void kl__standing_forget_user(struct kl_engine *e, struct kl_slice user);
 /* Restarts incomplete backfills and schedules recovery and cleanup when this node becomes the leader. Runs on the
  * writer thread before the first commit. */
-void kl__standing_lead(struct kl_engine *e);
+void kl__standing_become_leader(struct kl_engine *e);
 /* Returns the number of standing queries. May be called from any thread. */
 size_t kl__standing_count(const struct kl_engine *e);
 /* Returns the number of queries over all rows that cannot be bound. May be called from any thread. */
@@ -96,8 +96,8 @@ enum kl_rc kl__standing_each(
 /* ---- backfill.c ---- */
 /* Publishes the current result of the query with this key to its topic, unless the topic is already up to date. Blocks.
  * After an error, the background task retries. */
-enum kl_rc kl__standing_fill(
-    struct kl_engine *e, struct kl_slice key, const struct kl_until *until, struct kl_err *err);
+enum kl_rc kl__standing_backfill(
+    struct kl_engine *e, struct kl_slice key, const struct kl_deadline *until, struct kl_err *err);
 
 /* ---- standing.c ---- */
 /* Creates the registry and loads the definitions, markers and timers. Must be called before the writer threads
@@ -106,10 +106,10 @@ enum kl_rc kl__standing_start(struct kl_engine *e, struct kl_err *err);
 /* Frees all state of the standing queries. Must be called after the writer threads have stopped. */
 void kl__standing_free(struct kl_engine *e);
 /* Starts the background task for backfills and cleanup if there is work to do. Called by a timer. */
-void kl__standing_look(struct kl_engine *e);
+void kl__standing_schedule_maintenance(struct kl_engine *e);
 /* Updates the in-memory state on a follower for a replicated operation under KL_QUERIES_ID. The keys of changed
  * definitions are added to `keys`, and the caller passes them to kl__standing_reread after the commit. */
-void kl__standing_follow(
+void kl__standing_apply_replicated(
     struct kl_engine *e, const struct kl_scope *scope, const struct kl_op *op, struct kl_map *keys);
 
 #endif

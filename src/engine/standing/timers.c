@@ -9,19 +9,19 @@
 
 #define SCOPES_MAX 256      /* maximum number of scopes per command */
 #define TIMERS_MAX 64       /* maximum number of timers per scope and command */
-#define LOOK_US 500000      /* maximum interval between checks of the wall clock, which may jump */
-#define AGAIN_US 1000000    /* delay before retrying after a failure */
+#define POLL_US 500000      /* maximum interval between checks of the wall clock, which may jump */
+#define RETRY_US 1000000    /* delay before retrying after a failure */
 #define DROPPED_US 10000000 /* delay before rechecking the scope of a dropped user, who may be restored */
 
-struct rung {
+struct due_scope {
     struct kl__standing_alarm *alarm;
     struct kl_buf next; /* value of the alarm's `from` after the commit; empty if no timers remain */
-    int64_t ring_us;
+    int64_t wakeup_us;
 };
-struct ringing {
+struct timer_command {
     struct kl__cmd cmd;
     size_t n;
-    struct rung scopes[SCOPES_MAX];
+    struct due_scope scopes[SCOPES_MAX];
 };
 
 static struct kl_scope scope_of(const struct kl_engine *e, const struct kl__standing_alarm *a) {
@@ -61,26 +61,26 @@ static enum kl_rc find_timer(struct kl__standing_work *x, struct kl_buf *at, int
     return rc;
 }
 
-static enum kl_rc ring_timer(struct kl__standing_work *x, int64_t due_us, int64_t id, struct kl_slice pk) {
+static enum kl_rc fire_timer(struct kl__standing_work *x, int64_t due_us, int64_t id, struct kl_slice pk) {
     struct kl__standing_query *q = kl__standing_by_id(x->w->engine->standing, id);
     struct kl_arena_mark mark = kl_arena_mark(&x->w->scratch);
     struct kl__standing_key key;
     kl__standing_timer_key(&key, &x->scope, due_us, id, pk);
     kl_batch_del(kl__shard(x->w->engine, x->scope.shard)->batch, KL_CF_DEAD, kl__standing_key_view(&key));
-    enum kl_rc rc = q != NULL && q->topic != NULL ? kl__standing_ring(x, q, pk, due_us) : KL_OK;
+    enum kl_rc rc = q != NULL && q->topic != NULL ? kl__standing_fire_timer(x, q, pk, due_us) : KL_OK;
     kl_arena_rewind(&x->w->scratch, mark);
     kl__standing_unref(q);
     return rc;
 }
 
 /* Fires the due timers of one scope, up to TIMERS_MAX or until `end_ns`, and records where and when to continue. */
-static enum kl_rc ring_scope(struct kl__standing_work *x, struct rung *scope, int64_t now_us, int64_t end_ns) {
+static enum kl_rc fire_scope(struct kl__standing_work *x, struct due_scope *scope, int64_t now_us, int64_t end_ns) {
     for (size_t i = 0; i == 0 || (i < TIMERS_MAX && kl_clock_mono_ns() < end_ns); i++) {
         struct kl_reader r;
         enum kl_rc rc = find_timer(x, &scope->next, now_us);
         if (rc == KL_E_END || rc == KL_E_COSTLY) {
             scope->next.len = rc == KL_E_END ? 0 : scope->next.len;
-            scope->ring_us = now_us + LOOK_US;
+            scope->wakeup_us = now_us + POLL_US;
             return KL_OK;
         }
         KL_TRY(rc);
@@ -90,48 +90,48 @@ static enum kl_rc ring_scope(struct kl__standing_work *x, struct rung *scope, in
         if (r.failed || pk.len > KL_PK_MAX) {
             return kl_fail(x->err, KL_E_CORRUPT, "a timer of a standing query is corrupt");
         }
-        scope->ring_us = KL_MAX(due_us, now_us + 1);
+        scope->wakeup_us = KL_MAX(due_us, now_us + 1);
         if (due_us > now_us) {
             break;
         }
-        KL_TRY(ring_timer(x, due_us, id, pk));
+        KL_TRY(fire_timer(x, due_us, id, pk));
     }
     return KL_OK;
 }
 
 /* Takes the shard's due alarms and fires their timers, until SCOPES_MAX or the time limit is reached. */
-static enum kl_rc apply_ringing(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *shard) {
-    struct ringing *r = KL_CONTAINER_OF(c, struct ringing, cmd);
+static enum kl_rc apply_timers(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *shard) {
+    struct timer_command *r = KL_CONTAINER_OF(c, struct timer_command, cmd);
     struct kl__standing_work x = {.w = w, .err = &c->err};
     struct kl__standing_alarm *a;
     int64_t now_us = kl_clock_wall_us(), end_ns = kl_clock_mono_ns() + KL__STANDING_STEP_NS;
     enum kl_rc rc = KL_OK;
     while (rc == KL_OK && r->n < SCOPES_MAX && (r->n == 0 || kl_clock_mono_ns() < end_ns) &&
            (a = kl__standing_alarm_take(w->engine->standing, shard->id, now_us)) != NULL) {
-        struct rung *scope = &r->scopes[r->n++];
-        *scope = (struct rung){.alarm = a, .ring_us = now_us + DROPPED_US};
+        struct due_scope *scope = &r->scopes[r->n++];
+        *scope = (struct due_scope){.alarm = a, .wakeup_us = now_us + DROPPED_US};
         kl_buf_slice(&scope->next, a->from);
         x.scope = scope_of(w->engine, a);
-        rc = kl__check_room(w->engine, &c->err);
-        rc = rc == KL_OK && !kl__is_erased(w->engine, x.scope.user) ? ring_scope(&x, scope, now_us, end_ns) : rc;
+        rc = kl__check_disk_space(w->engine, &c->err);
+        rc = rc == KL_OK && !kl__is_erased(w->engine, x.scope.user) ? fire_scope(&x, scope, now_us, end_ns) : rc;
     }
     return kl__standing_work_end(&x, rc);
 }
 
 /* Reschedules the alarms after the commit. If the command failed, none of its timers was deleted, so each alarm is
  * retried from its old position. */
-static void finish_ringing(struct kl_task *t) {
-    struct ringing *r = KL_CONTAINER_OF(t, struct ringing, cmd.task);
+static void finish_timers(struct kl_task *t) {
+    struct timer_command *r = KL_CONTAINER_OF(t, struct timer_command, cmd.task);
     struct kl_engine *e = r->cmd.engine;
     for (size_t i = 0; i < r->n; i++) {
         struct kl__standing_alarm *a = r->scopes[i].alarm;
         const struct kl_scope scope = scope_of(e, a);
         if (r->cmd.rc != KL_OK) {
             /* randomize the retry times, so that a scope that fails again does not take others with it */
-            int64_t again_us = kl_clock_wall_us() + AGAIN_US + (int64_t)kl_random_below(AGAIN_US);
-            kl__standing_alarm_set(e->standing, &scope, a->from, again_us);
+            int64_t retry_us = kl_clock_wall_us() + RETRY_US + (int64_t)kl_random_below(RETRY_US);
+            kl__standing_alarm_set(e->standing, &scope, a->from, retry_us);
         } else if (r->scopes[i].next.len > 0) {
-            kl__standing_alarm_set(e->standing, &scope, kl_buf_view(&r->scopes[i].next), r->scopes[i].ring_us);
+            kl__standing_alarm_set(e->standing, &scope, kl_buf_view(&r->scopes[i].next), r->scopes[i].wakeup_us);
         }
         kl_buf_deinit(&r->scopes[i].next);
         kl__standing_alarm_free(a);
@@ -139,7 +139,7 @@ static void finish_ringing(struct kl_task *t) {
     if (r->cmd.rc == KL_E_CORRUPT || r->cmd.rc == KL_E_TOO_LARGE) {
         kl_log_error(KL__STANDING_TARGET, "could not fire timers of standing queries; will retry: %s", r->cmd.err.msg);
     }
-    e->standing->alarms[r->cmd.shard].is_ringing = false;
+    e->standing->alarms[r->cmd.shard].is_firing = false;
     free(r);
 }
 
@@ -149,20 +149,20 @@ int64_t kl__standing_tick(struct kl__writer *w, int64_t now_ns) {
     if (e->standing->n_alarms == 0 || e->follows || e->stopping) {
         return INT64_MAX;
     }
-    int64_t now_us = kl_clock_wall_us(), wait_us = LOOK_US;
+    int64_t now_us = kl_clock_wall_us(), wait_us = POLL_US;
     for (unsigned i = w->index; i < e->n_shards; i += e->n_writers) {
         struct kl__standing_alarms *a = &e->standing->alarms[i];
-        if (a->n == 0 || a->is_ringing) {
+        if (a->n == 0 || a->is_firing) {
             continue;
         }
-        if (a->heap[0]->ring_us > now_us) {
-            wait_us = KL_MIN(wait_us, a->heap[0]->ring_us - now_us);
+        if (a->heap[0]->wakeup_us > now_us) {
+            wait_us = KL_MIN(wait_us, a->heap[0]->wakeup_us - now_us);
             continue;
         }
-        struct ringing *r = kl_xcalloc(1, sizeof(*r));
+        struct timer_command *r = kl_xcalloc(1, sizeof(*r));
         r->cmd = (struct kl__cmd){
-            .engine = e, .shard = (uint16_t)i, .apply = apply_ringing, .finish = finish_ringing, .reads_batch = true};
-        a->is_ringing = true;
+            .engine = e, .shard = (uint16_t)i, .apply = apply_timers, .finish = finish_timers, .reads_batch = true};
+        a->is_firing = true;
         kl__cmd_post_always(&r->cmd);
     }
     return now_ns + wait_us * 1000;
@@ -179,11 +179,11 @@ static enum kl_rc load_alarm(void *ctx, const struct kl_scope *scope, struct kl_
         struct kl_reader r;
         kl_reader_init(&r, kl_slice_from(kl_iter_key(it), prefix.len));
         int64_t due_us = (int64_t)kl_read_be64(&r);
-        kl__standing_alarm_note(e->standing, scope, due_us);
+        kl__standing_alarm_add_timer(e->standing, scope, due_us);
     }
     return kl_iter_end(it, KL_OK, err);
 }
 
 enum kl_rc kl__standing_timers_load(struct kl_engine *e, struct kl_err *err) {
-    return kl__each_in(e, KL_CF_DEAD, KL_QUERIES_ID, load_alarm, e, err);
+    return kl__each_partition_in(e, KL_CF_DEAD, KL_QUERIES_ID, load_alarm, e, err);
 }

@@ -30,7 +30,7 @@ void kl_engine_stats(struct kl_engine *e, struct kl_engine_stats *ret) {
     *ret = (struct kl_engine_stats){
         .statements = e->statements,
         .slow_statements = e->slow,
-        .queries_given_up = e->gave_up,
+        .duck_fallbacks = e->duck_fallbacks,
         .writes = e->writes,
         .batch_commands_max = e->batch_max,
         .plan_cache_size = e->plans,

@@ -71,7 +71,7 @@ void kl__digest_mark(struct kl_engine *e, struct kl_slice key) {
 }
 
 /* Removes the snapshot with this id and transfers its ownership to the caller. Returns NULL if there is none. */
-static struct kl_snapshot *take_snapshot(struct kl__digests *d, uint64_t id) {
+static struct kl_snapshot *claim_snapshot(struct kl__digests *d, uint64_t id) {
     struct kl_snapshot *snap = NULL;
     pthread_mutex_lock(&d->lock);
     for (size_t i = 0; i < KL_LEN(d->marks) && snap == NULL; i++) {
@@ -86,7 +86,7 @@ static struct kl_snapshot *take_snapshot(struct kl__digests *d, uint64_t id) {
 
 /* ---- request handlers ---- */
 
-struct marking {
+struct mark_call {
     struct kl_shard_call call;
     struct kl_engine *engine;
     uint64_t id, index;
@@ -97,12 +97,12 @@ struct marking {
 
 /* Commits the marker entry on the writer thread and takes this node's snapshot. Fails if this node is not the
  * leader. */
-static void run_marking(struct kl_shard_call *call) {
-    struct marking *m = KL_CONTAINER_OF(call, struct marking, call);
+static void run_mark_call(struct kl_shard_call *call) {
+    struct mark_call *m = KL_CONTAINER_OF(call, struct mark_call, call);
     struct kl_engine *e = m->engine;
     const struct kl_commit commit = {KL_SHARD_META, e->shards[KL_SHARD_META].batch, e->last_seq};
-    char room[16];
-    struct kl_buf key = kl_buf_on(room, sizeof room);
+    char storage[16];
+    struct kl_buf key = kl_buf_on(storage, sizeof storage);
     kl_buf_u8(&key, KL_META_DIGEST);
     kl_buf_le64(&key, m->id);
     kl_batch_del(commit.batch, KL_CF_META, kl_buf_view(&key));
@@ -116,126 +116,128 @@ static void run_marking(struct kl_shard_call *call) {
     kl__wait_done(&m->wait);
 }
 
-static enum kl_rc commit_mark(struct kl_engine *e, uint64_t id, struct kl_buf *answer, struct kl_err *err) {
-    struct marking m = {.call = {.shard = KL_SHARD_META, .run = run_marking}, .engine = e, .id = id, .err = err};
+static enum kl_rc commit_mark(struct kl_engine *e, uint64_t id, struct kl_buf *response, struct kl_err *err) {
+    struct mark_call m = {.call = {.shard = KL_SHARD_META, .run = run_mark_call}, .engine = e, .id = id, .err = err};
     kl__wait_init(&m.wait);
     kl_engine_call_always(e, &m.call);
     kl__wait_for(&m.wait);
     kl__wait_deinit(&m.wait);
-    kl_buf_le64(answer, m.index);
+    kl_buf_le64(response, m.index);
     return m.rc;
 }
 
 static enum kl_rc hash_mark(
-    struct kl_engine *e, uint64_t id, const struct kl_until *until, struct kl_buf *answer, struct kl_err *err) {
+    struct kl_engine *e, uint64_t id, const struct kl_deadline *until, struct kl_buf *response, struct kl_err *err) {
     struct kl_snapshot *snap;
-    for (int64_t end_ms = kl_clock_mono_ms() + MARK_MS; (snap = take_snapshot(e->digests, id)) == NULL;) {
-        KL_TRY(kl_until_check(until, err));
+    for (int64_t end_ms = kl_clock_mono_ms() + MARK_MS; (snap = claim_snapshot(e->digests, id)) == NULL;) {
+        KL_TRY(kl_deadline_check(until, err));
         if (kl_clock_mono_ms() >= end_ms) {
             return kl_fail(err, KL_E_TIMEOUT,
                 "the node has not applied the digest's log entry yet; try again when it has caught up");
         }
         usleep(POLL_US);
     }
-    enum kl_rc rc = kl_log_digest(e->o.store, snap, until, answer, err);
+    enum kl_rc rc = kl_log_digest(e->o.store, snap, until, response, err);
     kl_snapshot_release(e->o.store, snap);
     return rc;
 }
 
-static enum kl_rc answer_member(
-    void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
+static enum kl_rc handle_request(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
     struct kl_engine *e = ctx;
     struct kl_reader r;
     bool marks = strcmp(rest, "mark") == 0;
-    kl_reader_init(&r, question);
+    kl_reader_init(&r, request);
     uint64_t id = kl_read_le64(&r), ms = marks ? 0 : kl_read_le64(&r);
     if (r.failed || ms > HASH_MAX_MS || (!marks && strcmp(rest, "hash") != 0)) {
         return kl_fail(err, KL_E_INVALID_INPUT, "malformed digest request from node %u", from);
     }
-    const struct kl_until until = {kl_clock_mono_ns() + (int64_t)ms * 1000000, &e->stopping};
-    return marks ? commit_mark(e, id, answer, err) : hash_mark(e, id, &until, answer, err);
+    const struct kl_deadline until = {kl_clock_mono_ns() + (int64_t)ms * 1000000, &e->stopping};
+    return marks ? commit_mark(e, id, response, err) : hash_mark(e, id, &until, response, err);
 }
 
 void kl__digests_serve(struct kl_engine *e) {
-    kl_peer_serve(e->cluster, &(struct kl_peer_source){.kind = "digest", .answer = answer_member, .ctx = e});
+    kl_peer_serve(e->cluster, &(struct kl_peer_source){.kind = "digest", .handle = handle_request, .ctx = e});
 }
 
 /* ---- the table ---- */
 
-struct asking {
+struct digest_request {
     struct kl_engine *engine;
     uint16_t node;
     bool is_self, has_thread;
     uint64_t id;
-    struct kl_until until;
+    struct kl_deadline until;
     pthread_t thread;
-    struct kl_buf answer;
+    struct kl_buf response;
     enum kl_rc rc;
     struct kl_err err;
 };
 
-static enum kl_rc ask_member(struct asking *a, const char *name) {
-    char room[32];
-    struct kl_buf text = kl_buf_on(room, sizeof room);
+static enum kl_rc call_member(struct digest_request *a, const char *name) {
+    char storage[32];
+    struct kl_buf text = kl_buf_on(storage, sizeof storage);
     kl_buf_le64(&text, a->id);
     kl_buf_le64(&text, (uint64_t)KL_MAX((a->until.deadline_ns - kl_clock_mono_ns()) / 1000000, 0));
-    const struct kl_peer_question q = {a->node, name, kl_buf_view(&text), &a->until};
-    return kl_peer_ask(a->engine->cluster, &q, &a->answer, &a->err);
+    const struct kl_peer_request q = {a->node, name, kl_buf_view(&text), &a->until};
+    return kl_peer_call(a->engine->cluster, &q, &a->response, &a->err);
 }
 
-static void *ask_hash(void *arg) {
-    struct asking *a = arg;
-    a->rc = a->is_self ? hash_mark(a->engine, a->id, &a->until, &a->answer, &a->err) : ask_member(a, "digest/hash");
+static void *request_hash(void *arg) {
+    struct digest_request *a = arg;
+    a->rc = a->is_self ? hash_mark(a->engine, a->id, &a->until, &a->response, &a->err) : call_member(a, "digest/hash");
     return NULL;
 }
 
-static enum kl_rc ask_mark(struct asking a, const struct kl_cluster_state *s, uint64_t *ret_index, struct kl_err *err) {
+/* Has the leader commit a marker entry, and returns its log index in *ret_index. */
+static enum kl_rc request_mark(
+    struct digest_request a, const struct kl_cluster_state *s, uint64_t *ret_index, struct kl_err *err) {
     struct kl_reader r;
     if (s->leader == 0) {
         return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "the cluster has no leader; try again");
     }
     a.node = s->leader;
     a.until.deadline_ns = KL_MIN(a.until.deadline_ns, kl_clock_mono_ns() + MARK_MS * INT64_C(1000000));
-    a.rc =
-        a.node == s->members[0].node ? commit_mark(a.engine, a.id, &a.answer, &a.err) : ask_member(&a, "digest/mark");
-    kl_reader_init(&r, kl_buf_view(&a.answer));
+    a.rc = a.node == s->members[0].node ? commit_mark(a.engine, a.id, &a.response, &a.err)
+                                        : call_member(&a, "digest/mark");
+    kl_reader_init(&r, kl_buf_view(&a.response));
     *ret_index = kl_read_le64(&r);
-    kl_buf_deinit(&a.answer);
+    kl_buf_deinit(&a.response);
     return a.rc == KL_OK ? KL_OK
                          : kl_fail(err, KL_E_CLUSTER_UNAVAILABLE,
                                "the leader could not commit the digest's log entry: %s", a.err.msg);
 }
 
-static void put_row(struct kl__sys *r, struct asking *a, uint64_t index) {
+static void put_row(struct kl__sys *r, struct digest_request *a, uint64_t index) {
     kl__sys_i64(r, a->node);
     if (index > 0) {
         kl__sys_i64(r, (int64_t)index);
     } else {
         kl__sys_null(r, KL_T_BIGINT);
     }
-    kl__sys_optional(r, KL_T_TEXT, a->rc == KL_OK ? kl_buf_view(&a->answer) : KL_SLICE_NONE);
+    kl__sys_optional(r, KL_T_TEXT, a->rc == KL_OK ? kl_buf_view(&a->response) : KL_SLICE_NONE);
     kl__sys_optional(r, KL_T_TEXT, a->rc == KL_OK ? KL_SLICE_NONE : kl_slice_str(a->err.msg));
-    kl_buf_deinit(&a->answer);
+    kl_buf_deinit(&a->response);
 }
 
 /* Has the leader commit a marker entry, then hashes all nodes in parallel and appends one row per node. */
-static enum kl_rc put_members(struct kl__sys *r, const struct asking *each, struct kl_err *err) {
+static enum kl_rc put_members(struct kl__sys *r, const struct digest_request *each, struct kl_err *err) {
     struct kl_cluster_state s;
     uint64_t index = 0;
     kl_cluster_state(r->engine->cluster, &s);
-    KL_TRY(ask_mark(*each, &s, &index, err));
-    struct asking *all = kl_xcalloc(s.n_members, sizeof(*all));
+    KL_TRY(request_mark(*each, &s, &index, err));
+    struct digest_request *all = kl_xcalloc(s.n_members, sizeof(*all));
     for (size_t i = s.n_members; i-- > 0;) {
-        struct asking *a = &all[i];
+        struct digest_request *a = &all[i];
         *a = *each;
         a->node = s.members[i].node;
         a->is_self = i == 0;
         if (!s.members[i].reachable) {
             a->rc = kl_fail(&a->err, KL_E_IO, "the node is not responding");
-        } else if (s.members[i].report.fill_percent >= 0) {
+        } else if (s.members[i].report.transfer_percent >= 0) {
             a->rc = kl_fail(&a->err, KL_E_AGAIN, "the node is receiving a snapshot");
-        } else if (a->is_self || !(a->has_thread = kl_thread_start(&a->thread, ask_hash, a) == 0)) {
-            ask_hash(a);
+        } else if (a->is_self || !(a->has_thread = kl_thread_start(&a->thread, request_hash, a) == 0)) {
+            request_hash(a);
         }
     }
     for (size_t i = 0; i < s.n_members; i++) {
@@ -245,12 +247,13 @@ static enum kl_rc put_members(struct kl__sys *r, const struct asking *each, stru
         put_row(r, &all[i], index);
     }
     free(all);
-    return kl_until_check(r->until, err);
+    return kl_deadline_check(r->until, err);
 }
 
 enum kl_rc kl__sys_digests(struct kl__sys *r, struct kl_err *err) {
     struct kl_engine *e = r->engine;
-    struct asking a = {.engine = e, .node = (uint16_t)KL_MAX(e->o.facts.node_id, 1u), .id = kl_random_u64()};
+    struct digest_request a = {
+        .engine = e, .node = (uint16_t)KL_MAX(e->o.server_info.node_id, 1u), .id = kl_random_u64()};
     int64_t latest_ns = kl_clock_mono_ns() + HASH_MAX_MS * INT64_C(1000000);
     a.until = r->until != NULL ? *r->until : a.until;
     a.until.deadline_ns = a.until.deadline_ns != 0 ? KL_MIN(a.until.deadline_ns, latest_ns) : latest_ns;
@@ -261,7 +264,7 @@ enum kl_rc kl__sys_digests(struct kl__sys *r, struct kl_err *err) {
         return rc;
     }
     struct kl_snapshot *snap = kl_snapshot_take(e->o.store);
-    a.rc = kl_log_digest(e->o.store, snap, &a.until, &a.answer, err);
+    a.rc = kl_log_digest(e->o.store, snap, &a.until, &a.response, err);
     kl_snapshot_release(e->o.store, snap);
     put_row(r, &a, 0);
     return a.rc;

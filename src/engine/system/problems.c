@@ -21,7 +21,7 @@
 #define JOB_WAITS_US (60 * MINUTE_US)    /* how long a queued job may wait for a thread */
 #define LATE_US (10 * MINUTE_US)         /* how long a scheduled backup may be overdue */
 #define NO_BACKUP_US (7 * KL_US_PER_DAY) /* maximum age of the last backup, once a table is older than a day */
-#define AWAY_MS 5000          /* How long a node may be silent. A node that is only restarting responds again sooner. */
+#define UNREACHABLE_MS 5000   /* How long a node may be silent. A node that is only restarting responds again sooner. */
 #define BEHIND_MESSAGES 10000 /* the lag of a consumer group, summed over its partitions */
 #define DISK_LOW_PERCENT 10
 #define RECORDS_BYTES ((size_t)64 << 20)
@@ -48,13 +48,13 @@ static const struct {
     [KL_PROBLEM_BACKUP_FAILED] = {"backup_failed", true, "Fix the cause. The schedule retries automatically."},
     [KL_PROBLEM_BACKUP_LATE] = {"backup_late", true, "Check whether other jobs are delaying the backup."},
     [KL_PROBLEM_NO_BACKUP] = {"no_backup", false, "Use CREATE BACKUP SCHEDULE to create backups automatically."},
-    [KL_PROBLEM_STORAGE_AWAY] = {"storage_away", true,
+    [KL_PROBLEM_STORAGE_UNREACHABLE] = {"storage_away", true,
         "Archived rows in this storage cannot be read. Mount its disk or check its network and credentials, then run "
         "STORAGE CHECK."},
     [KL_PROBLEM_NO_MAJORITY] = {"no_majority", true,
         "Reads and writes are unavailable. Try to start the other servers first, because a forced recovery loses data "
         "that only they have."},
-    [KL_PROBLEM_SERVER_AWAY] = {"server_away", true,
+    [KL_PROBLEM_SERVER_UNREACHABLE] = {"server_away", true,
         "Restart the server. The cluster keeps running while it has a quorum; without one, all writes fail."},
     [KL_PROBLEM_SERVER_FULL] = {"server_full", true,
         "Free some disk space on that server. It then catches up automatically."},
@@ -73,7 +73,7 @@ const char *kl_problem_name(enum kl_problem_kind k) { return kinds[k].name; }
 bool kl_problem_is_critical(enum kl_problem_kind k) { return kinds[k].critical; }
 
 /* The state of one pass over all problem checks. */
-struct look {
+struct checker {
     struct kl_engine *engine;
     struct kl_cat *cat;
     kl_visit_problem *visit;
@@ -86,7 +86,7 @@ struct look {
 
 /* Passes a problem to the visitor, using the text that the caller has written to l->message, l->sql and l->page. Clears
  * those buffers afterward. */
-static void report(struct look *l, enum kl_problem_kind kind, struct kl_slice subject, int64_t since_us) {
+static void report(struct checker *l, enum kl_problem_kind kind, struct kl_slice subject, int64_t since_us) {
     l->visit(l->ctx, &(struct kl_problem){.kind = kind,
                          .subject = subject,
                          .message = kl_buf_view(&l->message),
@@ -101,7 +101,7 @@ static void report(struct look *l, enum kl_problem_kind kind, struct kl_slice su
 /* ---- the store and its disk ---- */
 
 /* Reports a failed store, or a disk that is full or nearly full. */
-static void look_at_store(struct look *l) {
+static void check_store(struct checker *l) {
     struct kl_store *store = l->engine->o.store;
     struct kl_store_stats s;
     kl_store_stats(store, &s);
@@ -114,7 +114,7 @@ static void look_at_store(struct look *l) {
         return;
     }
     struct kl_cluster *c = l->engine->cluster;
-    bool full = c != NULL ? kl_cluster_room(c) != KL_ROOM_AMPLE : !kl_store_is_writable(store);
+    bool full = c != NULL ? kl_cluster_disk_space(c) != KL_SPACE_AMPLE : !kl_store_is_writable(store);
     if (full || s.disk_free_bytes < s.disk_total_bytes / 100 * DISK_LOW_PERCENT) {
         const char *summary = "The disk is nearly full";
         if (full && c != NULL) {
@@ -174,7 +174,7 @@ static void add_group(void *ctx, const struct kl_topic_group *g) {
 }
 
 /* Reports at most one problem for a group. A stalled partition takes precedence over a large lag. */
-static void report_group(struct look *l, struct kl_slice name, const struct backlog *b) {
+static void report_group(struct checker *l, struct kl_slice name, const struct backlog *b) {
     struct kl_slice topic = l->topic->qualified;
     unsigned long long stalled = b->stalled_lag;
     enum kl_problem_kind kind;
@@ -211,7 +211,7 @@ static void report_group(struct look *l, struct kl_slice name, const struct back
 }
 
 /* Reports consumer groups that are stalled or far behind, and broken standing queries. */
-static void look_at_topics(struct look *l) {
+static void check_topics(struct checker *l) {
     for (size_t i = 0; i < kl_cat_n_topics(l->cat); i++) {
         struct kl_topic *t = kl_cat_topic_at(l->cat, i);
         struct kl_map groups = {0};
@@ -261,7 +261,7 @@ static const char *copy_text(struct kl_arena *arena, struct kl_slice text) {
 
 /* Adds a job to the list in ctx. Skips the jobs of backup schedules, which are reported separately, and restores, which
  * are monitored by the user who started them. */
-static enum kl_rc take_job(void *ctx, const struct kl__job_view *job) {
+static enum kl_rc collect_job(void *ctx, const struct kl__job_view *job) {
     struct jobs *x = ctx;
     struct kl_buf work = {0};
     if (job->status == KL__JOB_COMPLETED && strcmp(job->type, "backup") == 0) {
@@ -276,9 +276,9 @@ static enum kl_rc take_job(void *ctx, const struct kl__job_view *job) {
     static const char *const names[] = {"table_id", "user_id", "namespace"};
     kl_buf_puts(&work, job->type);
     for (size_t i = 0; i < KL_LEN(names); i++) {
-        struct kl_slice of = kl_json_member(kl_slice_str(job->parameters), kl_slice_str(names[i]));
-        if (of.len > 2 && of.ptr[0] == '"') {
-            kl_buf_printf(&work, " %.*s", (int)of.len - 2, of.ptr + 1);
+        struct kl_slice value = kl_json_member(kl_slice_str(job->parameters), kl_slice_str(names[i]));
+        if (value.len > 2 && value.ptr[0] == '"') {
+            kl_buf_printf(&work, " %.*s", (int)value.len - 2, value.ptr + 1);
         }
     }
     x->all[x->n++] = (struct job){.id = copy_text(&x->arena, kl_slice_str(job->id)),
@@ -292,11 +292,11 @@ static enum kl_rc take_job(void *ctx, const struct kl__job_view *job) {
 
 /* Returns true if no newer job for the same task has an outcome, that is, has completed, was skipped, has failed or is
  * retrying. */
-static bool is_last_word(const struct jobs *x, size_t i) {
+static bool is_latest_outcome(const struct jobs *x, size_t i) {
     for (size_t k = 0; k < i; k++) {
         enum kl__job_status status = x->all[k].status;
-        bool says = has_failed(status) || status == KL__JOB_COMPLETED || status == KL__JOB_SKIPPED;
-        if (says && strcmp(x->all[k].work, x->all[i].work) == 0) {
+        bool has_outcome = has_failed(status) || status == KL__JOB_COMPLETED || status == KL__JOB_SKIPPED;
+        if (has_outcome && strcmp(x->all[k].work, x->all[i].work) == 0) {
             return false;
         }
     }
@@ -319,7 +319,7 @@ static int64_t failing_since(const struct jobs *x, size_t i) {
 }
 
 /* Reports job i, which has failed, is being retried, or has been queued for too long. */
-static void report_job(struct look *l, const struct jobs *x, size_t i) {
+static void report_job(struct checker *l, const struct jobs *x, size_t i) {
     const struct job *j = &x->all[i];
     bool failed = has_failed(j->status);
     const char *state = "is waiting for other jobs to finish";
@@ -340,13 +340,13 @@ static void report_job(struct look *l, const struct jobs *x, size_t i) {
 
 /* Reports failed jobs and jobs that have been queued for too long. Returns the creation time of the newest completed
  * backup job, or 0 if there is none. */
-static int64_t look_at_jobs(struct look *l) {
+static int64_t check_jobs(struct checker *l) {
     struct jobs x = {0};
     kl_arena_init(&x.arena, RECORDS_BYTES);
-    (void)kl__jobs_each(l->engine->jobs, take_job, &x);
+    (void)kl__jobs_each(l->engine->jobs, collect_job, &x);
     for (size_t i = 0; i < x.n; i++) {
         bool waits = x.all[i].status == KL__JOB_QUEUED && l->now_us - x.all[i].created_us > JOB_WAITS_US;
-        if (waits || (has_failed(x.all[i].status) && is_last_word(&x, i))) {
+        if (waits || (has_failed(x.all[i].status) && is_latest_outcome(&x, i))) {
             report_job(l, &x, i);
         }
     }
@@ -358,8 +358,8 @@ static int64_t look_at_jobs(struct look *l) {
 /* ---- backups ---- */
 
 /* Reports a backup schedule whose last run failed, or that is overdue while neither paused nor running. */
-static enum kl_rc look_at_schedule(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
-    struct look *l = ctx;
+static enum kl_rc check_schedule(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
+    struct checker *l = ctx;
     int64_t newest_us = s->success_us > 0 ? s->success_us : s->created_us;
     bool old = l->now_us - newest_us > 2 * s->every_us + LATE_US, late = l->now_us - s->next_us > LATE_US;
     (void)err;
@@ -382,18 +382,18 @@ static enum kl_rc look_at_schedule(void *ctx, const struct kl_backup_schedule *s
 
 /* Reports problems of backup schedules, and the lack of a recent backup if no schedule is active. backup_us is the time
  * of the newest manual or scheduled backup. */
-static void look_at_backups(struct look *l, int64_t backup_us) {
+static void check_backups(struct checker *l, int64_t backup_us) {
     struct kl_arena arena;
     struct kl_err err;
     kl_arena_init(&arena, RECORDS_BYTES);
-    (void)kl_backup_schedules_each(l->engine->o.store, NULL, &arena, look_at_schedule, l, &err);
+    (void)kl_backup_schedules_each(l->engine->o.store, NULL, &arena, check_schedule, l, &err);
     kl_arena_deinit(&arena);
     /* Creation time of the oldest USER or SHARED table outside the dba namespace, or 0 if there is none. */
     int64_t first_us = 0;
     for (size_t i = 0; i < kl_cat_n_tables(l->cat); i++) {
         const struct kl_table *t = kl_cat_table_at(l->cat, i);
-        bool keeps = kl_table_is_stored(t) && strcmp(t->ns, "dba") != 0;
-        if (keeps && (first_us == 0 || t->created_us < first_us)) {
+        bool is_persistent = kl_table_is_stored(t) && strcmp(t->ns, "dba") != 0;
+        if (is_persistent && (first_us == 0 || t->created_us < first_us)) {
             first_us = t->created_us;
         }
     }
@@ -409,17 +409,17 @@ static void look_at_backups(struct look *l, int64_t backup_us) {
 /* ---- storages ---- */
 
 static void report_storage(void *ctx, const struct kl__storage_failure *f) {
-    struct look *l = ctx;
+    struct checker *l = ctx;
     kl_buf_printf(&l->message, "Storage %s cannot be reached: %s", f->id, f->error);
     kl_buf_puts(&l->page, "storage");
     kl_buf_printf(&l->sql, "STORAGE CHECK %s", f->id);
-    report(l, KL_PROBLEM_STORAGE_AWAY, kl_slice_str(f->id), f->since_us);
+    report(l, KL_PROBLEM_STORAGE_UNREACHABLE, kl_slice_str(f->id), f->since_us);
 }
 
 /* ---- cluster nodes ---- */
 
 static void report_server(
-    struct look *l, enum kl_problem_kind kind, uint16_t node, const char *columns, int64_t since_us) {
+    struct checker *l, enum kl_problem_kind kind, uint16_t node, const char *columns, int64_t since_us) {
     char subject[8];
     snprintf(subject, sizeof(subject), "%u", node);
     kl_buf_printf(&l->sql, "SELECT node_id, %s FROM system.cluster", columns);
@@ -428,11 +428,11 @@ static void report_server(
 }
 
 /* Reports a reachable node's low disk space, clock skew and differing settings. */
-static void look_at_server(struct look *l, const struct kl_cluster_member *m) {
-    if (m->report.room > KL_ROOM_AMPLE) {
+static void check_server(struct checker *l, const struct kl_cluster_member *m) {
+    if (m->report.room > KL_SPACE_AMPLE) {
         kl_buf_printf(&l->message, "The disk of server %u is %s", m->node,
-            m->report.room == KL_ROOM_LOW ? "nearly full, so it yields leadership"
-                                          : "full, so it no longer applies changes");
+            m->report.room == KL_SPACE_LOW ? "nearly full, so it yields leadership"
+                                           : "full, so it no longer applies changes");
         report_server(l, KL_PROBLEM_SERVER_FULL, m->node, "disk_free_mb, disk_total_mb", 0);
     }
     if (m->report.clock_error_ms >= KL_CLUSTER_CLOCK_WARN_MS) {
@@ -443,17 +443,17 @@ static void look_at_server(struct look *l, const struct kl_cluster_member *m) {
                 : "");
         report_server(l, KL_PROBLEM_CLOCK_WRONG, m->node, "clock_offset_ms", 0);
     }
-    if (m->other_settings != 0) {
+    if (m->differing_settings != 0) {
         kl_buf_printf(&l->message, "Server %u has different settings from this server: ", m->node);
-        kl_cluster_other_settings(l->engine->cluster, m, &l->message);
+        kl_cluster_differing_settings(l->engine->cluster, m, &l->message);
         report_server(l, KL_PROBLEM_SETTINGS_DIFFER, m->node, "settings_differ", 0);
     }
 }
 
-static void look_at_majority(struct look *l) {
-    struct kl_err why;
-    if (l->engine->cluster != NULL && kl_cluster_check_majority(l->engine->cluster, &why) != KL_OK) {
-        kl_buf_puts(&l->message, why.msg);
+static void check_majority(struct checker *l) {
+    struct kl_err err;
+    if (l->engine->cluster != NULL && kl_cluster_check_majority(l->engine->cluster, &err) != KL_OK) {
+        kl_buf_puts(&l->message, err.msg);
         kl_buf_puts(&l->sql, "SELECT node_id, status, last_heard_at FROM system.cluster");
         kl_buf_puts(&l->page, "cluster");
         report(l, KL_PROBLEM_NO_MAJORITY, KL_SLICE_NONE, 0);
@@ -461,7 +461,7 @@ static void look_at_majority(struct look *l) {
 }
 
 /* Checks every node of the cluster, and reports those that have stopped responding. */
-static void look_at_servers(struct look *l) {
+static void check_servers(struct checker *l) {
     struct kl_cluster_state s = {0};
     if (l->engine->cluster != NULL) {
         kl_cluster_state(l->engine->cluster, &s);
@@ -469,10 +469,10 @@ static void look_at_servers(struct look *l) {
     for (size_t i = 0; i < s.n_members; i++) {
         const struct kl_cluster_member *m = &s.members[i];
         if (m->reachable) {
-            look_at_server(l, m);
-        } else if (m->silent_ms < 0 || m->silent_ms >= AWAY_MS) {
+            check_server(l, m);
+        } else if (m->silent_ms < 0 || m->silent_ms >= UNREACHABLE_MS) {
             kl_buf_printf(&l->message, "Server %u at %s is not responding", m->node, m->rpc_addr);
-            report_server(l, KL_PROBLEM_SERVER_AWAY, m->node, "status, api_addr",
+            report_server(l, KL_PROBLEM_SERVER_UNREACHABLE, m->node, "status, api_addr",
                 m->silent_ms < 0 ? 0 : l->now_us - m->silent_ms * 1000);
         }
     }
@@ -480,17 +480,17 @@ static void look_at_servers(struct look *l) {
 
 /* ---- clients ---- */
 
-static enum kl_rc take_stalled(void *ctx, const char *name, const char *value) {
+static enum kl_rc read_stalled_count(void *ctx, const char *name, const char *value) {
     if (strcmp(name, "live_stalled_clients") == 0) {
         kl_parse_u64(kl_slice_str(value), ctx);
     }
     return KL_OK;
 }
 
-static void look_at_clients(struct look *l) {
-    const struct kl_engine_facts *facts = &l->engine->o.facts;
+static void check_clients(struct checker *l) {
+    const struct kl_server_info *facts = &l->engine->o.server_info;
     uint64_t stalled = 0;
-    if (facts->stats != NULL && facts->stats(facts->ctx, take_stalled, &stalled) == KL_OK && stalled > 0) {
+    if (facts->stats != NULL && facts->stats(facts->ctx, read_stalled_count, &stalled) == KL_OK && stalled > 0) {
         kl_buf_printf(&l->message, "%llu client%s cannot keep up with live query updates", (unsigned long long)stalled,
             stalled == 1 ? "" : "s");
         kl_buf_puts(&l->page, "live");
@@ -502,15 +502,15 @@ static void look_at_clients(struct look *l) {
 /* ---- entry points ---- */
 
 void kl_engine_problems(struct kl_engine *e, kl_visit_problem *visit, void *ctx) {
-    struct look l = {
+    struct checker l = {
         .engine = e, .cat = kl_catalog_acquire(e->o.catalog), .visit = visit, .ctx = ctx, .now_us = kl_clock_wall_us()};
-    look_at_store(&l);
+    check_store(&l);
     kl__storage_failures_each(e, report_storage, &l);
-    look_at_topics(&l);
-    look_at_backups(&l, look_at_jobs(&l));
-    look_at_majority(&l);
-    look_at_servers(&l);
-    look_at_clients(&l);
+    check_topics(&l);
+    check_backups(&l, check_jobs(&l));
+    check_majority(&l);
+    check_servers(&l);
+    check_clients(&l);
     kl_cat_release(l.cat);
     kl_buf_deinit(&l.page);
     kl_buf_deinit(&l.message);

@@ -5,10 +5,10 @@
 #include "engine/system/system_internal.h"
 
 static enum kl_rc fill_relation(struct kl__sys *r, uint32_t relation, struct kl_err *err) {
-    static enum kl_rc (*const who[])(struct kl__sys * r, uint32_t relation, struct kl_err * err) = {
+    static enum kl_rc (*const fillers[])(struct kl__sys * r, uint32_t relation, struct kl_err * err) = {
         kl__sys_catalog, kl__sys_information, kl__sys_server, kl__sys_topics};
-    for (size_t i = 0; i < KL_LEN(who); i++) {
-        enum kl_rc rc = who[i](r, relation, err);
+    for (size_t i = 0; i < KL_LEN(fillers); i++) {
+        enum kl_rc rc = fillers[i](r, relation, err);
         if (rc != KL_E_DECLINED) {
             return rc;
         }
@@ -17,18 +17,18 @@ static enum kl_rc fill_relation(struct kl__sys *r, uint32_t relation, struct kl_
 }
 
 enum kl_rc kl__system_scan(
-    const struct kl__system_reader *by, const struct kl_scan *scan, struct kl_source **ret, struct kl_err *err) {
+    const struct kl__system_reader *reader, const struct kl_scan *scan, struct kl_source **ret, struct kl_err *err) {
     const struct kl_table *t = scan->table;
-    struct kl__sys r = {.engine = by->engine,
-        .session = by->session,
-        .cat = kl_cat_without_temporary(kl_catalog_acquire(by->catalog), kl_session_temporary(by->session)),
+    struct kl__sys r = {.engine = reader->engine,
+        .session = reader->session,
+        .cat = kl_cat_without_temporary(kl_catalog_acquire(reader->catalog), kl_session_temporary(reader->session)),
         .until = scan->until,
         .ranges = scan->filter_ranges,
         .arena = scan->arena,
         .width = t->n_cols};
     enum kl_rc rc = fill_relation(&r, t->id, err);
     if (rc == KL_OK) {
-        kl__sys_others(&r, t, by->others);
+        kl__sys_remote_rows(&r, t, reader->remote_rows);
     }
     kl_cat_release(r.cat);
     if (r.failed || rc == KL_E_TOO_LARGE) {

@@ -8,7 +8,7 @@
 struct kl_engine_stats {
     uint64_t statements, writes, batch_commands_max, plan_cache_size, stream_rows, stream_bytes;
     uint64_t slow_statements;
-    uint64_t queries_given_up; /* queries that the native executor abandoned and handed to DuckDB */
+    uint64_t duck_fallbacks; /* queries that the native executor abandoned and handed to DuckDB */
     /* cache metrics, summed over all event loops */
     uint64_t plan_cache_hits, plan_cache_misses, row_cache_bytes, row_cache_hits, row_cache_misses;
     uint64_t resident_partitions, resident_bytes, cold_cache_bytes, vector_bytes;
@@ -29,14 +29,14 @@ typedef void kl_visit_lag(void *ctx, struct kl_slice topic, struct kl_slice grou
  * the store, and skips topics that cannot be read. */
 uint64_t kl_engine_topic_lags(struct kl_engine *e, kl_visit_lag *visit, void *ctx);
 
-/* ---- metrics of the last hour (system_history.c) ---- */
-#define KL__HISTORY_MS 5000
+/* ---- metrics of the last hour (system_stats_history.c) ---- */
+#define KL__STATS_HISTORY_MS 5000
 /* Creates an empty ring buffer of metric samples. */
-struct kl__history *kl__history_new(void);
+struct kl__stats_history *kl__stats_history_new(void);
 /* Frees the samples. Accepts NULL. */
-void kl__history_free(struct kl__history *h);
+void kl__stats_history_free(struct kl__stats_history *h);
 /* Records a sample of the current metrics. Runs on the background thread. */
-void kl__history_sample(struct kl_engine *e);
+void kl__stats_history_sample(struct kl_engine *e);
 
 /* Describes a completed request, for system.requests and the server log (system_requests.c). */
 struct kl_request_end {
@@ -61,7 +61,7 @@ enum kl_problem_kind {
     KL_PROBLEM_STORE_FAILED,
     KL_PROBLEM_DISK_FULL,
     KL_PROBLEM_DISK_LOW,
-    KL_PROBLEM_STORAGE_AWAY,
+    KL_PROBLEM_STORAGE_UNREACHABLE,
     KL_PROBLEM_GROUP_UNREAD,
     KL_PROBLEM_GROUP_STUCK,
     KL_PROBLEM_GROUP_BEHIND,
@@ -71,7 +71,7 @@ enum kl_problem_kind {
     KL_PROBLEM_BACKUP_LATE,
     KL_PROBLEM_NO_BACKUP,
     KL_PROBLEM_NO_MAJORITY,
-    KL_PROBLEM_SERVER_AWAY, /* another node of the cluster is not responding */
+    KL_PROBLEM_SERVER_UNREACHABLE, /* another node of the cluster is not responding */
     KL_PROBLEM_SERVER_FULL,
     KL_PROBLEM_CLOCK_WRONG,
     KL_PROBLEM_SETTINGS_DIFFER,
@@ -95,8 +95,8 @@ typedef void kl_visit_problem(void *ctx, const struct kl_problem *p);
 void kl_engine_problems(struct kl_engine *e, kl_visit_problem *visit, void *ctx);
 
 /* Creates an empty cache of table and partition sizes (system_sizes.c). */
-struct kl__survey *kl__survey_new(void);
-void kl__survey_free(struct kl__survey *s); /* Frees the size cache. Accepts NULL. */
+struct kl__size_cache *kl__size_cache_new(void);
+void kl__size_cache_free(struct kl__size_cache *s); /* Frees the size cache. Accepts NULL. */
 /* The size of one partition of a USER or SHARED table. The hot values are estimates if the partition is large. */
 struct kl__partition_size {
     uint64_t hot_rows, cold_rows, hot_bytes, cold_bytes;
@@ -108,7 +108,7 @@ enum kl_rc kl__partition_measure(
 
 /* Publishes this node's status, such as memory and disk usage, to the other nodes. Does nothing on a standalone server.
  * Runs on the background thread. */
-void kl__tell_cluster(struct kl_engine *e);
+void kl__publish_node_report(struct kl_engine *e);
 
 /* Creates the set of snapshots that are retained for system.digests (digests.c). */
 struct kl__digests *kl__digests_new(void);
@@ -126,7 +126,8 @@ struct kl__system_reader {
     struct kl_engine *engine;
     struct kl_catalog *catalog; /* the catalog whose definitions the rows describe */
     const struct kl_session *session;
-    const struct kl__other_rows *others; /* rows fetched from other nodes (remote.h); NULL to show only this node's */
+    const struct kl__remote_rows
+        *remote_rows; /* rows fetched from other nodes (remote.h); NULL to show only this node's */
 };
 /* Generates all rows of the system table scan->table in scan->arena, and sets *ret to a source that returns them. The
  * caller closes the source. Returns KL_E_TOO_LARGE if the rows do not fit in the arena. */

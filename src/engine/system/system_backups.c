@@ -3,7 +3,7 @@
 
 #define RECORDS_BYTES ((size_t)64 << 20)
 
-static void put_text_of(struct kl__sys *r, struct kl_val v) {
+static void put_as_text(struct kl__sys *r, struct kl_val v) {
     struct kl_buf text = {0};
     kl_val_to_text(&v, &text);
     kl__sys_buf(r, KL_T_TEXT, &text);
@@ -11,14 +11,14 @@ static void put_text_of(struct kl__sys *r, struct kl_val v) {
 }
 
 static void put_newest(struct kl__sys *r, const struct kl_backup_schedule *s) {
-    struct kl_buf folder = {0};
+    struct kl_buf dir = {0};
     if (s->success_us == 0) {
         kl__sys_null(r, KL_T_TEXT);
         return;
     }
-    kl_backup_schedule_folder(s, s->success_us, &folder);
-    kl__sys_buf(r, KL_T_TEXT, &folder);
-    kl_buf_deinit(&folder);
+    kl_backup_schedule_dir(s, s->success_us, &dir);
+    kl__sys_buf(r, KL_T_TEXT, &dir);
+    kl_buf_deinit(&dir);
 }
 
 /* Returns the latest time to which the schedule can restore: the end of its log, but at least the time of its newest
@@ -39,9 +39,9 @@ static enum kl_rc schedule_row(void *ctx, const struct kl_backup_schedule *s, st
     kl__sys_copy(r, KL_T_TEXT, s->location);
     struct kl_val v = {.type = KL_T_INTERVAL,
         .iv = {.days = (int32_t)(s->every_us / KL_US_PER_DAY), .us = s->every_us % KL_US_PER_DAY}};
-    put_text_of(r, v);
+    put_as_text(r, v);
     if (s->at_us >= 0) {
-        put_text_of(r, kl_val_int(KL_T_TIME, s->at_us));
+        put_as_text(r, kl_val_int(KL_T_TIME, s->at_us));
     } else {
         kl__sys_null(r, KL_T_TEXT);
     }
@@ -61,8 +61,8 @@ static enum kl_rc schedule_row(void *ctx, const struct kl_backup_schedule *s, st
     kl__sys_optional(r, KL_T_TEXT, s->error);
     kl__sys_i32(r, s->failures);
     kl__sys_time(r, s->created_us);
-    kl__sys_time(r, s->with_log && s->n_made > 0 ? s->made[0].at_us : 0);
-    kl__sys_time(r, s->with_log && s->n_made > 0 ? logged_until(r->engine, s) : 0);
+    kl__sys_time(r, s->with_log && s->n_backups > 0 ? s->backups[0].at_us : 0);
+    kl__sys_time(r, s->with_log && s->n_backups > 0 ? logged_until(r->engine, s) : 0);
     return kl__sys_rc(r);
 }
 

@@ -47,7 +47,7 @@ static void put_enums(struct kl__sys *r) {
 
 /* ---- tables ---- */
 
-static void storage_of(struct kl__sys *r, const struct kl_table *t) {
+static void put_storage_id(struct kl__sys *r, const struct kl_table *t) {
     if (kl_table_is_stored(t)) {
         kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->options.storage_id != NULL ? t->options.storage_id : "local"));
     } else {
@@ -56,7 +56,7 @@ static void storage_of(struct kl__sys *r, const struct kl_table *t) {
 }
 
 /* Appends the table's options as JSON. A view's query is shown only to roles that may create views. */
-static void options_of(struct kl__sys *r, uint8_t type, const struct kl_table *t) {
+static void put_options(struct kl__sys *r, uint8_t type, const struct kl_table *t) {
     struct kl_buf json = {0};
     if (t->type == KL_TABLE_VIEW && kl_auth_may(r->session->role, KL_MAY_CREATE_VIEW, NULL) != KL_OK) {
         kl_buf_puts(&json, "{\"table_type\":\"VIEW\"}");
@@ -73,9 +73,9 @@ static void put_tables(struct kl__sys *r) {
         kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->ns));
         kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->name));
         kl__sys_text(r, kl_table_type_name(t->type));
-        storage_of(r, t);
+        put_storage_id(r, t);
         kl__sys_i64(r, t->version);
-        options_of(r, KL_T_TEXT, t);
+        put_options(r, KL_T_TEXT, t);
         kl__sys_optional(r, KL_T_TEXT, kl_slice_str(t->comment));
         kl__sys_put(r, kl_val_int(KL_T_TIMESTAMP, t->updated_us));
         kl__sys_put(r, kl_val_int(KL_T_TIMESTAMP, t->created_us));
@@ -96,10 +96,10 @@ static void schema_row(struct kl__sys *r, const struct kl_table *t, const struct
     kl__sys_buf(r, KL_T_JSON, &b);
     kl__sys_optional(r, KL_T_TEXT, kl_slice_str(t->comment));
     kl__sys_put(r, kl_val_int(KL_T_TIMESTAMP, v->created_us));
-    options_of(r, KL_T_JSON, t);
+    put_options(r, KL_T_JSON, t);
     kl__sys_text(r, t->type == KL_TABLE_SHARED ? kl_access_name(t->options.access) : NULL);
     kl__sys_bool(r, latest);
-    storage_of(r, t);
+    put_storage_id(r, t);
     kl__sys_put(r, t->type == KL_TABLE_USER ? kl_val_bool(t->options.use_user_storage) : kl_val_null(KL_T_BOOLEAN));
     kl_buf_deinit(&b);
 }
@@ -176,7 +176,7 @@ static void put_indexes(struct kl__sys *r) {
 /* Appends the row for one policy. Its conditions can name restricted tables and contain secrets, so only sessions that
  * bypass policies see them. */
 static void policy_row(struct kl__sys *r, const struct kl_table *t, const struct kl_policy *p) {
-    bool conditions = kl_auth_passes_policies(r->session);
+    bool conditions = kl_auth_bypasses_policies(r->session);
     struct kl_buf roles = {0};
     kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->ns));
     kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->name));

@@ -8,10 +8,12 @@
 #define GROUP_USER 100
 #define GROUP_SHARED 200
 
-static uint32_t node_id(const struct kl_engine *e) { return e->o.facts.node_id != 0 ? e->o.facts.node_id : 1; }
+static uint32_t node_id(const struct kl_engine *e) {
+    return e->o.server_info.node_id != 0 ? e->o.server_info.node_id : 1;
+}
 
 static const char *cluster_id(const struct kl_engine *e) {
-    return e->cluster != NULL && e->o.facts.cluster_id != NULL ? e->o.facts.cluster_id : "standalone";
+    return e->cluster != NULL && e->o.server_info.cluster_id != NULL ? e->o.server_info.cluster_id : "standalone";
 }
 
 /* ---- this server ---- */
@@ -21,8 +23,8 @@ static void describe_self(struct kl_engine *e, struct kl_engine_node *n, struct 
     uint64_t disk_free, disk_total;
     *n = (struct kl_engine_node){0};
     *ret = kl_cluster_no_report;
-    if (e->o.facts.node != NULL) {
-        e->o.facts.node(e->o.facts.ctx, n);
+    if (e->o.server_info.node != NULL) {
+        e->o.server_info.node(e->o.server_info.ctx, n);
     }
     kl_store_disk(e->o.store, &disk_free, &disk_total);
     ret->uptime_s = n->uptime_s;
@@ -39,31 +41,31 @@ static void describe_self(struct kl_engine *e, struct kl_engine_node *n, struct 
     snprintf(ret->arch, sizeof(ret->arch), "%.31s", n->arch);
 }
 
-void kl__tell_cluster(struct kl_engine *e) {
+void kl__publish_node_report(struct kl_engine *e) {
     struct kl_engine_node n;
     struct kl_cluster_report r;
     if (e->cluster != NULL) {
         describe_self(e, &n, &r);
-        kl_cluster_tell(e->cluster, &r);
+        kl_cluster_set_report(e->cluster, &r);
     }
 }
 
 /* Fills *ret with the cluster's state and an up-to-date report for this node, which is always the first member. On a
  * standalone server it is the only member. */
-static void look(struct kl_engine *e, struct kl_cluster_state *ret) {
+static void get_cluster_state(struct kl_engine *e, struct kl_cluster_state *ret) {
     struct kl_engine_node n;
     struct kl_cluster_report own;
     describe_self(e, &n, &own);
     *ret = (struct kl_cluster_state){.n_members = 1,
         .leader = (uint16_t)node_id(e),
-        .members[0] = {.node = (uint16_t)node_id(e), .leads = true, .votes = true, .reachable = true}};
+        .members[0] = {.node = (uint16_t)node_id(e), .is_leader = true, .is_voter = true, .reachable = true}};
     snprintf(ret->members[0].api_addr, sizeof(ret->members[0].api_addr), "%.255s", n.api_addr);
     if (e->cluster != NULL) {
         kl_cluster_state(e->cluster, ret);
         own.applied_index = ret->members[0].report.applied_index;
         own.durable_index = ret->members[0].report.durable_index;
         own.lag_entries = ret->members[0].report.lag_entries;
-        own.fill_percent = ret->members[0].report.fill_percent;
+        own.transfer_percent = ret->members[0].report.transfer_percent;
     }
     ret->members[0].report = own;
 }
@@ -80,28 +82,28 @@ static void put_known(struct kl__sys *r, bool known, int64_t value) {
 
 /* Appends the columns from hostname to arch. For an offline node, the host name, version and platform remain valid, but
  * the metrics are NULL. */
-static void put_process(struct kl__sys *r, const struct kl_cluster_report *p, bool here) {
+static void put_process(struct kl__sys *r, const struct kl_cluster_report *p, bool online) {
     char uptime[64];
     kl_duration_text(p->uptime_s, uptime, sizeof(uptime));
     kl__sys_optional(r, KL_T_TEXT, kl_slice_str(p->hostname));
     kl__sys_optional(r, KL_T_TEXT, kl_slice_str(p->version));
-    put_known(r, here, p->machine_memory_bytes >> 20);
-    put_known(r, here, p->memory_bytes >> 20);
-    if (here && p->cpu_permille >= 0) {
+    put_known(r, online, p->machine_memory_bytes >> 20);
+    put_known(r, online, p->memory_bytes >> 20);
+    if (online && p->cpu_permille >= 0) {
         kl__sys_put(r, (struct kl_val){.type = KL_T_FLOAT, .d = (float)p->cpu_permille / 10});
     } else {
         kl__sys_null(r, KL_T_FLOAT);
     }
-    put_known(r, here, p->uptime_s);
-    kl__sys_optional(r, KL_T_TEXT, here && p->uptime_s >= 0 ? kl_slice_str(uptime) : KL_SLICE_NONE);
+    put_known(r, online, p->uptime_s);
+    kl__sys_optional(r, KL_T_TEXT, online && p->uptime_s >= 0 ? kl_slice_str(uptime) : KL_SLICE_NONE);
     kl__sys_optional(r, KL_T_TEXT, kl_slice_str(p->os));
     kl__sys_optional(r, KL_T_TEXT, kl_slice_str(p->arch));
 }
 
-static void put_other_settings(struct kl__sys *r, const struct kl_cluster_member *m) {
+static void put_differing_settings(struct kl__sys *r, const struct kl_cluster_member *m) {
     struct kl_buf names = {0};
-    if (m->other_settings != 0) {
-        kl_cluster_other_settings(r->engine->cluster, m, &names);
+    if (m->differing_settings != 0) {
+        kl_cluster_differing_settings(r->engine->cluster, m, &names);
     }
     kl__sys_optional(r, KL_T_TEXT, kl_buf_view(&names));
     kl_buf_deinit(&names);
@@ -110,21 +112,21 @@ static void put_other_settings(struct kl__sys *r, const struct kl_cluster_member
 /* Appends the row of system.cluster for one node. */
 static void put_member(struct kl__sys *r, const struct kl_cluster_state *s, const struct kl_cluster_member *m) {
     const char *status = kl_cluster_status(s, m);
-    bool clustered = r->engine->cluster != NULL, here = strcmp(status, "offline") != 0, self = m == &s->members[0];
+    bool clustered = r->engine->cluster != NULL, online = strcmp(status, "offline") != 0, self = m == &s->members[0];
     int progress = kl_cluster_progress(s, m);
     kl__sys_text(r, cluster_id(r->engine));
     kl__sys_i64(r, m->node);
-    if (m->leads) {
+    if (m->is_leader) {
         kl__sys_text(r, "leader");
     } else {
-        kl__sys_text(r, m->votes ? "follower" : "learner");
+        kl__sys_text(r, m->is_voter ? "follower" : "learner");
     }
     kl__sys_text(r, status);
     kl__sys_copy(r, KL_T_TEXT, kl_slice_str(m->rpc_addr));
     kl__sys_copy(r, KL_T_TEXT, kl_slice_str(m->api_addr));
     kl__sys_bool(r, self);
-    kl__sys_bool(r, m->leads);
-    kl__sys_i32(r, m->leads ? r->engine->n_shards : 0);
+    kl__sys_bool(r, m->is_leader);
+    kl__sys_i32(r, m->is_leader ? r->engine->n_shards : 0);
     kl__sys_i32(r, r->engine->n_shards);
     put_known(r, clustered, (int64_t)s->term);
     put_known(r, clustered, m->report.applied_index);
@@ -136,26 +138,26 @@ static void put_member(struct kl__sys *r, const struct kl_cluster_state *s, cons
         kl__sys_null(r, KL_T_SMALLINT);
     }
     put_known(r, clustered, kl_cluster_lag(s, m));
-    put_process(r, &m->report, here);
+    put_process(r, &m->report, online);
     kl__sys_time(r, m->silent_ms < 0 ? 0 : kl_clock_wall_us() - m->silent_ms * 1000);
-    put_known(r, here, m->report.disk_free_bytes >> 20);
-    put_known(r, here, m->report.disk_total_bytes >> 20);
-    if (here) {
+    put_known(r, online, m->report.disk_free_bytes >> 20);
+    put_known(r, online, m->report.disk_total_bytes >> 20);
+    if (online) {
         kl__sys_i64(r, m->clock_offset_us / 1000);
     } else {
         kl__sys_null(r, KL_T_BIGINT);
     }
-    put_known(r, here, m->report.files_missing);
-    put_other_settings(r, m);
+    put_known(r, online, m->report.files_missing);
+    put_differing_settings(r, m);
     struct kl_buf stop_risk = {0};
-    kl_cluster_keep_running(s, m, &stop_risk);
+    kl_cluster_explain_stop_risk(s, m, &stop_risk);
     kl__sys_optional(r, KL_T_TEXT, kl_buf_view(&stop_risk));
     kl_buf_deinit(&stop_risk);
 }
 
 void kl__sys_cluster(struct kl__sys *r) {
     struct kl_cluster_state s;
-    look(r->engine, &s);
+    get_cluster_state(r->engine, &s);
     for (size_t i = 0; i < s.n_members; i++) {
         put_member(r, &s, &s.members[i]);
     }

@@ -35,7 +35,7 @@ static void put_tables(struct kl__sys *r) {
         if (t->type == KL_TABLE_VIEW) {
             kl__sys_text(r, "VIEW");
         } else {
-            kl__sys_text(r, kl__sys_is_made(t) ? "BASE TABLE" : "SYSTEM VIEW");
+            kl__sys_text(r, kl__sys_is_user_defined(t) ? "BASE TABLE" : "SYSTEM VIEW");
         }
     }
 }
@@ -127,7 +127,7 @@ static void key_rows(struct kl__sys *r, const struct kl_table *t, const char *na
 
 /* Appends rows for a table's primary key and UNIQUE constraints: one per key column if `columns` is set, otherwise one
  * per constraint. The primary key is named as in PostgreSQL. */
-static void keys_of(struct kl__sys *r, const struct kl_table *t, bool columns) {
+static void put_keys(struct kl__sys *r, const struct kl_table *t, bool columns) {
     const char *name = t->pk_name;
     if (t->n_pk > 0 && columns) {
         key_rows(r, t, name, t->pk, t->n_pk);
@@ -147,8 +147,8 @@ static void keys_of(struct kl__sys *r, const struct kl_table *t, bool columns) {
 static void put_constraints(struct kl__sys *r, bool columns) {
     const struct kl_table *t;
     for (size_t i = 0; (t = kl__sys_next_table(r, &i)) != NULL;) {
-        if (kl__sys_is_made(t)) {
-            keys_of(r, t, columns);
+        if (kl__sys_is_user_defined(t)) {
+            put_keys(r, t, columns);
         }
         for (size_t k = 0; !columns && k < t->n_checks; k++) {
             constraint_row(r, t, t->checks[k].name, "CHECK");

@@ -14,7 +14,7 @@ struct kl__sys {
     struct kl_engine *engine;
     struct kl_cat *cat;
     const struct kl_session *session;
-    const struct kl_until *until; /* the statement's deadline; may be NULL */
+    const struct kl_deadline *until; /* the statement's deadline; may be NULL */
     /* value ranges from the query's filter; rows outside them may be omitted; may be NULL */
     const struct kl_range_values *ranges;
     struct kl_arena *arena;
@@ -72,7 +72,7 @@ typedef void kl__sys_visit_col(struct kl__sys *r, const struct kl_table *t, cons
  * and system tables. */
 void kl__sys_each_column(struct kl__sys *r, kl__sys_visit_col *visit);
 /* Returns true for a table or view that was created by a statement, and false for a system table. */
-static inline bool kl__sys_is_made(const struct kl_table *t) { return t->type != KL_TABLE_SYSTEM; }
+static inline bool kl__sys_is_user_defined(const struct kl_table *t) { return t->type != KL_TABLE_SYSTEM; }
 
 /* Fills a table that describes the catalog, such as system.tables. Returns KL_E_DECLINED for any other table. */
 enum kl_rc kl__sys_catalog(struct kl__sys *r, uint32_t relation, struct kl_err *err);
@@ -83,22 +83,22 @@ enum kl_rc kl__sys_server(struct kl__sys *r, uint32_t relation, struct kl_err *e
 /* Fills a table that describes topics. Returns KL_E_DECLINED for any other table. */
 enum kl_rc kl__sys_topics(struct kl__sys *r, uint32_t relation, struct kl_err *err);
 /* Appends the rows in `list` that were fetched from other nodes for this table and the session's user. */
-void kl__sys_others(struct kl__sys *r, const struct kl_table *t, const struct kl__other_rows *list);
+void kl__sys_remote_rows(struct kl__sys *r, const struct kl_table *t, const struct kl__remote_rows *list);
 /* Fills system.stats. */
 enum kl_rc kl__sys_stats(struct kl__sys *r, struct kl_err *err);
 /* Appends the rows of system.stats that are cheap enough to sample every few seconds. This excludes the server's
  * version and state, and the counts of users and catalog objects. */
-enum kl_rc kl__sys_figures(struct kl__sys *r);
+enum kl_rc kl__sys_runtime_metrics(struct kl__sys *r);
 /* Fills system.stats_history, oldest sample first. */
-enum kl_rc kl__sys_history(struct kl__sys *r);
+enum kl_rc kl__sys_stats_history(struct kl__sys *r);
 /* Fills system.cluster. */
 void kl__sys_cluster(struct kl__sys *r);
 /* Fills system.cluster_groups. */
 void kl__sys_cluster_groups(struct kl__sys *r);
-#define KL__HISTORY_COLUMNS 40
+#define KL__STATS_HISTORY_COLUMNS 40
 /* Copies the newest sample into ret, indexed by the columns of system.stats_history, with NAN for missing values.
  * Returns false if no sample has been taken yet. */
-bool kl__history_newest(struct kl_engine *e, double ret[KL__HISTORY_COLUMNS]);
+bool kl__stats_history_newest(struct kl_engine *e, double ret[KL__STATS_HISTORY_COLUMNS]);
 /* Fills system.requests, newest request first. */
 enum kl_rc kl__sys_requests(struct kl__sys *r);
 /* Fills system.problems. */

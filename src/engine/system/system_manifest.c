@@ -34,14 +34,14 @@ static void put_row(const struct listing *l, const struct kl_manifest *m, struct
 /* Reads a partition's segments, and appends its row if the session may see it and any segment contains rows. */
 static enum kl_rc visit_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     const struct listing *l = ctx;
-    const struct kl_session *who = l->r->session;
+    const struct kl_session *session = l->r->session;
     struct kl__partition p = {.engine = l->r->engine, .table = l->table, .scope = *scope};
     struct kl_manifest m = {.table = l->table, .user = scope->user};
     struct kl_segment *list;
     struct kl_arena arena;
     struct kl_buf text = {0};
     size_t n;
-    if (who->role < KL_ROLE_DBA && scope->user.len > 0 && !kl_slice_eq(scope->user, who->user)) {
+    if (session->role < KL_ROLE_DBA && scope->user.len > 0 && !kl_slice_eq(scope->user, session->user)) {
         return KL_OK;
     }
     kl_arena_init(&arena, (size_t)64 << 20);
@@ -64,9 +64,9 @@ static enum kl_rc visit_partition(void *ctx, const struct kl_scope *scope, struc
 enum kl_rc kl__sys_manifest(struct kl__sys *r, struct kl_err *err) {
     for (size_t i = 0; i < kl_cat_n_tables(r->cat); i++) {
         struct listing l = {r, kl_cat_table_at(r->cat, i)};
-        if (kl_table_is_stored(l.table) && kl__cold_any(r->engine, l.table->id) &&
-            kl_auth_may_read(kl_auth_role_at(r->session, l.table), l.table, NULL) == KL_OK) {
-            KL_TRY(kl__each_in(r->engine, KL_CF_SEG, l.table->id, visit_partition, &l, err));
+        if (kl_table_is_stored(l.table) && kl__may_have_segments(r->engine, l.table->id) &&
+            kl_auth_may_read(kl_auth_role_for_table(r->session, l.table), l.table, NULL) == KL_OK) {
+            KL_TRY(kl__each_partition_in(r->engine, KL_CF_SEG, l.table->id, visit_partition, &l, err));
         }
     }
     return kl__sys_rc(r);

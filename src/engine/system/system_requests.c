@@ -12,9 +12,9 @@
 
 #include <stdlib.h>
 
-#define KEPT 2048         /* capacity of each ring buffer, in entries */
-#define QUICK_A_SECOND 50 /* at this rate, the ring buffer covers about 40 seconds */
-#define SLOW_MS 1000      /* threshold for slow requests if slow statement logging is disabled */
+#define RING_ENTRIES 2048  /* capacity of each ring buffer, in entries */
+#define FAST_PER_SECOND 50 /* at this rate, the ring buffer covers about 40 seconds */
+#define SLOW_MS 1000       /* threshold for slow requests if slow statement logging is disabled */
 #define SQL_BYTES 1000
 #define PATH_BYTES 200
 
@@ -29,7 +29,7 @@ struct entry {
 
 struct ring {
     size_t n; /* number of entries added since startup */
-    struct entry *entries[KEPT];
+    struct entry *entries[RING_ENTRIES];
 };
 
 struct kl__request_log {
@@ -49,7 +49,7 @@ void kl__request_log_free(struct kl__request_log *l) {
     if (l == NULL) {
         return;
     }
-    for (size_t i = 0; i < KEPT; i++) {
+    for (size_t i = 0; i < RING_ENTRIES; i++) {
         free(l->notable.entries[i]);
         free(l->others.entries[i]);
     }
@@ -122,14 +122,14 @@ static void log_entry(const struct entry *e) {
 
 /* Counts a fast request, and returns true if it is within the limit for the current second. The reset is not atomic, so
  * concurrent event loops may admit a few extra requests when a new second begins. */
-static bool has_room_for_quick(struct kl__request_log *l, int64_t now_ns) {
+static bool admit_fast_request(struct kl__request_log *l, int64_t now_ns) {
     int64_t second = now_ns / 1000000000;
     if (atomic_load_explicit(&l->second, memory_order_relaxed) != second) {
         atomic_store_explicit(&l->second, second, memory_order_relaxed);
         atomic_store_explicit(&l->quick, 0, memory_order_relaxed);
     }
-    return atomic_load_explicit(&l->quick, memory_order_relaxed) < QUICK_A_SECOND &&
-           atomic_fetch_add_explicit(&l->quick, 1, memory_order_relaxed) < QUICK_A_SECOND;
+    return atomic_load_explicit(&l->quick, memory_order_relaxed) < FAST_PER_SECOND &&
+           atomic_fetch_add_explicit(&l->quick, 1, memory_order_relaxed) < FAST_PER_SECOND;
 }
 
 void kl_engine_request_ended(struct kl_engine *e, const struct kl_request_end *r) {
@@ -137,16 +137,16 @@ void kl_engine_request_ended(struct kl_engine *e, const struct kl_request_end *r
     int64_t slow_ms = e->o.slow_statement_ms > 0 ? e->o.slow_statement_ms : SLOW_MS;
     bool failed = r->status >= 400, notable = failed || r->took_ns >= slow_ms * 1000000;
     bool logged = e->o.log_requests == KL_LOG_REQUESTS_ALL || (failed && e->o.log_requests != KL_LOG_REQUESTS_NONE);
-    bool kept = notable || has_room_for_quick(l, r->ended_ns);
-    struct entry *new = kept || logged ? entry_new(r) : NULL;
+    bool recorded = notable || admit_fast_request(l, r->ended_ns);
+    struct entry *new = recorded || logged ? entry_new(r) : NULL;
     if (new != NULL && logged) {
         log_entry(new);
     }
-    if (new != NULL && kept) {
+    if (new != NULL && recorded) {
         struct ring *ring = notable ? &l->notable : &l->others;
         pthread_mutex_lock(&l->lock);
-        struct entry **place = &ring->entries[ring->n++ % KEPT], *old = *place;
-        *place = new;
+        struct entry **slot = &ring->entries[ring->n++ % RING_ENTRIES], *old = *slot;
+        *slot = new;
         new = old;
         pthread_mutex_unlock(&l->lock);
     }
@@ -171,7 +171,7 @@ static void put_entry(struct kl__sys *r, const struct entry *e) {
 
 /* Returns the i-th newest entry, counting from 0, or NULL if the ring buffer has no such entry. */
 static const struct entry *newest(const struct ring *ring, size_t i) {
-    return i < KL_MIN(ring->n, (size_t)KEPT) ? ring->entries[(ring->n - 1 - i) % KEPT] : NULL;
+    return i < KL_MIN(ring->n, (size_t)RING_ENTRIES) ? ring->entries[(ring->n - 1 - i) % RING_ENTRIES] : NULL;
 }
 
 enum kl_rc kl__sys_requests(struct kl__sys *r) {

@@ -4,14 +4,14 @@
 /* Returns the next cell to write, starting a new row and growing the array if necessary. If the arena is full, sets
  * r->failed and returns a dummy cell. */
 static struct kl_val *next_cell(struct kl__sys *r) {
-    static struct kl_val nowhere;
+    static struct kl_val dummy;
     if (r->at == 0) {
         if (r->n == r->cap) {
             size_t cap = r->cap * 2 + 64;
             struct kl_val *vals = kl_arena_alloc(r->arena, cap * r->width * sizeof(*vals));
             if (vals == NULL) {
                 r->failed = true;
-                return &nowhere;
+                return &dummy;
             }
             if (r->n > 0) {
                 memcpy(vals, r->vals, r->n * r->width * sizeof(*vals));
@@ -107,7 +107,7 @@ const struct kl_table *kl__sys_next_table(const struct kl__sys *r, size_t *posit
 }
 
 /* Calls `visit` for the system columns _seq and _deleted of a table. */
-static void system_columns(struct kl__sys *r, const struct kl_table *t, kl__sys_visit_col *visit) {
+static void visit_system_columns(struct kl__sys *r, const struct kl_table *t, kl__sys_visit_col *visit) {
     struct kl__sys_col seq = {"_seq", t->system_ordinal, t->system_ordinal, KL_TYPE(BIGINT), false, 0, NULL, NULL, {0}};
     struct kl__sys_col deleted = {
         "_deleted", t->system_ordinal + 1u, t->system_ordinal + 1u, KL_TYPE(BOOLEAN), false, 0, NULL, NULL, {0}};
@@ -124,8 +124,8 @@ void kl__sys_each_column(struct kl__sys *r, kl__sys_visit_col *visit) {
                 c->name, c->id, c->ordinal, c->type, c->nullable, c->pk_pos, &c->def, c->comment, c->declared};
             visit(r, t, &v);
         }
-        if (kl__sys_is_made(t) && t->type != KL_TABLE_VIEW) {
-            system_columns(r, t, visit);
+        if (kl__sys_is_user_defined(t) && t->type != KL_TABLE_VIEW) {
+            visit_system_columns(r, t, visit);
         }
     }
 }

@@ -64,7 +64,9 @@ static enum kl_rc audit_row(void *ctx, const struct kl__audit_entry *e, struct k
     return kl__sys_rc(r);
 }
 
-static uint32_t node_id(const struct kl_engine *e) { return e->o.facts.node_id != 0 ? e->o.facts.node_id : 1; }
+static uint32_t node_id(const struct kl_engine *e) {
+    return e->o.server_info.node_id != 0 ? e->o.server_info.node_id : 1;
+}
 
 static void put_progress(struct kl__sys *r, int percent) {
     if (percent >= 0) {
@@ -116,15 +118,15 @@ static enum kl_rc job_node_rows(void *ctx, const struct kl__job_view *job) {
     struct kl__sys *r = x->r;
     for (size_t i = 0; i < x->cluster.n_members; i++) {
         const struct kl_cluster_member *m = &x->cluster.members[i];
-        bool has = i == 0 || (m->report.applied_index >= 0 && (uint64_t)m->report.applied_index >= job->index);
+        bool has_applied = i == 0 || (m->report.applied_index >= 0 && (uint64_t)m->report.applied_index >= job->index);
         kl__sys_copy(r, KL_T_TEXT, kl_slice_str(job->id));
         kl__sys_i64(r, m->node);
-        kl__sys_text(r, kl__job_status_name(has ? job->status : KL__JOB_QUEUED));
-        kl__sys_optional(r, KL_T_TEXT, has ? kl_slice_str(job->error) : KL_SLICE_NONE);
+        kl__sys_text(r, kl__job_status_name(has_applied ? job->status : KL__JOB_QUEUED));
+        kl__sys_optional(r, KL_T_TEXT, has_applied ? kl_slice_str(job->error) : KL_SLICE_NONE);
         kl__sys_put(r, kl_val_int(KL_T_TIMESTAMP, job->created_us));
-        kl__sys_time(r, has ? job->started_us : 0);
-        kl__sys_time(r, has ? job->finished_us : 0);
-        kl__sys_put(r, kl_val_int(KL_T_TIMESTAMP, has ? job->updated_us : job->created_us));
+        kl__sys_time(r, has_applied ? job->started_us : 0);
+        kl__sys_time(r, has_applied ? job->finished_us : 0);
+        kl__sys_put(r, kl_val_int(KL_T_TIMESTAMP, has_applied ? job->updated_us : job->created_us));
     }
     return kl__sys_rc(r);
 }
@@ -152,7 +154,7 @@ static enum kl_rc transaction_row(void *ctx, struct kl__running *running) {
     int64_t now = kl_clock_mono_ns(), active = KL_MAX(atomic_load(&e->active_ns), running->started_ns);
     kl__sys_copy(r, KL_T_TEXT, kl_slice_str(e->id));
     kl__sys_copy(r, KL_T_TEXT, e->owner);
-    kl__sys_text(r, e->is_kept ? "Session" : "SqlBatch");
+    kl__sys_text(r, e->spans_requests ? "Session" : "SqlBatch");
     kl__sys_text(r, states[atomic_load(&e->state)]);
     kl__sys_i64(r, KL_MAX(now - running->started_ns, (int64_t)0) / 1000000);
     kl__sys_i64(r, KL_MAX(now - active, (int64_t)0) / 1000000);
@@ -171,7 +173,7 @@ static enum kl_rc query_row(void *ctx, struct kl__running *running) {
     const struct kl__query *q = KL_CONTAINER_OF(running, struct kl__query, running);
     struct kl__sys *r = ctx;
     struct kl_buf sql;
-    if (!kl__query_is_for(q, r->session)) {
+    if (!kl__query_is_visible(q, r->session)) {
         return KL_OK;
     }
     int64_t age_ns = KL_MAX(kl_clock_mono_ns() - running->started_ns, (int64_t)0);
@@ -266,11 +268,12 @@ enum kl_rc kl__sys_server(struct kl__sys *r, uint32_t relation, struct kl_err *e
     case KL_SYS_REQUESTS:
         return kl__sys_requests(r);
     case KL_SYS_STATS_HISTORY:
-        return kl__sys_history(r);
+        return kl__sys_stats_history(r);
     case KL_SYS_SETTINGS:
-        return e->o.facts.settings != NULL ? e->o.facts.settings(e->o.facts.ctx, setting_row, r) : KL_OK;
+        return e->o.server_info.settings != NULL ? e->o.server_info.settings(e->o.server_info.ctx, setting_row, r)
+                                                 : KL_OK;
     case KL_SYS_SERVER_LOGS:
-        return e->o.facts.logs != NULL ? e->o.facts.logs(e->o.facts.ctx, log_row, r, err) : KL_OK;
+        return e->o.server_info.logs != NULL ? e->o.server_info.logs(e->o.server_info.ctx, log_row, r, err) : KL_OK;
     case KL_SYS_CLUSTER:
         kl__sys_cluster(r);
         return KL_OK;

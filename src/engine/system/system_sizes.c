@@ -18,10 +18,10 @@
 #include <stdlib.h>
 
 #define STEP 500 /* number of rows to read between checks of the sampled size */
-#define SURE_BYTES (512 << 10)
-#define GOOD_NS 10000000000LL
-#define GOOD_TIMES 20
-#define KEPT 50000 /* partitions retained in the cache; up to twice as many during a refresh */
+#define SAMPLE_BYTES (512 << 10)
+#define MIN_TTL_NS 10000000000LL
+#define TTL_FACTOR 20
+#define PARTITIONS_MAX 50000 /* partitions retained in the cache; up to twice as many during a refresh */
 #define SEGMENTS_BYTES ((size_t)64 << 20)
 
 struct size {
@@ -30,7 +30,7 @@ struct size {
     uint64_t rows, cold_rows, hot_bytes, cold_bytes, cold_files; /* `rows` includes cold_rows */
     uint64_t uploads, upload_bytes; /* files in FILE columns; identical content counts once per upload */
     uint64_t seen;                  /* hot rows that were read, including tombstones */
-    double guessed;                 /* estimate of the hot rows that were not read; not yet included in `rows` */
+    double estimated;               /* estimate of the hot rows that were not read; not yet included in `rows` */
 };
 
 struct table_size {
@@ -38,38 +38,38 @@ struct table_size {
     uint64_t partitions;
 };
 
-struct kl__survey {
-    pthread_mutex_t making; /* held during a refresh */
-    pthread_mutex_t lock;   /* protects the fields below; acquired after refresh_lock */
+struct kl__size_cache {
+    pthread_mutex_t refresh_lock; /* held during a refresh */
+    pthread_mutex_t lock;         /* protects the fields below; acquired after refresh_lock */
     struct size *parts;
     struct table_size *tables;
     size_t n_parts, cap_parts, n_tables, cap_tables;
-    int64_t good_until_ns; /* monotonic time when the cache expires; 0 if it has never been filled */
+    int64_t expires_ns; /* monotonic time when the cache expires; 0 if it has never been filled */
 };
 
-struct kl__survey *kl__survey_new(void) {
-    struct kl__survey *s = kl_xcalloc(1, sizeof *s);
-    pthread_mutex_init(&s->making, NULL);
+struct kl__size_cache *kl__size_cache_new(void) {
+    struct kl__size_cache *s = kl_xcalloc(1, sizeof *s);
+    pthread_mutex_init(&s->refresh_lock, NULL);
     pthread_mutex_init(&s->lock, NULL);
     return s;
 }
 
-static void forget_parts(struct size *parts, size_t from, size_t n) {
+static void free_parts(struct size *parts, size_t from, size_t n) {
     for (size_t i = from; i < n; i++) {
         free(parts[i].user);
     }
 }
 
-static void clear(struct kl__survey *s) {
-    forget_parts(s->parts, 0, s->n_parts);
+static void clear(struct kl__size_cache *s) {
+    free_parts(s->parts, 0, s->n_parts);
     free(s->parts);
     free(s->tables);
 }
 
-void kl__survey_free(struct kl__survey *s) {
+void kl__size_cache_free(struct kl__size_cache *s) {
     if (s) {
         clear(s);
-        pthread_mutex_destroy(&s->making);
+        pthread_mutex_destroy(&s->refresh_lock);
         pthread_mutex_destroy(&s->lock);
         free(s);
     }
@@ -83,7 +83,7 @@ static enum kl_rc measure_hot(const struct kl__partition *p, struct size *ret, s
     struct kl_store *store = p->engine->o.store;
     struct kl_key first, end;
     int64_t watermark;
-    uint64_t raw = 0, sure = 0, rest = 0;
+    uint64_t raw = 0, sampled = 0, rest = 0;
     KL_TRY(kl__watermark(p, &watermark, err));
     /* rows up to the watermark are copies of archived rows */
     kl_key_row(&first, &p->scope, p->table->id, watermark + 1);
@@ -95,12 +95,12 @@ static enum kl_rc measure_hot(const struct kl__partition *p, struct size *ret, s
         raw += key.len + value.len;
         ret->rows += kl_row_head(value, kl_key_row_seq(key), &head) == KL_OK && !head.tombstone;
         if (++ret->seen % STEP == 0) {
-            sure = kl_store_range_bytes(store, KL_CF_ROW, kl_key_view(&first), key);
-            rest = sure >= SURE_BYTES ? kl_store_range_bytes(store, KL_CF_ROW, key, kl_key_view(&end)) : 0;
+            sampled = kl_store_range_bytes(store, KL_CF_ROW, kl_key_view(&first), key);
+            rest = sampled >= SAMPLE_BYTES ? kl_store_range_bytes(store, KL_CF_ROW, key, kl_key_view(&end)) : 0;
         }
     }
-    ret->guessed = rest > 0 ? (double)ret->rows * (double)rest / (double)sure : 0;
-    ret->hot_bytes = rest > 0 ? sure + rest : raw;
+    ret->estimated = rest > 0 ? (double)ret->rows * (double)rest / (double)sampled : 0;
+    ret->hot_bytes = rest > 0 ? sampled + rest : raw;
     return kl_iter_end(it, KL_OK, err);
 }
 
@@ -133,7 +133,7 @@ static enum kl_rc measure(
     *ret = (struct size){.table = t->id};
     KL_TRY(measure_hot(&p, ret, err));
     KL_TRY(measure_uploads(&p, ret, err));
-    if (!kl__cold_any(e, t->id)) {
+    if (!kl__may_have_segments(e, t->id)) {
         return KL_OK;
     }
     kl_arena_init(&arena, SEGMENTS_BYTES);
@@ -153,17 +153,17 @@ enum kl_rc kl__partition_measure(
     const struct kl_scope scope = kl_table_scope(t, user, e->user_shards);
     struct size s;
     KL_TRY(measure(e, t, &scope, &s, err));
-    *ret =
-        (struct kl__partition_size){s.rows - s.cold_rows + (uint64_t)s.guessed, s.cold_rows, s.hot_bytes, s.cold_bytes};
+    *ret = (struct kl__partition_size){
+        s.rows - s.cold_rows + (uint64_t)s.estimated, s.cold_rows, s.hot_bytes, s.cold_bytes};
     return KL_OK;
 }
 
 /* ---- the size cache ---- */
 
-struct surveying {
+struct refresh_state {
     struct kl_engine *engine;
     struct kl_table *table;
-    struct kl__survey new;
+    struct kl__size_cache new;
 };
 
 static int larger_first(const void *a, const void *b) {
@@ -173,16 +173,16 @@ static int larger_first(const void *a, const void *b) {
     return (x_bytes < y_bytes) - (x_bytes > y_bytes);
 }
 
-static void keep_largest(struct kl__survey *s) {
+static void keep_largest(struct kl__size_cache *s) {
     qsort(s->parts, s->n_parts, sizeof *s->parts, larger_first);
-    forget_parts(s->parts, KL_MIN(s->n_parts, (size_t)KEPT), s->n_parts);
-    s->n_parts = KL_MIN(s->n_parts, (size_t)KEPT);
+    free_parts(s->parts, KL_MIN(s->n_parts, (size_t)PARTITIONS_MAX), s->n_parts);
+    s->n_parts = KL_MIN(s->n_parts, (size_t)PARTITIONS_MAX);
 }
 
 /* Measures a partition and adds it to its table's totals. A user's partition is also recorded individually. */
 static enum kl_rc add_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
-    struct surveying *x = ctx;
-    struct kl__survey *s = &x->new;
+    struct refresh_state *x = ctx;
+    struct kl__size_cache *s = &x->new;
     struct table_size *t = &s->tables[s->n_tables - 1];
     struct size one;
     if (x->engine->stopping) {
@@ -192,7 +192,7 @@ static enum kl_rc add_partition(void *ctx, const struct kl_scope *scope, struct 
     t->partitions++;
     t->all.rows += one.rows;
     t->all.seen += one.seen;
-    t->all.guessed += one.guessed;
+    t->all.estimated += one.estimated;
     t->all.hot_bytes += one.hot_bytes;
     t->all.cold_bytes += one.cold_bytes;
     t->all.cold_files += one.cold_files;
@@ -203,35 +203,35 @@ static enum kl_rc add_partition(void *ctx, const struct kl_scope *scope, struct 
         KL_GROW(s->parts, s->cap_parts, s->n_parts + 1);
         s->parts[s->n_parts++] = one;
     }
-    if (s->n_parts == 2 * KEPT) {
+    if (s->n_parts == 2 * PARTITIONS_MAX) {
         keep_largest(s);
     }
     return KL_OK;
 }
 
 /* Scales the extrapolated row counts to match the store's estimate of its total rows, and adds them to `rows`. */
-static void correct_guesses(struct surveying *x) {
-    struct kl__survey *s = &x->new;
+static void scale_estimates(struct refresh_state *x) {
+    struct kl__size_cache *s = &x->new;
     struct kl_store_stats store;
-    double seen = 0, guessed = 0;
+    double seen = 0, estimated = 0;
     kl_store_stats(x->engine->o.store, &store);
     for (size_t i = 0; i < s->n_tables; i++) {
         seen += (double)s->tables[i].all.seen;
-        guessed += s->tables[i].all.guessed;
+        estimated += s->tables[i].all.estimated;
     }
-    double by = guessed > 0 ? ((double)store.keys_estimate[KL_CF_ROW] - seen) / guessed : 0;
+    double factor = estimated > 0 ? ((double)store.keys_estimate[KL_CF_ROW] - seen) / estimated : 0;
     /* Limit the factor, because the store's estimate includes copies of archived rows, and after a restart it omits the
      * files of large commits. */
-    by = by < 0.5 ? 1 : KL_MIN(by, 2.0);
+    factor = factor < 0.5 ? 1 : KL_MIN(factor, 2.0);
     for (size_t i = 0; i < s->n_tables; i++) {
-        s->tables[i].all.rows += (uint64_t)(by * s->tables[i].all.guessed);
+        s->tables[i].all.rows += (uint64_t)(factor * s->tables[i].all.estimated);
     }
     for (size_t i = 0; i < s->n_parts; i++) {
-        s->parts[i].rows += (uint64_t)(by * s->parts[i].guessed);
+        s->parts[i].rows += (uint64_t)(factor * s->parts[i].estimated);
     }
 }
 
-static enum kl_rc make(struct kl__sys *r, struct surveying *x, struct kl_err *err) {
+static enum kl_rc measure_all(struct kl__sys *r, struct refresh_state *x, struct kl_err *err) {
     for (size_t i = 0; i < kl_cat_n_tables(r->cat); i++) {
         x->table = kl_cat_table_at(r->cat, i);
         if (kl_table_is_stored(x->table)) {
@@ -241,24 +241,24 @@ static enum kl_rc make(struct kl__sys *r, struct surveying *x, struct kl_err *er
         }
     }
     keep_largest(&x->new);
-    correct_guesses(x);
+    scale_estimates(x);
     return KL_OK;
 }
 
-static int64_t good_until(struct kl__survey *s) {
+static int64_t expiry_time(struct kl__size_cache *s) {
     pthread_mutex_lock(&s->lock);
-    int64_t ns = s->good_until_ns;
+    int64_t ns = s->expires_ns;
     pthread_mutex_unlock(&s->lock);
     return ns;
 }
 
 /* Measures all partitions and replaces the cache's contents. Leaves the cache unchanged on failure. The caller holds
  * refresh_lock. */
-static enum kl_rc renew(struct kl__sys *r, struct kl_err *err) {
-    struct kl__survey *s = r->engine->survey;
-    struct surveying x = {.engine = r->engine};
+static enum kl_rc refresh(struct kl__sys *r, struct kl_err *err) {
+    struct kl__size_cache *s = r->engine->survey;
+    struct refresh_state x = {.engine = r->engine};
     int64_t start = kl_clock_mono_ns();
-    enum kl_rc rc = make(r, &x, err);
+    enum kl_rc rc = measure_all(r, &x, err);
     if (rc != KL_OK) {
         clear(&x.new);
         return rc;
@@ -270,26 +270,26 @@ static enum kl_rc renew(struct kl__sys *r, struct kl_err *err) {
     s->tables = x.new.tables;
     s->n_parts = x.new.n_parts;
     s->n_tables = x.new.n_tables;
-    s->good_until_ns = now + KL_MAX(GOOD_NS, (now - start) * GOOD_TIMES);
+    s->expires_ns = now + KL_MAX(MIN_TTL_NS, (now - start) * TTL_FACTOR);
     pthread_mutex_unlock(&s->lock);
     return KL_OK;
 }
 
 /* Refreshes the cache if it has expired. On KL_OK the cache has contents, which may be stale if another thread is
  * refreshing it. */
-static enum kl_rc see_to_survey(struct kl__sys *r, struct kl_err *err) {
-    struct kl__survey *s = r->engine->survey;
-    int64_t until = good_until(s);
+static enum kl_rc refresh_if_expired(struct kl__sys *r, struct kl_err *err) {
+    struct kl__size_cache *s = r->engine->survey;
+    int64_t until = expiry_time(s);
     if (until > kl_clock_mono_ns()) {
         return KL_OK;
     }
     if (until == 0) {
-        pthread_mutex_lock(&s->making);
-    } else if (pthread_mutex_trylock(&s->making) != 0) {
+        pthread_mutex_lock(&s->refresh_lock);
+    } else if (pthread_mutex_trylock(&s->refresh_lock) != 0) {
         return KL_OK;
     }
-    enum kl_rc rc = good_until(s) > kl_clock_mono_ns() ? KL_OK : renew(r, err);
-    pthread_mutex_unlock(&s->making);
+    enum kl_rc rc = expiry_time(s) > kl_clock_mono_ns() ? KL_OK : refresh(r, err);
+    pthread_mutex_unlock(&s->refresh_lock);
     return rc;
 }
 
@@ -310,8 +310,8 @@ static void put_table(struct kl__sys *r, const struct kl_table *t) {
 }
 
 enum kl_rc kl__sys_table_stats(struct kl__sys *r, struct kl_err *err) {
-    struct kl__survey *s = r->engine->survey;
-    KL_TRY(see_to_survey(r, err));
+    struct kl__size_cache *s = r->engine->survey;
+    KL_TRY(refresh_if_expired(r, err));
     pthread_mutex_lock(&s->lock);
     for (size_t i = 0; i < s->n_tables; i++) {
         const struct kl_table *t = kl_cat_table_by_id(r->cat, s->tables[i].all.table);
@@ -326,7 +326,7 @@ enum kl_rc kl__sys_table_stats(struct kl__sys *r, struct kl_err *err) {
 }
 
 /* Measures the session user's partition of each USER table, and appends a row for each one that is not empty. */
-static enum kl_rc put_own(struct kl__sys *r, struct kl_err *err) {
+static enum kl_rc put_own_partitions(struct kl__sys *r, struct kl_err *err) {
     for (size_t i = 0; i < kl_cat_n_tables(r->cat); i++) {
         struct kl_table *t = kl_cat_table_at(r->cat, i);
         struct size own = {0};
@@ -334,7 +334,7 @@ static enum kl_rc put_own(struct kl__sys *r, struct kl_err *err) {
             struct kl_scope scope = kl_table_scope(t, r->session->user, r->engine->user_shards);
             KL_TRY(measure(r->engine, t, &scope, &own, err));
         }
-        own.rows += (uint64_t)own.guessed;
+        own.rows += (uint64_t)own.estimated;
         if (own.hot_bytes + own.cold_bytes + own.upload_bytes > 0) {
             kl__sys_copy(r, KL_T_TEXT, r->session->user);
             put_table(r, t);
@@ -345,11 +345,11 @@ static enum kl_rc put_own(struct kl__sys *r, struct kl_err *err) {
 }
 
 enum kl_rc kl__sys_user_stats(struct kl__sys *r, struct kl_err *err) {
-    struct kl__survey *s = r->engine->survey;
+    struct kl__size_cache *s = r->engine->survey;
     if (!kl_role_is_admin(r->session->role)) {
-        return put_own(r, err);
+        return put_own_partitions(r, err);
     }
-    KL_TRY(see_to_survey(r, err));
+    KL_TRY(refresh_if_expired(r, err));
     pthread_mutex_lock(&s->lock);
     for (size_t i = 0; i < s->n_parts; i++) {
         const struct kl_table *t = kl_cat_table_by_id(r->cat, s->parts[i].table);

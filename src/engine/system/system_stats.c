@@ -12,12 +12,12 @@ static enum kl_rc stat_row(void *ctx, const char *name, const char *value) {
     return kl__sys_rc(r);
 }
 
-struct figure {
+struct metric {
     const char *name;
     uint64_t value;
 };
 
-static void put_figures(struct kl__sys *r, const struct figure *f, size_t n) {
+static void put_metrics(struct kl__sys *r, const struct metric *f, size_t n) {
     for (size_t i = 0; i < n; i++) {
         char text[24];
         snprintf(text, sizeof(text), "%llu", (unsigned long long)f[i].value);
@@ -33,15 +33,15 @@ static enum kl_rc count_user(void *ctx, const struct kl_user *u) {
 static uint64_t mean(const struct kl_histogram_sum *h) { return h->count > 0 ? h->sum / h->count : 0; }
 
 /* Appends the metrics of statements, caches, commits, queues, topics and jobs. */
-static void work_figures(struct kl__sys *r) {
+static void put_engine_metrics(struct kl__sys *r) {
     struct kl_engine_stats s;
     struct kl__job_counts jobs;
     kl_engine_stats(r->engine, &s);
     kl__jobs_count(r->engine->jobs, &jobs);
-    const struct figure all[] = {
+    const struct metric all[] = {
         {"statements_total", s.statements},
         {"slow_statements_total", s.slow_statements},
-        {"queries_given_up_total", s.queries_given_up},
+        {"queries_given_up_total", s.duck_fallbacks},
         {"plan_cache_size", s.plan_cache_size},
         {"plan_cache_hits", s.plan_cache_hits},
         {"plan_cache_misses", s.plan_cache_misses},
@@ -70,7 +70,7 @@ static void work_figures(struct kl__sys *r) {
         {"shared_shards", 1},
         {"writers", r->engine->n_writers},
     };
-    put_figures(r, all, KL_LEN(all));
+    put_metrics(r, all, KL_LEN(all));
 }
 
 enum kl_rc kl__sys_stats(struct kl__sys *r, struct kl_err *err) {
@@ -88,11 +88,11 @@ enum kl_rc kl__sys_stats(struct kl__sys *r, struct kl_err *err) {
     KL_TRY(kl_user_each(r->engine->o.store, count_user, &users, err));
     for (size_t i = 0; i < kl_cat_n_tables(r->cat); i++) {
         const struct kl_table *t = kl_cat_table_at(r->cat, i);
-        tables += kl__sys_is_made(t) && t->type != KL_TABLE_VIEW;
+        tables += kl__sys_is_user_defined(t) && t->type != KL_TABLE_VIEW;
         views += t->type == KL_TABLE_VIEW;
         indexes += t->n_indexes;
     }
-    const struct figure all[] = {
+    const struct metric all[] = {
         {"total_users", users},
         {"total_namespaces", kl_cat_n_namespaces(r->cat)},
         {"total_tables", tables},
@@ -104,22 +104,22 @@ enum kl_rc kl__sys_stats(struct kl__sys *r, struct kl_err *err) {
         {"schema_registry_size", kl_cat_n_tables(r->cat)},
         {"catalog_version", kl_cat_version(r->cat)},
     };
-    put_figures(r, all, KL_LEN(all));
-    return kl__sys_figures(r);
+    put_metrics(r, all, KL_LEN(all));
+    return kl__sys_runtime_metrics(r);
 }
 
-enum kl_rc kl__sys_figures(struct kl__sys *r) {
-    const struct kl_engine_facts *facts = &r->engine->o.facts;
-    work_figures(r);
+enum kl_rc kl__sys_runtime_metrics(struct kl__sys *r) {
+    const struct kl_server_info *facts = &r->engine->o.server_info;
+    put_engine_metrics(r);
     struct kl_store_stats store;
     kl_store_stats(r->engine->o.store, &store);
-    const struct figure all[] = {
+    const struct metric all[] = {
         {"store_disk_bytes", store.disk_bytes},
         {"store_memtable_bytes", store.memtable_bytes},
         {"store_cache_bytes", store.cache_bytes},
         {"disk_total_bytes", store.disk_total_bytes},
         {"disk_free_bytes", store.disk_free_bytes},
     };
-    put_figures(r, all, KL_LEN(all));
+    put_metrics(r, all, KL_LEN(all));
     return facts->stats != NULL ? facts->stats(facts->ctx, stat_row, r) : kl__sys_rc(r);
 }

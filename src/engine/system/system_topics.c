@@ -90,13 +90,13 @@ static void add_lag(void *ctx, const struct kl_topic_group *g) {
 static enum kl_rc put_lag(struct kl__sys *r, struct kl_topic *t, struct kl_err *err) {
     struct kl_map lags = {0};
     struct kl_map_entry *group;
-    uintptr_t most = 0;
+    uintptr_t max_lag = 0;
     enum kl_rc rc = kl_topic_groups(r->engine->topics, t, add_lag, &lags, err);
     for (size_t it = 0; (group = kl_map_next(&lags, &it));) {
-        most = KL_MAX(most, (uintptr_t)group->value);
+        max_lag = KL_MAX(max_lag, (uintptr_t)group->value);
     }
     kl__sys_i32(r, lags.count);
-    kl__sys_i64(r, (int64_t)most);
+    kl__sys_i64(r, (int64_t)max_lag);
     kl_map_deinit(&lags);
     return rc;
 }

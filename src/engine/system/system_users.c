@@ -46,7 +46,7 @@ static void put_limit(struct kl__sys *r, uint64_t rows) {
 static enum kl_rc token_row(void *ctx, const struct kl_agent_token *t) {
     struct kl__sys *r = ctx;
     struct kl_buf scopes = {0};
-    kl_agent_scopes_text(t->agent.scopes, ", ", &scopes);
+    kl_agent_scopes_format(t->agent.scopes, ", ", &scopes);
     kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->agent.id));
     kl__sys_copy(r, KL_T_TEXT, t->user);
     kl__sys_copy(r, KL_T_TEXT, kl_slice_str(t->agent.name));
@@ -167,11 +167,11 @@ static enum kl_rc export_job_row(void *ctx, const struct kl__job_view *job) {
 enum kl_rc kl__sys_exports(struct kl__sys *r) {
     struct exports x = {.r = r};
     struct kl_engine *e = r->engine;
-    if (e->o.facts.node != NULL) {
-        e->o.facts.node(e->o.facts.ctx, &x.node);
+    if (e->o.server_info.node != NULL) {
+        e->o.server_info.node(e->o.server_info.ctx, &x.node);
     }
     if (kl_role_is_admin(r->session->role)) {
-        KL_TRY(kl__exports_of_all(e, file_row, &x));
+        KL_TRY(kl__exports_each_all(e, file_row, &x));
     } else {
         KL_TRY(kl__exports_each(e, r->session->user, file_row, &x));
     }
@@ -185,7 +185,7 @@ static enum kl_rc erasure_row(void *ctx, const struct kl__erasure *x) {
     struct kl__sys *r = ctx;
     struct kl_buf hex = {0};
     char job[KL__JOB_ID_BYTES];
-    for (size_t i = 0; x->state != KL__ERASURE_ASKED && i < sizeof(x->digest); i++) {
+    for (size_t i = 0; x->state != KL__ERASURE_REQUESTED && i < sizeof(x->digest); i++) {
         kl_buf_printf(&hex, "%02x", x->digest[i]);
     }
     kl__erasure_job_id(x, job);

@@ -14,9 +14,9 @@ uint64_t kl__consumer_id(struct kl_slice name, const struct kl_session *s) {
     return XXH3_64bits_withSeed(name.ptr, name.len, XXH3_64bits(s->actor.ptr, s->actor.len)) | 1;
 }
 
-uint32_t kl__topic_partition(int given, bool upto) {
-    if (given >= 0) {
-        return (uint32_t)given;
+uint32_t kl__topic_partition(int requested, bool upto) {
+    if (requested >= 0) {
+        return (uint32_t)requested;
     }
     return upto ? KL_TOPIC_ALL_PARTITIONS : 0;
 }
@@ -42,7 +42,7 @@ enum kl_rc kl__topic_may_use(
     if (!kl_slice_ieq_str(ns, KL__MAILS_NAMESPACE) || !kl_slice_ieq_str(name, KL__MAILS_TOPIC)) {
         return KL_OK;
     }
-    KL_TRY(kl_agent_refuse(s, "access to topic auth.mails", err));
+    KL_TRY(kl_agent_reject(s, "access to topic auth.mails", err));
     kl_arena_init(&arena, 0);
     enum kl_rc rc = kl_acts_for(e->o.store, s, &arena, &acts_for, err);
     if (rc == KL_OK && !kl_slice_eq_str(acts_for, "") && !kl_slice_eq_str(acts_for, "%")) {
@@ -76,8 +76,9 @@ enum kl_rc kl__topic_may_consume(struct kl_engine *e, const struct kl_session *s
 
 /* Adds the operation for each partition, skipping those in which the group has no position. Returns KL_E_NOT_FOUND if
  * it has a position in none. */
-static enum kl_rc add_for_each_partition(struct kl__writer *w, const struct kl_topic_op *given, struct kl_err *err) {
-    struct kl_topic_op op = *given;
+static enum kl_rc add_for_each_partition(
+    struct kl__writer *w, const struct kl_topic_op *requested, struct kl_err *err) {
+    struct kl_topic_op op = *requested;
     enum kl_rc all = KL_E_NOT_FOUND;
     for (op.partition = 0; op.partition < op.topic->options.partitions; op.partition++) {
         enum kl_rc rc = kl__topic_add(w, &op, err);
@@ -89,16 +90,16 @@ static enum kl_rc add_for_each_partition(struct kl__writer *w, const struct kl_t
     return all;
 }
 
-enum kl_rc kl__topic_add(struct kl__writer *w, const struct kl_topic_op *given, struct kl_err *err) {
-    struct kl_topic_op op = *given;
+enum kl_rc kl__topic_add(struct kl__writer *w, const struct kl_topic_op *requested, struct kl_err *err) {
+    struct kl_topic_op op = *requested;
     if (op.partition == KL_TOPIC_ALL_PARTITIONS) {
-        return add_for_each_partition(w, given, err);
+        return add_for_each_partition(w, requested, err);
     }
     if (op.kind == KL_TOPIC_PUBLISH) {
-        KL_TRY(kl__check_room(w->engine, err));
+        KL_TRY(kl__check_disk_space(w->engine, err));
     }
     KL_TRY(kl_topic_check(w->engine->topics, &op, err));
-    if (op.once && w->kind != KL__PRIVATE) {
+    if (op.exclusive && w->kind != KL__PRIVATE) {
         /* an optimistic transaction adds the operation again on the writer thread */
         KL_TRY(kl_topic_claim(w->engine->topics, &op, err));
         op.claimed = true;
@@ -154,10 +155,10 @@ static enum kl_rc delete_range(void *ctx, enum kl_cf cf, struct kl_slice from, s
     return kl__remove_ranges(e, KL_SHARD_META, &(struct kl__range){cf, from, to}, 1, err);
 }
 
-static void tell_leases(void *ctx, const struct kl_buf *record) {
+static void relay_leases(void *ctx, const struct kl_buf *record) {
     struct kl_engine *e = ctx;
     if (e->relay_out != NULL) {
-        kl__relay_tell(e, KL__RELAY_LEASES, KL_SHARD_META, record);
+        kl__relay_send(e, KL__RELAY_LEASES, KL_SHARD_META, record);
     }
 }
 
@@ -167,7 +168,7 @@ enum kl_rc kl__topic_commit_wait(struct kl_engine *e, const struct kl_topic_op *
 
 void kl__topics_open(struct kl_engine *e) {
     e->topics = kl_topics_open(
-        e->o.store, &(struct kl_topic_commits){e, commit_ops, delete_range, e->o.follows ? tell_leases : NULL});
+        e->o.store, &(struct kl_topic_commits){e, commit_ops, delete_range, e->o.follows ? relay_leases : NULL});
 }
 
 void kl__topics_sweep(struct kl_engine *e) {
@@ -240,22 +241,22 @@ static struct kl_slice describe_failure(struct follow_up *f, const struct kl_mes
 
 /* Persists the delivery count of a redelivered message. The message may fail every time, so the count must survive
  * restarts. */
-static void keep_count(struct follow_up *f, const struct kl_message *m) {
+static void persist_deliveries(struct follow_up *f, const struct kl_message *m) {
     const struct kl_topic_op *last = f->n > 0 ? &f->ops[f->n - 1] : NULL;
-    bool kept = last != NULL && last->kind == KL_TOPIC_KEEP && last->partition == m->partition;
-    if (m->deliveries > 1 && !kept) {
+    bool is_added = last != NULL && last->kind == KL_TOPIC_KEEP && last->partition == m->partition;
+    if (m->deliveries > 1 && !is_added) {
         add_op(f, op_of(f->c, KL_TOPIC_KEEP, m->partition));
     }
 }
 
 /* Passes a message to the consumer, unless it has reached max_deliveries or belongs to a user that the consumer does
  * not act for. Those messages are acknowledged instead, and exhausted ones are also sent to the dead-letter topic. */
-static enum kl_rc see_message(void *ctx, const struct kl_message *m, struct kl_err *err) {
+static enum kl_rc handle_message(void *ctx, const struct kl_message *m, struct kl_err *err) {
     struct follow_up *f = ctx;
     bool hidden = m->user.len > 0 && !kl_acts_for_user(f->acts_for, m->user);
     if (!m->exhausted && !hidden) {
         f->shown++;
-        keep_count(f, m);
+        persist_deliveries(f, m);
         return f->visit(f->ctx, m, err);
     }
     if (f->dead_letter != NULL && !hidden && f->c->group.len > 0 && (m->payload.ptr != NULL || m->reason != NULL)) {
@@ -302,11 +303,11 @@ static enum kl_rc commit_follow_up(void *ctx, struct kl_err *err) {
 }
 
 /* Fetches one batch of messages. Sets *ret_more if messages were fetched but none was passed to the consumer. */
-static enum kl_rc take_once(struct follow_up *f, struct kl_consume *c, bool *ret_more, struct kl_err *err) {
+static enum kl_rc take_batch(struct follow_up *f, struct kl_consume *c, bool *ret_more, struct kl_err *err) {
     f->n = 0;
     kl_arena_reset(&f->texts);
     c->began = false;
-    KL_TRY(kl_topic_take(f->engine->topics, c, see_message, f, err));
+    KL_TRY(kl_topic_take(f->engine->topics, c, handle_message, f, err));
     *ret_more = c->group.len > 0 && c->count > 0 && f->shown == 0;
     return KL_OK;
 }
@@ -322,7 +323,7 @@ static bool leads_to(const struct kl_cat *cat, const struct kl_topic *from, cons
 
 /* Returns a table whose policies apply to the consumer and whose rows the topic receives, directly or as dead letters
  * of other topics. Returns NULL if there is none. */
-static const struct kl_table *guarded_source(
+static const struct kl_table *find_policy_source(
     struct kl_engine *e, const struct kl_cat *cat, const struct kl_topic *topic, const struct kl_session *consumer) {
     size_t n = kl_cat_n_topics(cat);
     for (size_t i = 0; i < n; i++) {
@@ -332,13 +333,13 @@ static const struct kl_table *guarded_source(
         }
         for (size_t k = 0; k < kl_cat_n_tables(cat); k++) {
             const struct kl_table *t = kl_cat_table_at(cat, k);
-            if (kl_auth_role_at(consumer, t) != consumer->role && e->standing_ops->feeds(e, t, from->id)) {
+            if (kl_auth_role_for_table(consumer, t) != consumer->role && e->standing_ops->feeds(e, t, from->id)) {
                 return t;
             }
         }
         for (size_t k = 0; k < from->n_sources; k++) {
             const struct kl_table *t = kl_cat_table_by_id(cat, from->sources[k].table_id);
-            if (t != NULL && kl_auth_role_at(consumer, t) != consumer->role) {
+            if (t != NULL && kl_auth_role_for_table(consumer, t) != consumer->role) {
                 return t;
             }
         }
@@ -355,7 +356,7 @@ static enum kl_rc check_sources(
     const struct kl_session consumer = {.role = KL_ROLE_SERVICE,
         .acts_for_all = kl_user_acts_for_all(&(struct kl_user){.role = by.role, .acts_for = by.acts_for})};
     struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
-    const struct kl_table *t = guarded_source(e, cat, topic, &consumer);
+    const struct kl_table *t = find_policy_source(e, cat, topic, &consumer);
     enum kl_rc rc = KL_OK;
     if (t != NULL) {
         rc = kl_fail(err, KL_E_PERMISSION_DENIED,
@@ -382,7 +383,7 @@ enum kl_rc kl__consume(struct kl_engine *e, struct kl_consume *c, struct kl__con
     c->commit = commit_follow_up;
     kl_arena_init(&f.texts, 0);
     for (int i = 0; rc == KL_OK && more && i < TAKES_MAX; i++) {
-        rc = take_once(&f, c, &more, err);
+        rc = take_batch(&f, c, &more, err);
     }
     c->count = f.shown;
     kl_arena_deinit(&f.texts);
@@ -395,18 +396,19 @@ enum kl_rc kl__consume(struct kl_engine *e, struct kl_consume *c, struct kl__con
 
 /* Acknowledges and dead-letters the topic's messages that have reached max_deliveries and whose last lease has
  * expired. */
-static enum kl_rc give_up(struct kl_engine *e, struct kl_topic *t, struct kl_err *err) {
+static enum kl_rc dead_letter_exhausted(struct kl_engine *e, struct kl_topic *t, struct kl_err *err) {
     struct kl_topic_group groups[100]; /* any further groups are handled in the next run */
     struct kl_arena names;
     enum kl_rc rc = KL_OK;
     kl_arena_init(&names, 0);
-    size_t n = t->options.max_deliveries > 0 ? kl_topic_find_given_up(e->topics, t, &names, groups, KL_LEN(groups)) : 0;
+    size_t n =
+        t->options.max_deliveries > 0 ? kl_topic_find_exhausted(e->topics, t, &names, groups, KL_LEN(groups)) : 0;
     for (size_t i = 0; rc == KL_OK && i < n; i++) {
         struct kl_consume c = {.topic = t,
             .group = groups[i].name,
             .consumer = 1,
             .partition = (int)groups[i].partition,
-            .given_up = true,
+            .exhausted_only = true,
             .limit = KL_CONSUME_MAX};
         rc = kl__consume(e, &c, (struct kl__consumer){.role = KL_ROLE_SYSTEM}, NULL, NULL, err);
     }
@@ -414,12 +416,12 @@ static enum kl_rc give_up(struct kl_engine *e, struct kl_topic *t, struct kl_err
     return rc;
 }
 
-void kl__topics_give_up(struct kl_engine *e) {
+void kl__topics_dead_letter_exhausted(struct kl_engine *e) {
     struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
     for (size_t i = 0; i < kl_cat_n_topics(cat) && !e->stopping; i++) {
         struct kl_topic *t = kl_cat_topic_at(cat, i);
         struct kl_err err;
-        if (give_up(e, t, &err) != KL_OK && !e->stopping) {
+        if (dead_letter_exhausted(e, t, &err) != KL_OK && !e->stopping) {
             kl_log_warn("topic",
                 "could not process the messages of topic \"%.*s\" that reached their delivery limit: %s",
                 KL_FMT(t->qualified), err.msg);
@@ -431,7 +433,7 @@ void kl__topics_give_up(struct kl_engine *e) {
 /* ---- moving and dropping groups ---- */
 
 /* Computes the offset in one partition that a seek moves the group to. */
-static enum kl_rc find_place(
+static enum kl_rc find_seek_offset(
     struct kl_engine *e, const struct kl__seek *s, uint32_t partition, uint64_t *ret, struct kl_err *err) {
     struct kl_topic_position at;
     KL_TRY(kl_topic_position(e->topics, s->topic, partition, KL_SLICE_NONE, &at, err));
@@ -475,7 +477,7 @@ enum kl_rc kl__topic_seek(struct kl_engine *e, const struct kl__seek *s, struct 
     for (uint32_t i = 0; rc == KL_OK && i < s->topic->options.partitions; i++) {
         if (s->partition < 0 || i == (uint32_t)s->partition) {
             struct kl_topic_op op = op_of(&c, KL_TOPIC_SEEK, i);
-            rc = find_place(e, s, i, &op.offset, err);
+            rc = find_seek_offset(e, s, i, &op.offset, err);
             add_op(&f, op);
         }
     }

@@ -17,22 +17,22 @@
 
 #define RELEASE 255
 /* maximum time between retries, because a wakeup can be lost when the leader changes */
-#define LOOK_AGAIN_NS 2000000000
+#define RETRY_MAX_NS 2000000000
 
-static void put_places(struct kl_buf *b, const struct kl_delivery *places, size_t n) {
+static void put_deliveries(struct kl_buf *b, const struct kl_delivery *deliveries, size_t n) {
     kl_buf_varint(b, n);
     for (size_t i = 0; i < n; i++) {
-        kl_buf_varint(b, places[i].partition);
-        kl_buf_varint(b, places[i].offset);
+        kl_buf_varint(b, deliveries[i].partition);
+        kl_buf_varint(b, deliveries[i].offset);
     }
 }
 
-static size_t read_places(struct kl_reader *r, struct kl_delivery *places, size_t max) {
+static size_t read_deliveries(struct kl_reader *r, struct kl_delivery *deliveries, size_t max) {
     uint64_t n = kl_read_varint(r);
     r->failed = r->failed || n > max;
     for (size_t i = 0; i < n && !r->failed; i++) {
-        places[i].partition = (uint32_t)kl_read_varint(r);
-        places[i].offset = kl_read_varint(r);
+        deliveries[i].partition = (uint32_t)kl_read_varint(r);
+        deliveries[i].offset = kl_read_varint(r);
     }
     return r->failed ? 0 : n;
 }
@@ -42,8 +42,8 @@ static size_t read_places(struct kl_reader *r, struct kl_delivery *places, size_
 /* Decodes a forwarded request into *x and *session, and returns its action byte. The reader fails if the request is
  * invalid. */
 static uint8_t read_request(struct kl_reader *r, struct kl_topic_request *x, struct kl_session *session) {
-    uint8_t what = kl_read_u8(r);
-    x->what = (enum kl_topic_what)what;
+    uint8_t action = kl_read_u8(r);
+    x->action = (enum kl_topic_action)action;
     *session = kl__read_session(r);
     x->session = session;
     x->topic = kl_read_lstr(r);
@@ -58,10 +58,10 @@ static uint8_t read_request(struct kl_reader *r, struct kl_topic_request *x, str
     x->max_held = kl_read_varint(r);
     x->max_bytes = kl_read_varint(r);
     x->delay_ms = (int64_t)(uint32_t)kl_read_varint(r);
-    x->n_held = read_places(r, x->held, KL_CONSUME_MAX);
-    r->failed = r->failed || (what > KL_TOPIC_DO_RENEW && what != RELEASE) || x->partition < -1 ||
-                (what == KL_TOPIC_DO_CONSUME && (x->limit == 0 || x->limit > KL_CONSUME_MAX));
-    return what;
+    x->n_held = read_deliveries(r, x->held, KL_CONSUME_MAX);
+    r->failed = r->failed || (action > KL_TOPIC_DO_RENEW && action != RELEASE) || x->partition < -1 ||
+                (action == KL_TOPIC_DO_CONSUME && (x->limit == 0 || x->limit > KL_CONSUME_MAX));
+    return action;
 }
 
 static enum kl_rc put_message(void *ctx, const struct kl_message *m, struct kl_err *err) {
@@ -84,49 +84,49 @@ static void put_outcome(struct kl_buf *b, const struct kl_topic_request *x, cons
     int64_t now_ns = kl_clock_mono_ns();
     kl_buf_u8(b, 0);
     kl_buf_u8(b, wait->full);
-    kl_buf_varint(b, (uint64_t)(KL_MAX(wait->look_again_ns, now_ns) - now_ns));
+    kl_buf_varint(b, (uint64_t)(KL_MAX(wait->retry_ns, now_ns) - now_ns));
     kl_buf_varint(b, x->ret_partition);
     kl_buf_varint(b, x->ret_offset);
     kl_buf_varint(b, x->count);
     kl_buf_varint(b, x->lease_s);
-    put_places(b, x->held, x->what == KL_TOPIC_DO_RENEW ? x->count : 0);
+    put_deliveries(b, x->held, x->action == KL_TOPIC_DO_RENEW ? x->count : 0);
 }
 
 /* Runs a consumer request that another node has forwarded, and encodes the response. */
-static enum kl_rc answer_consumer(
-    void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
+static enum kl_rc serve_consumer(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
     struct kl_engine *e = ctx;
     struct kl_delivery held[KL_CONSUME_MAX];
-    struct kl_topic_request x = {.held = held, .visit = put_message, .ctx = answer};
+    struct kl_topic_request x = {.held = held, .visit = put_message, .ctx = response};
     struct kl__topic_wait wait = {0};
     struct kl_session session;
     struct kl_reader r;
-    kl_reader_init(&r, question);
-    uint8_t what = read_request(&r, &x, &session);
+    kl_reader_init(&r, request);
+    uint8_t action = read_request(&r, &x, &session);
     KL_TRY(kl__check_read(&r, err));
     if (e->follows) {
         return kl__fail_not_leader(e, err);
     }
-    if (what == RELEASE) {
-        kl__topic_release_here(e, &x);
+    if (action == RELEASE) {
+        kl__topic_release_local(e, &x);
         return KL_OK;
     }
     kl_pool_wait_begin();
-    enum kl_rc rc = kl__topic_run_here(e, &x, &wait);
+    enum kl_rc rc = kl__topic_run_local(e, &x, &wait);
     kl_pool_wait_end();
-    put_outcome(answer, &x, &wait);
+    put_outcome(response, &x, &wait);
     *err = x.err;
     return rc;
 }
 
-const struct kl_peer_source kl__consumer_questions = {.kind = "consumer", .answer = answer_consumer};
+const struct kl_peer_source kl__consumer_requests = {.kind = "consumer", .handle = serve_consumer};
 
 /* ---- on a follower ---- */
 
 /* Encodes a request for the leader. */
-static void put_request(struct kl_buf *b, uint8_t what, const struct kl_topic_request *x) {
+static void put_request(struct kl_buf *b, uint8_t action, const struct kl_topic_request *x) {
     const uint64_t numbers[] = {x->offset, x->limit, x->max_held, x->max_bytes, (uint64_t)x->delay_ms};
-    kl_buf_u8(b, what);
+    kl_buf_u8(b, action);
     kl__put_session(b, x->session);
     kl_buf_lstr(b, x->topic);
     kl_buf_lstr(b, x->group);
@@ -138,11 +138,11 @@ static void put_request(struct kl_buf *b, uint8_t what, const struct kl_topic_re
     for (size_t i = 0; i < KL_LEN(numbers); i++) {
         kl_buf_varint(b, numbers[i]);
     }
-    put_places(b, x->held, x->n_held);
+    put_deliveries(b, x->held, x->n_held);
 }
 
 /* Decodes one message of a response and passes it to x->visit. */
-static enum kl_rc show_message(struct kl_reader *r, struct kl_topic_request *x) {
+static enum kl_rc read_message(struct kl_reader *r, struct kl_topic_request *x) {
     char op[16];
     struct kl_buf name = kl_buf_on(op, sizeof(op));
     struct kl_message m = {.op = op};
@@ -164,39 +164,39 @@ static enum kl_rc show_message(struct kl_reader *r, struct kl_topic_request *x) 
 }
 
 /* Decodes the leader's response, visiting its messages and filling in the outputs of x and *ret. */
-static enum kl_rc read_answer(struct kl_slice answer, struct kl_topic_request *x, struct kl__topic_wait *ret) {
+static enum kl_rc read_response(struct kl_slice response, struct kl_topic_request *x, struct kl__topic_wait *ret) {
     struct kl_reader r;
-    kl_reader_init(&r, answer);
+    kl_reader_init(&r, response);
     for (size_t n = 0; kl_read_u8(&r) == 1; n++) {
-        r.failed = r.failed || x->what != KL_TOPIC_DO_CONSUME || n == x->limit;
-        KL_TRY(show_message(&r, x));
+        r.failed = r.failed || x->action != KL_TOPIC_DO_CONSUME || n == x->limit;
+        KL_TRY(read_message(&r, x));
     }
     ret->full = kl_read_u8(&r);
-    uint64_t look_again_ns = kl_read_varint(&r);
-    ret->look_again_ns = kl_clock_mono_ns() + (int64_t)KL_MIN(look_again_ns, (uint64_t)LOOK_AGAIN_NS);
+    uint64_t retry_ns = kl_read_varint(&r);
+    ret->retry_ns = kl_clock_mono_ns() + (int64_t)KL_MIN(retry_ns, (uint64_t)RETRY_MAX_NS);
     x->ret_partition = (uint32_t)kl_read_varint(&r);
     x->ret_offset = kl_read_varint(&r);
     x->count = kl_read_varint(&r);
     x->lease_s = (uint32_t)kl_read_varint(&r);
-    size_t lost = read_places(&r, x->held, x->n_held);
-    x->count = x->what == KL_TOPIC_DO_RENEW ? lost : x->count;
+    size_t lost = read_deliveries(&r, x->held, x->n_held);
+    x->count = x->action == KL_TOPIC_DO_RENEW ? lost : x->count;
     return kl__check_read(&r, &x->err);
 }
 
-enum kl_rc kl__topic_run_there(struct kl_engine *e, struct kl_topic_request *x, struct kl__topic_wait *ret) {
-    struct kl_buf text = {0}, answer = {0};
-    put_request(&text, (uint8_t)x->what, x);
-    enum kl_rc rc = kl__ask_leader(e, &kl__consumer_questions, kl_buf_view(&text), &answer, &x->err);
-    rc = rc == KL_OK ? read_answer(kl_buf_view(&answer), x, ret) : rc;
+enum kl_rc kl__topic_run_remote(struct kl_engine *e, struct kl_topic_request *x, struct kl__topic_wait *ret) {
+    struct kl_buf text = {0}, response = {0};
+    put_request(&text, (uint8_t)x->action, x);
+    enum kl_rc rc = kl__request_from_leader(e, &kl__consumer_requests, kl_buf_view(&text), &response, &x->err);
+    rc = rc == KL_OK ? read_response(kl_buf_view(&response), x, ret) : rc;
     kl_buf_deinit(&text);
-    kl_buf_deinit(&answer);
+    kl_buf_deinit(&response);
     return rc;
 }
 
-void kl__topic_release_there(struct kl_engine *e, const struct kl_topic_request *x) {
+void kl__topic_release_remote(struct kl_engine *e, const struct kl_topic_request *x) {
     struct kl_buf text = {0};
     put_request(&text, RELEASE, x);
     /* if this fails, the leases expire on their own */
-    kl__note_leader(e, &kl__consumer_questions, kl_buf_view(&text), NULL);
+    kl__notify_leader(e, &kl__consumer_requests, kl_buf_view(&text), NULL);
     kl_buf_deinit(&text);
 }

@@ -2,24 +2,24 @@
 #ifndef KL_ENGINE_TOPICS_REMOTE_H
 #define KL_ENGINE_TOPICS_REMOTE_H
 
-#include "engine/shard/ask.h"
+#include "engine/shard/peer_requests.h"
 #include "engine/topics/topic_request.h"
 
-extern const struct kl_peer_source kl__consumer_questions;
+extern const struct kl_peer_source kl__consumer_requests;
 
 /* Describes what a CONSUME that found no messages should wait for. See struct kl_consume for the fields. */
 struct kl__topic_wait {
     bool full;
-    int64_t look_again_ns;
+    int64_t retry_ns;
 };
 /* Runs a request other than PUBLISH once on this node, without waiting for messages or calling `done`. Blocks. Errors
  * are stored in x->err. */
-enum kl_rc kl__topic_run_here(struct kl_engine *e, struct kl_topic_request *x, struct kl__topic_wait *ret);
-/* Forwards a request to the leader, which runs it with kl__topic_run_here. Blocks. Errors are stored in x->err. */
-enum kl_rc kl__topic_run_there(struct kl_engine *e, struct kl_topic_request *x, struct kl__topic_wait *ret);
+enum kl_rc kl__topic_run_local(struct kl_engine *e, struct kl_topic_request *x, struct kl__topic_wait *ret);
+/* Forwards a request to the leader, which runs it with kl__topic_run_local. Blocks. Errors are stored in x->err. */
+enum kl_rc kl__topic_run_remote(struct kl_engine *e, struct kl_topic_request *x, struct kl__topic_wait *ret);
 /* Releases all messages that the request's consumer holds on this node. Any thread. */
-void kl__topic_release_here(struct kl_engine *e, const struct kl_topic_request *x);
+void kl__topic_release_local(struct kl_engine *e, const struct kl_topic_request *x);
 /* Requests in the background that the leader release all messages that the request's consumer holds. Any thread. */
-void kl__topic_release_there(struct kl_engine *e, const struct kl_topic_request *x);
+void kl__topic_release_remote(struct kl_engine *e, const struct kl_topic_request *x);
 
 #endif

@@ -19,7 +19,7 @@ struct topic_run {
     struct kl_engine_loop *l; /* NULL if the request was forwarded by another node */
     struct kl_topic *topic;   /* holds a reference */
     struct kl__topic_commit commit;
-    struct kl_topic_op op, told;
+    struct kl_topic_op op, result;
     /* State for waiting. */
     struct kl_topic_waiter waiter;
     struct kl_task woken;
@@ -37,7 +37,7 @@ static void finish(struct topic_run *r) {
     struct kl_topic_request *x = r->x;
     x->run = NULL;
     if (r->timer_ns != 0) {
-        kl_loop_take_back(r->l->loop, &r->timer);
+        kl_loop_cancel(r->l->loop, &r->timer);
     }
     kl_topic_unref(r->topic);
     free(r);
@@ -54,7 +54,7 @@ static void post_end(struct topic_run *r) {
 }
 
 static bool is_for_leader(const struct topic_run *r) {
-    return r->e->follows && r->e->asking != NULL && r->x->group.len > 0 && r->x->what != KL_TOPIC_DO_PUBLISH;
+    return r->e->follows && r->e->peer_pools != NULL && r->x->group.len > 0 && r->x->action != KL_TOPIC_DO_PUBLISH;
 }
 
 /* ---- CONSUME ---- */
@@ -64,7 +64,7 @@ static void take_in_pool(struct kl_task *t);
 static void take(struct topic_run *r) {
     r->asleep = r->missed = false;
     r->task.run = take_in_pool;
-    enum kl_rc rc = kl_pool_post(is_for_leader(r) ? r->e->asking->topics : r->e->pool, &r->task);
+    enum kl_rc rc = kl_pool_post(is_for_leader(r) ? r->e->peer_pools->topics : r->e->pool, &r->task);
     if (rc != KL_OK) {
         r->x->rc = kl_fail(&r->x->err, rc, "the server is overloaded, try again");
         kl_topic_unwait(r->e->topics, &r->waiter);
@@ -73,7 +73,7 @@ static void take(struct topic_run *r) {
 }
 
 /* Fetches messages again: immediately if the request is asleep, and otherwise after the current fetch. */
-static void look_again(struct topic_run *r) {
+static void retry_take(struct topic_run *r) {
     if (r->asleep) {
         take(r);
     } else {
@@ -84,21 +84,21 @@ static void look_again(struct topic_run *r) {
 void kl_engine_topic_cancelled(struct kl_topic_request *x) {
     struct topic_run *r = x->run;
     if (r != NULL) {
-        look_again(r);
+        retry_take(r);
     }
 }
 
 void kl_engine_topic_credit(struct kl_topic_request *x) {
     struct topic_run *r = x->run;
     if (r != NULL && (!r->asleep || r->wait.full)) {
-        look_again(r);
+        retry_take(r);
     }
 }
 
 static void on_woken(struct kl_task *t) {
     struct topic_run *r = KL_CONTAINER_OF(t, struct topic_run, woken);
     atomic_store(&r->woken_posted, false);
-    look_again(r);
+    retry_take(r);
 }
 
 /* Posts a wakeup to the request's event loop. Called on a writer thread. */
@@ -113,7 +113,7 @@ static void wake(struct kl_topic_waiter *w) {
 static void on_timer(struct kl_task *t) {
     struct topic_run *r = KL_CONTAINER_OF(t, struct topic_run, timer.task);
     r->timer_ns = 0;
-    look_again(r);
+    retry_take(r);
 }
 
 /* Puts the request to sleep and sets its timer, or fetches again if a wakeup was missed. Runs on the event loop. */
@@ -125,12 +125,12 @@ static void sleep_on_loop(struct kl_task *t) {
     }
     r->asleep = r->x->waited = true;
     /* Keep a timer that is due earlier. It costs at most one unnecessary fetch. */
-    int64_t due_ns = KL_MIN(r->deadline_ns, r->wait.look_again_ns);
+    int64_t due_ns = KL_MIN(r->deadline_ns, r->wait.retry_ns);
     if (r->timer_ns != 0 && r->timer_ns <= due_ns) {
         return;
     }
     if (r->timer_ns != 0) {
-        kl_loop_take_back(r->l->loop, &r->timer);
+        kl_loop_cancel(r->l->loop, &r->timer);
     }
     r->timer_ns = due_ns;
     r->timer.task.run = on_timer;
@@ -195,7 +195,7 @@ static enum kl_rc take_messages(struct topic_run *r, struct kl_arena *arena) {
         x->start = KL_START_OFFSET;
         x->offset = c.next_offset;
     }
-    r->wait.look_again_ns = c.look_again_ns;
+    r->wait.retry_ns = c.next_due_ns;
     r->wait.full = c.full;
     return KL_OK;
 }
@@ -211,7 +211,7 @@ static void take_in_pool(struct kl_task *t) {
     kl_topic_wait(topics, r->topic, &r->waiter);
     kl_arena_init(&arena, 0);
     r->x->rc =
-        is_for_leader(r) && !is_cancelled(r->x) ? kl__topic_run_there(r->e, r->x, &r->wait) : take_messages(r, &arena);
+        is_for_leader(r) && !is_cancelled(r->x) ? kl__topic_run_remote(r->e, r->x, &r->wait) : take_messages(r, &arena);
     kl_arena_deinit(&arena);
     bool ends = r->x->rc != KL_OK || r->x->count > 0 || kl_clock_mono_ns() >= r->deadline_ns || r->e->stopping;
     if (ends || r->wait.full) {
@@ -232,7 +232,7 @@ static void take_in_pool(struct kl_task *t) {
 static enum kl_rc find_acknowledged(struct topic_run *r) {
     struct kl_topic_request *x = r->x;
     bool all = r->op.partition == KL_TOPIC_ALL_PARTITIONS;
-    uint64_t most = 0;
+    uint64_t highest = 0;
     for (uint32_t i = 0; i < (all ? r->topic->options.partitions : 1); i++) {
         struct kl_topic_position at = {0};
         uint32_t partition = all ? i : r->op.partition;
@@ -240,24 +240,24 @@ static enum kl_rc find_acknowledged(struct topic_run *r) {
         if (rc != KL_OK && !(all && rc == KL_E_NOT_FOUND)) {
             return rc;
         }
-        if (i == 0 || at.acknowledged > most) {
-            most = at.acknowledged;
+        if (i == 0 || at.acknowledged > highest) {
+            highest = at.acknowledged;
             x->ret_partition = partition;
         }
     }
-    x->ret_offset = most - 1;
+    x->ret_offset = highest - 1;
     return KL_OK;
 }
 
-static void ask_in_pool(struct kl_task *t) {
+static void forward_in_pool(struct kl_task *t) {
     struct topic_run *r = KL_CONTAINER_OF(t, struct topic_run, task);
-    r->x->rc = kl__topic_run_there(r->e, r->x, &r->wait);
+    r->x->rc = kl__topic_run_remote(r->e, r->x, &r->wait);
     post_end(r);
 }
 
-static enum kl_rc ask_leader(struct topic_run *r) {
-    r->task.run = ask_in_pool;
-    return kl_pool_post(r->e->asking->topics, &r->task);
+static enum kl_rc forward_to_leader(struct topic_run *r) {
+    r->task.run = forward_in_pool;
+    return kl_pool_post(r->e->peer_pools->topics, &r->task);
 }
 
 /* Completes an ACK or PUBLISH after its commit. Forwards an ACK to the new leader if this node has lost leadership. */
@@ -265,15 +265,16 @@ static void on_commit(struct kl_task *t) {
     struct kl__cmd *cmd = KL_CONTAINER_OF(t, struct kl__cmd, task);
     struct topic_run *r = KL_CONTAINER_OF(cmd, struct topic_run, commit.cmd);
     struct kl_topic_request *x = r->x;
-    if ((cmd->rc == KL_E_NOT_LEADER || cmd->rc == KL_E_COMMIT_UNKNOWN) && is_for_leader(r) && ask_leader(r) == KL_OK) {
+    if ((cmd->rc == KL_E_NOT_LEADER || cmd->rc == KL_E_COMMIT_UNKNOWN) && is_for_leader(r) &&
+        forward_to_leader(r) == KL_OK) {
         return; /* safe even if the commit succeeded, because ACK is idempotent */
     }
     x->rc = cmd->rc;
     if (x->rc != KL_OK) {
         x->err = cmd->err;
-    } else if (x->what == KL_TOPIC_DO_PUBLISH) {
-        x->ret_partition = r->told.partition;
-        x->ret_offset = r->told.offset;
+    } else if (x->action == KL_TOPIC_DO_PUBLISH) {
+        x->ret_partition = r->result.partition;
+        x->ret_offset = r->result.offset;
     } else {
         x->rc = find_acknowledged(r);
     }
@@ -283,11 +284,11 @@ static void on_commit(struct kl_task *t) {
 /* Runs a RENEW, a NACK, or an ACK that another node has forwarded. Blocks. */
 static enum kl_rc run_op(struct topic_run *r) {
     struct kl_topic_request *x = r->x;
-    if (x->what == KL_TOPIC_DO_RENEW) {
+    if (x->action == KL_TOPIC_DO_RENEW) {
         x->lease_s = r->topic->options.visibility_seconds;
         return kl_topic_renew(r->e->topics, r->topic, x->group, r->op.consumer, x->held, x->n_held, &x->count, &x->err);
     }
-    if (x->what == KL_TOPIC_DO_NACK) {
+    if (x->action == KL_TOPIC_DO_NACK) {
         KL_TRY(kl_topic_nack(r->e->topics, &r->op, x->delay_ms * 1000000, &x->err));
     } else {
         KL_TRY(kl__topic_commit_wait(r->e, &r->op, &x->err));
@@ -305,17 +306,18 @@ static enum kl_rc check_group(struct topic_run *r) {
     struct kl_arena arena;
     struct kl_slice acts_for;
     kl_arena_init(&arena, 0);
-    enum kl_rc rc = r->x->what == KL_TOPIC_DO_PUBLISH
+    enum kl_rc rc = r->x->action == KL_TOPIC_DO_PUBLISH
                         ? KL_OK
                         : kl__topic_may_consume(r->e, r->x->session, r->x->group, &arena, &acts_for, &r->x->err);
     kl_arena_deinit(&arena);
     return rc;
 }
 
-static void make_op(struct topic_run *r) {
+/* Fills r->op with the publish or acknowledge operation that the request describes. */
+static void build_op(struct topic_run *r) {
     const struct kl_topic_request *x = r->x;
     enum kl_topic_op_kind kind = KL_TOPIC_PUBLISH;
-    if (x->what != KL_TOPIC_DO_PUBLISH) {
+    if (x->action != KL_TOPIC_DO_PUBLISH) {
         kind = x->upto ? KL_TOPIC_ACK_UPTO : KL_TOPIC_ACK;
     }
     r->op = (struct kl_topic_op){.kind = kind,
@@ -326,16 +328,16 @@ static void make_op(struct topic_run *r) {
         .consumer = kl__consumer_id(x->consumer, x->session),
         .partition = kl__topic_partition(x->partition, x->upto),
         .offset = x->offset,
-        .told = &r->told};
+        .result = &r->result};
 }
 
 static enum kl_rc start_op(struct topic_run *r) {
     const struct kl_topic_request *x = r->x;
     if (is_for_leader(r)) {
-        return ask_leader(r);
+        return forward_to_leader(r);
     }
-    make_op(r);
-    if (x->what == KL_TOPIC_DO_NACK || x->what == KL_TOPIC_DO_RENEW) {
+    build_op(r);
+    if (x->action == KL_TOPIC_DO_NACK || x->action == KL_TOPIC_DO_RENEW) {
         r->task.run = op_in_pool;
         return kl_pool_post(r->e->pool, &r->task);
     }
@@ -358,7 +360,7 @@ static enum kl_rc find_by_name(struct kl_engine *e, struct kl_slice name, struct
 static enum kl_rc start_run(struct topic_run *r, struct kl_topic_request *x) {
     KL_TRY(kl_auth_may(x->session->role, KL_MAY_CONSUME, &x->err));
     KL_TRY(find_by_name(r->e, x->topic, &r->topic, &x->err));
-    if (x->what == KL_TOPIC_DO_CONSUME) {
+    if (x->action == KL_TOPIC_DO_CONSUME) {
         r->deadline_ns = kl_clock_mono_ns() + KL_MIN(x->wait_ms, KL_CONSUME_WAIT_MS) * 1000000ll;
         take(r);
         return KL_OK;
@@ -384,27 +386,27 @@ void kl_engine_topic(struct kl_engine_loop *l, struct kl_topic_request *x) {
 }
 
 void kl_engine_topic_return(
-    struct kl_engine_loop *l, const struct kl_topic_request *x, const struct kl_delivery *places, size_t n) {
+    struct kl_engine_loop *l, const struct kl_topic_request *x, const struct kl_delivery *deliveries, size_t n) {
     struct kl_topic *t;
     struct kl_err err;
     if (find_by_name(l->engine, x->topic, &t, &err) == KL_OK) {
         /* if the topic was dropped, there is nothing to release */
-        kl_topic_return(l->engine->topics, t, x->group, kl__consumer_id(x->consumer, x->session), places, n);
+        kl_topic_return(l->engine->topics, t, x->group, kl__consumer_id(x->consumer, x->session), deliveries, n);
         kl_topic_unref(t);
     }
 }
 
 void kl_engine_topic_release(struct kl_engine_loop *l, const struct kl_topic_request *x) {
     if (l->engine->follows) {
-        kl__topic_release_there(l->engine, x);
+        kl__topic_release_remote(l->engine, x);
     } else {
-        kl__topic_release_here(l->engine, x);
+        kl__topic_release_local(l->engine, x);
     }
 }
 
 /* ---- requests forwarded by another node ---- */
 
-void kl__topic_release_here(struct kl_engine *e, const struct kl_topic_request *x) {
+void kl__topic_release_local(struct kl_engine *e, const struct kl_topic_request *x) {
     struct kl_topic *t;
     struct kl_err err;
     if (x->group.len <= KL_GROUP_NAME_MAX && find_by_name(e, x->topic, &t, &err) == KL_OK) {
@@ -414,17 +416,17 @@ void kl__topic_release_here(struct kl_engine *e, const struct kl_topic_request *
     }
 }
 
-static enum kl_rc nothing(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) { return KL_OK; }
+static enum kl_rc apply_nothing(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) { return KL_OK; }
 
 /* Fetches messages for a forwarded request. If there are none, waits for the current commit and tries again, because
  * the follower may have been woken by a commit that this node is still storing. */
-static enum kl_rc take_for_other(struct topic_run *r) {
+static enum kl_rc take_forwarded(struct topic_run *r) {
     struct kl__awaited commit;
     struct kl_arena arena;
     kl_arena_init(&arena, 0);
     enum kl_rc rc = take_messages(r, &arena);
     if (rc == KL_OK && r->x->count == 0 && !r->wait.full) {
-        kl__awaited_init(&commit, r->e, KL_SHARD_META, nothing);
+        kl__awaited_init(&commit, r->e, KL_SHARD_META, apply_nothing);
         rc = kl__awaited_end(&commit, kl__cmd_post(&commit.cmd), &r->x->err);
         rc = rc == KL_OK ? take_messages(r, &arena) : rc;
     }
@@ -432,11 +434,11 @@ static enum kl_rc take_for_other(struct topic_run *r) {
     return rc;
 }
 
-enum kl_rc kl__topic_run_here(struct kl_engine *e, struct kl_topic_request *x, struct kl__topic_wait *ret) {
+enum kl_rc kl__topic_run_local(struct kl_engine *e, struct kl_topic_request *x, struct kl__topic_wait *ret) {
     struct topic_run r = {.x = x, .e = e};
     KL_TRY(find_by_name(e, x->topic, &r.topic, &x->err));
-    make_op(&r);
-    enum kl_rc rc = x->what == KL_TOPIC_DO_CONSUME ? take_for_other(&r) : run_op(&r);
+    build_op(&r);
+    enum kl_rc rc = x->action == KL_TOPIC_DO_CONSUME ? take_forwarded(&r) : run_op(&r);
     *ret = r.wait;
     kl_topic_unref(r.topic);
     return rc;

@@ -9,13 +9,13 @@
 
 struct kl_topic_request {
     /* Input. */
-    enum kl_topic_what {
+    enum kl_topic_action {
         KL_TOPIC_DO_CONSUME,
         KL_TOPIC_DO_ACK,
         KL_TOPIC_DO_NACK,
         KL_TOPIC_DO_RENEW,
         KL_TOPIC_DO_PUBLISH
-    } what;
+    } action;
     const struct kl_session *session;
     struct kl_slice topic;           /* qualified name, as in "ns.name" */
     struct kl_slice group, consumer; /* if consumer is empty, the account itself is the consumer */
@@ -58,7 +58,7 @@ void kl_engine_topic_cancelled(struct kl_topic_request *x);
 void kl_engine_topic_release(struct kl_engine_loop *l, const struct kl_topic_request *x);
 /* Releases individual messages that could not be delivered to the consumer. Call on the event loop, after `done`. */
 void kl_engine_topic_return(
-    struct kl_engine_loop *l, const struct kl_topic_request *x, const struct kl_delivery *places, size_t n);
+    struct kl_engine_loop *l, const struct kl_topic_request *x, const struct kl_delivery *deliveries, size_t n);
 /* Wakes a request that is waiting because its consumer holds max_held messages. Call on the event loop, after some of
  * them were acknowledged or released. */
 void kl_engine_topic_credit(struct kl_topic_request *x);

@@ -12,13 +12,13 @@ void kl__topics_sweep(struct kl_engine *e);
 
 /* Removes messages that have reached max_deliveries from their groups, and sends them to the dead-letter topic if there
  * is one. Otherwise this would happen only when a consumer polls. Runs on the background thread. */
-void kl__topics_give_up(struct kl_engine *e);
+void kl__topics_dead_letter_exhausted(struct kl_engine *e);
 
 /* Returns the id of a lease holder, which is an account or one of its named consumers. The id is never 0. */
 uint64_t kl__consumer_id(struct kl_slice name, const struct kl_session *s);
 /* Returns the partition of an operation. `requested` is -1 if the client named none. The default is all partitions for
  * an acknowledgment up to an offset (`upto`), and partition 0 otherwise. */
-uint32_t kl__topic_partition(int given, bool upto);
+uint32_t kl__topic_partition(int requested, bool upto);
 /* Returns the latest definition of a topic, with a reference that the caller must release. Returns KL_E_NOT_FOUND if
  * the topic does not exist. */
 enum kl_rc kl__topic_find(

@@ -11,15 +11,15 @@
 static void each_removed(
     const struct kl_cat *before, const struct kl_cat *after, void (*visit)(void *ctx, uint32_t id), void *ctx) {
     for (struct kl_cat_diff d = {0}; kl_cat_diff(before, after, &d);) {
-        if (d.was == NULL || d.was->type == KL_TABLE_VIEW) {
+        if (d.old_table == NULL || d.old_table->type == KL_TABLE_VIEW) {
             continue;
         }
-        if (d.is == NULL) {
-            visit(ctx, d.was->id);
+        if (d.new_table == NULL) {
+            visit(ctx, d.old_table->id);
         }
-        for (size_t i = 0; i < d.was->n_indexes; i++) {
-            if (d.is == NULL || kl_table_index(d.is, d.was->indexes[i].id) == NULL) {
-                visit(ctx, d.was->indexes[i].id);
+        for (size_t i = 0; i < d.old_table->n_indexes; i++) {
+            if (d.new_table == NULL || kl_table_index(d.new_table, d.old_table->indexes[i].id) == NULL) {
+                visit(ctx, d.old_table->indexes[i].id);
             }
         }
     }
@@ -30,7 +30,7 @@ static void record_removed(void *batch, uint32_t id) { kl__cleanup_record(batch,
 void kl__catalog_record(struct kl__writer *w) {
     struct kl_engine *e = w->engine;
     each_removed(w->cat, kl_catalog_draft(e->o.catalog), record_removed, kl__shard(e, KL_SHARD_META)->batch);
-    kl__history_follow_catalog(e, w->cat, kl_catalog_draft(e->o.catalog));
+    kl__history_on_catalog_change(e, w->cat, kl_catalog_draft(e->o.catalog));
 }
 
 struct cleaning {
@@ -51,7 +51,7 @@ void kl__catalog_publish(struct kl__writer *w, bool all, int64_t seq) {
     kl__tables_changed(e, c.before, after, seq);
     each_removed(c.before, after, start_cleaning, &c);
     if (kl_cat_n_topics(after) < kl_cat_n_topics(c.before)) {
-        kl__timer_hurry(e, kl__topics_sweep);
+        kl__timer_run_now(e, kl__topics_sweep);
     }
     kl_cat_release(after);
     for (unsigned i = 0; i < (all ? e->n_writers : 1); i++) {

@@ -37,7 +37,7 @@ static void publish(struct kl__cmd *cmd, struct kl__writer *w, bool committed) {
 }
 
 /* Runs a command that changes the catalog, and arranges for the change to be published after the commit. */
-static enum kl_rc run_defining(struct kl__txn_command *c, struct kl__writer *w, struct kl_err *err) {
+static enum kl_rc run_with_ddl(struct kl__txn_command *c, struct kl__writer *w, struct kl_err *err) {
     struct kl_catalog *catalog = w->engine->o.catalog;
     KL_TRY(kl_catalog_begin(catalog, kl__shard(w->engine, KL_SHARD_META)->batch, err));
     c->defined_seq = kl_engine_cursor(w->engine, KL_TABLE_USER);
@@ -62,8 +62,8 @@ static enum kl_rc run_command(struct kl__txn_command *c, struct kl__writer *w) {
     enum kl_rc rc;
     if (w->engine->follows) {
         rc = kl__fail_not_leader(w->engine, &c->cmd.err);
-    } else if (c->defines) {
-        rc = run_defining(c, w, &c->cmd.err);
+    } else if (c->changes_catalog) {
+        rc = run_with_ddl(c, w, &c->cmd.err);
     } else {
         rc = c->run(c, w, &c->cmd.err);
     }
@@ -74,7 +74,7 @@ static enum kl_rc run_command(struct kl__txn_command *c, struct kl__writer *w) {
     w->quota.n = 0;
     if (rc != KL_OK) {
         w->n_changes = changes;
-        kl_publisher_cut(w->publisher, topic_ops);
+        kl_publisher_truncate(w->publisher, topic_ops);
     } else if (kl_publisher_count(w->publisher) != topic_ops) {
         c->cmd.durable = true;
     }
@@ -99,13 +99,13 @@ static void run_alone(struct kl_shard_call *call) {
     struct kl__txn_command *c = KL_CONTAINER_OF(call, struct kl__txn_command, call);
     struct kl__writer *w = kl__writer_current();
     struct kl_engine *e = w->engine;
-    bool several = c->several;
+    bool pauses_writers = c->pauses_writers;
     uint16_t shard;
-    if (several && w->index != 0) {
+    if (pauses_writers && w->index != 0) {
         kl_engine_call_always(e, call);
         return;
     }
-    if (several) {
+    if (pauses_writers) {
         kl__writers_pause(w);
     }
     if (c->closed != NULL && c->closed(c, &shard)) {
@@ -114,14 +114,14 @@ static void run_alone(struct kl_shard_call *call) {
         c->cmd.rc = run_command(c, w);
         w->no_messages = c->no_messages;
         /* The command may be freed as soon as it is committed. */
-        if (several) {
+        if (pauses_writers) {
             kl__writer_commit_all(w, &c->cmd);
         } else {
             kl__writer_commit_one(w, &c->cmd);
         }
         w->no_messages = false;
     }
-    if (several) {
+    if (pauses_writers) {
         kl__writers_resume(w);
     }
 }
@@ -129,18 +129,18 @@ static void run_alone(struct kl_shard_call *call) {
 enum kl_rc kl__txn_command_post(struct kl__txn_command *c) {
     struct kl_engine *e = c->cmd.engine;
     uint16_t first = c->n_shards > 0 ? c->shards[0].shard->id : KL_SHARD_META;
-    c->several = c->defines;
+    c->pauses_writers = c->changes_catalog;
     for (size_t i = 1; i < c->n_shards; i++) {
-        c->several |= kl_engine_writer_of(e, c->shards[i].shard->id) != kl_engine_writer_of(e, first);
+        c->pauses_writers |= kl_engine_writer_of(e, c->shards[i].shard->id) != kl_engine_writer_of(e, first);
     }
     c->cmd.shard = first;
     c->cmd.is_closed = cmd_is_closed;
     c->cmd.apply = apply_command;
     c->cmd.reads_batch = true;
     c->cmd.durable = false;
-    if (!c->several && !c->alone && !c->no_messages) {
+    if (!c->pauses_writers && !c->alone && !c->no_messages) {
         return kl__cmd_post(&c->cmd);
     }
-    c->call = (struct kl_shard_call){.shard = c->several ? KL_SHARD_META : first, .run = run_alone};
+    c->call = (struct kl_shard_call){.shard = c->pauses_writers ? KL_SHARD_META : first, .run = run_alone};
     return kl_engine_call(e, &c->call);
 }

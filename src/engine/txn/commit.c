@@ -22,22 +22,23 @@
 #define FEW_ROWS 256 /* number of new rows from other transactions that the writer thread can afford to validate */
 #define RECENT_MS 20
 #define FEW_CHANGES 32
-#define LOOKS 5 /* maximum number of validation rounds in the query pool, after which the writer validates the rest */
+#define VALIDATION_ROUNDS                                                                                              \
+    5 /* maximum number of validation rounds in the query pool, after which the writer validates the rest */
 #define AHEAD_MS 2000 /* base time allowed for writing the operations to files */
 /* one more millisecond is allowed per this many operations; a busy machine needs a tenth of that time */
 #define OPS_PER_MS 50
 
 /* ---- preparation in the query pool ---- */
 
-static enum kl_rc look_until_few(struct kl__workspace *ws, struct kl_err *err) {
+static enum kl_rc validate_until_few(struct kl__workspace *ws, struct kl_err *err) {
     size_t n = FEW_ROWS;
-    for (int i = 0; i < LOOKS && n >= FEW_ROWS; i++) {
+    for (int i = 0; i < VALIDATION_ROUNDS && n >= FEW_ROWS; i++) {
         size_t watched;
         struct kl_snapshot *snap = kl_snapshot_take(ws->e->o.store);
-        enum kl_rc rc = kl__txn_look(ws, snap, &n, err);
+        enum kl_rc rc = kl__txn_validate(ws, snap, &n, err);
         kl_snapshot_release(ws->e->o.store, snap);
         KL_TRY(rc);
-        KL_TRY(kl__txn_look_at_watched(ws, &watched, err));
+        KL_TRY(kl__txn_validate_watched(ws, &watched, err));
         n += watched;
     }
     return KL_OK;
@@ -66,7 +67,7 @@ static size_t count_large(const struct kl__workspace *ws) {
 
 static enum kl_rc write_bulks(struct kl__workspace *ws, size_t n_ops, struct kl_err *err) {
     struct kl__writer *w = &ws->writer;
-    ws->ahead = kl_snowflake_ahead(ws->e->o.ids, KL_MAX(w->n_seqs, 1), AHEAD_MS + (int64_t)n_ops / OPS_PER_MS);
+    ws->ahead = kl_snowflake_propose(ws->e->o.ids, KL_MAX(w->n_seqs, 1), AHEAD_MS + (int64_t)n_ops / OPS_PER_MS);
     ws->bulks = kl_xcalloc(w->n_own, sizeof(*ws->bulks));
     kl__keys_changing(w, true);
     for (size_t i = 0; i < w->n_own; i++) {
@@ -91,17 +92,17 @@ enum kl_rc kl__workspace_prepare(struct kl__workspace *ws, struct kl_err *err) {
             kl_batch_sort(ws->shards[i].batch);
         }
     }
-    KL_TRY(look_until_few(ws, err));
+    KL_TRY(validate_until_few(ws, err));
     size_t n_ops = count_large(ws);
     if (n_ops == 0) {
         return KL_OK;
     }
     KL_TRY(write_bulks(ws, n_ops, err));
-    return look_until_few(ws, err);
+    return validate_until_few(ws, err);
 }
 
-bool kl__workspace_prepare_at_once(struct kl__workspace *ws) {
-    int64_t age_ms = kl_clock_wall_ms() - ws->looked_ms;
+bool kl__workspace_try_fast_prepare(struct kl__workspace *ws) {
+    int64_t age_ms = kl_clock_wall_ms() - ws->validated_ms;
     if (age_ms < 0 || age_ms > RECENT_MS || ws->writer.n_changes > FEW_CHANGES ||
         kl__workspace_bytes(ws) > SORT_BYTES || count_large(ws) > 0 || ws->bulks != NULL || ws->watches != NULL ||
         ws->own != NULL) {
@@ -126,7 +127,7 @@ void kl__txn_mark_archived(
         const struct kl_change *c = &ws->writer.changes[i];
         last = kl__txn_partition_of(ws, c, last);
         if (last == p && c->prev_seq > p->watermark && c->prev_seq <= upto) {
-            kl__cold_mark(s, &partition, c->prev_seq);
+            kl__cold_mark_dead(s, &partition, c->prev_seq);
         }
     }
 }
@@ -143,7 +144,7 @@ static enum kl_rc commit_partition(
     if (has_owners && kl__is_erased_since(ws->e, p->user, ws->begun_ns)) {
         return kl_fail(err, KL_E_NOT_FOUND, "user \"%.*s\" was dropped", KL_FMT(p->user));
     }
-    if (kl__cold_any(ws->e, p->table->id)) {
+    if (kl__may_have_segments(ws->e, p->table->id)) {
         KL_TRY(kl__flush_watermark(s, &now, &upto, err));
     }
     if (upto > p->watermark) {
@@ -163,7 +164,7 @@ static void commit_counters(struct kl__workspace *ws, const struct kl_cat *cat) 
 }
 
 /* Returns true if a live query, topic, standing query or table watch needs to be notified of each changed row. */
-static bool somebody_wants_rows(const struct kl__workspace *ws, const struct kl__writer *w) {
+static bool needs_row_changes(const struct kl__workspace *ws, const struct kl__writer *w) {
     const struct kl_engine_listener *l = &ws->e->o.listener;
     for (const struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
         bool each = l->wants_each != NULL ? l->wants_each(l->ctx, p->table->id, p->scope.shard, p->scope.user)
@@ -173,10 +174,10 @@ static bool somebody_wants_rows(const struct kl__workspace *ws, const struct kl_
             return true;
         }
     }
-    return ws->e->n_watches > 0 || kl__workspace_defines(ws); /* the transaction's DDL may have created a topic */
+    return ws->e->n_watches > 0 || kl__workspace_has_ddl(ws); /* the transaction's DDL may have created a topic */
 }
 
-static void tell_partitions(const struct kl__workspace *ws, struct kl__writer *w) {
+static void add_partition_changes(const struct kl__workspace *ws, struct kl__writer *w) {
     for (const struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
         if (p->written) {
             KL_GROW(w->changes, w->cap_changes, w->n_changes + 1);
@@ -192,7 +193,7 @@ static void tell_partitions(const struct kl__workspace *ws, struct kl__writer *w
 
 /* Fails if leadership has changed since the transaction began. Another leader may have reused the IDs of its new
  * tables, or reported the transaction to its client as lost. */
-static enum kl_rc check_lead(const struct kl__workspace *ws, struct kl_err *err) {
+static enum kl_rc check_leadership(const struct kl__workspace *ws, struct kl_err *err) {
     if (ws->first_id != ws->e->first_id) {
         return kl_fail(err, KL_E_CONFLICT,
             "could not serialize access: the cluster's leader changed during the transaction; retry the transaction");
@@ -204,10 +205,10 @@ enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, 
     struct kl__writer *own = &ws->writer;
     size_t n;
     KL_ASSERT(ws->prepared);
-    KL_TRY(check_lead(ws, err));
-    KL_TRY(kl__txn_look(ws, NULL, &n, err));
-    KL_TRY(kl__txn_look_at_watched(ws, &n, err));
-    if (kl__workspace_defines(ws)) {
+    KL_TRY(check_leadership(ws, err));
+    KL_TRY(kl__txn_validate(ws, NULL, &n, err));
+    KL_TRY(kl__txn_validate_watched(ws, &n, err));
+    if (kl__workspace_has_ddl(ws)) {
         KL_TRY(kl_catalog_merge(ws->e->o.catalog, ws->own, err));
     }
     for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
@@ -218,11 +219,11 @@ enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, 
     for (size_t i = 0; i < kl_publisher_count(own->publisher); i++) {
         KL_TRY(kl__topic_add(w, kl_publisher_op(own->publisher, i), err));
     }
-    const struct kl_cat *cat = kl__workspace_defines(ws) ? kl_catalog_draft(ws->e->o.catalog) : w->cat;
+    const struct kl_cat *cat = kl__workspace_has_ddl(ws) ? kl_catalog_draft(ws->e->o.catalog) : w->cat;
     KL_TRY(kl__quota_apply(w, &own->quota, cat, err));
     commit_counters(ws, cat);
-    bool wanted = somebody_wants_rows(ws, w);
-    bool written = ws->bulks != NULL && kl_snowflake_skip(ws->e->o.ids, &ws->ahead);
+    bool wanted = needs_row_changes(ws, w);
+    bool written = ws->bulks != NULL && kl_snowflake_claim(ws->e->o.ids, &ws->ahead);
     if (written) {
         ws->seqs = ws->ahead;
     } else if (own->n_seqs > 0) {
@@ -231,9 +232,9 @@ enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, 
     for (size_t i = 0; i < own->n_own; i++) {
         struct kl__shard *s = kl__shard(ws->e, own->own[i].id);
         if (written && ws->bulks[i] != NULL) {
-            kl_batch_take_bulk(s->batch, ws->bulks[i]);
+            kl_batch_append_bulk(s->batch, ws->bulks[i]);
         } else if (kl_batch_count(own->own[i].batch) > 0) { /* a shard without changes may belong to another writer */
-            kl_batch_take(s->batch, own->own[i].batch, &ws->seqs);
+            kl_batch_append(s->batch, own->own[i].batch, &ws->seqs);
         } else {
             continue;
         }
@@ -241,7 +242,7 @@ enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, 
     }
     ws->change = own->journal != NULL ? kl__journal_put_records(own, &ws->seqs) : 0;
     if (written && !wanted) {
-        tell_partitions(ws, w);
+        add_partition_changes(ws, w);
         return KL_OK;
     }
     return kl__writer_take(w, own, &ws->seqs, err);

@@ -10,7 +10,7 @@ struct kl__txn_hold {
     struct kl_engine *e;
     void (*held)(void *ctx);
     void *ctx;
-    bool several; /* true if the partitions belong to more than one writer */
+    bool several_writers; /* true if the partitions belong to more than one writer */
     size_t n;
     struct kl__closed list[];
 };
@@ -37,7 +37,7 @@ struct kl__txn_hold *kl__workspace_hold(struct kl__workspace *ws, enum kl_role r
             memcpy(user, p->scope.user.ptr, p->scope.user.len);
         }
         c->scope.user = kl_slice(user, p->scope.user.len);
-        h->several |= owner_of(h, c) != owner_of(h, &h->list[0]);
+        h->several_writers |= owner_of(h, c) != owner_of(h, &h->list[0]);
     }
     return h;
 }
@@ -51,20 +51,20 @@ static void free_hold(struct kl__txn_hold *h) {
 
 /* Gains exclusive access to the hold's partitions, either on their only writer or on writer 0 with the other writers
  * paused. Returns false if the call was reposted to writer 0. */
-static bool is_there(struct kl__txn_hold *h, struct kl__writer *w) {
-    if (h->several && w->index != 0) {
+static bool begin_exclusive(struct kl__txn_hold *h, struct kl__writer *w) {
+    if (h->several_writers && w->index != 0) {
         h->call.shard = KL_SHARD_META;
         kl_engine_call_always(h->e, &h->call);
         return false;
     }
-    if (h->several) {
+    if (h->several_writers) {
         kl__writers_pause(w);
     }
     return true;
 }
 
-static void leave(const struct kl__txn_hold *h, struct kl__writer *w) {
-    if (h->several) {
+static void end_exclusive(const struct kl__txn_hold *h, struct kl__writer *w) {
+    if (h->several_writers) {
         kl__writers_resume(w);
     }
 }
@@ -74,7 +74,7 @@ static void leave(const struct kl__txn_hold *h, struct kl__writer *w) {
 static void run_begin(struct kl_shard_call *call) {
     struct kl__txn_hold *h = KL_CONTAINER_OF(call, struct kl__txn_hold, call);
     struct kl__writer *w = kl__writer_current();
-    if (!is_there(h, w)) {
+    if (!begin_exclusive(h, w)) {
         return;
     }
     const struct kl__closed *taken = NULL;
@@ -87,14 +87,14 @@ static void run_begin(struct kl_shard_call *call) {
     for (size_t i = 0; taken == NULL && i < h->n; i++) {
         kl__partition_close(&h->e->writers[owner_of(h, &h->list[i])], &h->list[i]);
     }
-    leave(h, w);
+    end_exclusive(h, w);
     if (taken == NULL) {
         h->held(h->ctx);
     }
 }
 
 static void post(struct kl__txn_hold *h, void (*run)(struct kl_shard_call *call)) {
-    uint16_t shard = h->several || h->n == 0 ? KL_SHARD_META : h->list[0].scope.shard;
+    uint16_t shard = h->several_writers || h->n == 0 ? KL_SHARD_META : h->list[0].scope.shard;
     h->call = (struct kl_shard_call){.shard = shard, .run = run};
     kl_engine_call_always(h->e, &h->call);
 }
@@ -108,13 +108,13 @@ void kl__txn_hold_begin(struct kl__txn_hold *h, void (*held)(void *ctx), void *c
 static void run_end(struct kl_shard_call *call) {
     struct kl__txn_hold *h = KL_CONTAINER_OF(call, struct kl__txn_hold, call);
     struct kl__writer *w = kl__writer_current();
-    if (!is_there(h, w)) {
+    if (!begin_exclusive(h, w)) {
         return;
     }
     for (size_t i = 0; i < h->n; i++) {
         kl__partition_open(&h->e->writers[owner_of(h, &h->list[i])], &h->list[i]);
     }
-    leave(h, w);
+    end_exclusive(h, w);
     free_hold(h);
 }
 

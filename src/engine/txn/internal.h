@@ -10,8 +10,8 @@
 /* A partition that a transaction reads or writes. */
 struct kl__txn_partition {
     struct kl__txn_partition *next;
-    struct kl_table *table; /* the table's definition in the workspace's catalog */
-    struct kl_table *real;  /* the table's committed definition; NULL if the transaction created the table */
+    struct kl_table *table;           /* the table's definition in the workspace's catalog */
+    struct kl_table *committed_table; /* the table's committed definition; NULL if the transaction created the table */
     struct kl_scope scope;
     /* user for whom the partition was first opened; the scope of a shared table does not record this */
     struct kl_slice user;
@@ -28,7 +28,7 @@ struct kl__txn_partition {
     bool unique_in_doubt;
 };
 /* Returns true if writes of other transactions to the partition can cause a conflict. */
-static inline bool kl__txn_rests_on(const struct kl__txn_partition *p) { return p->read || p->written || p->related; }
+static inline bool kl__txn_depends_on(const struct kl__txn_partition *p) { return p->read || p->written || p->related; }
 
 /* A hash set of _seq values. It holds the row versions that the transaction has replaced or deleted, and the first
  * versions of those rows. */
@@ -45,7 +45,7 @@ struct kl__workspace {
     struct kl_catalog *own; /* private catalog with the transaction's DDL changes; NULL if there are none */
     int64_t first_id;       /* the engine's first_id when the transaction began, used to detect a leadership change */
     struct kl__txn_watch *watches;
-    int64_t looked_ms; /* wall-clock time of the last validation */
+    int64_t validated_ms; /* wall-clock time of the last validation */
     struct kl__writer writer;
     struct kl__shard *shards; /* private shards; writer.n_own of them are in use */
     struct kl_arena arena;    /* holds the entries of `partitions` */
@@ -71,7 +71,7 @@ struct kl__partition kl__txn_partition(
     const struct kl__workspace *ws, const struct kl__txn_partition *p, struct kl_snapshot *snap);
 /* Records the partition's newest _seq, watermark and tombstone horizon at the snapshot. Later validations start from
  * there. */
-enum kl_rc kl__txn_see_partition(
+enum kl_rc kl__txn_sync_partition(
     const struct kl__workspace *ws, struct kl__txn_partition *p, struct kl_snapshot *snap, struct kl_err *err);
 /* Returns the workspace's private shard with this ID, which holds the transaction's changes. Creates it on first
  * use. */
@@ -80,14 +80,14 @@ struct kl__shard *kl__txn_open_shard(struct kl__workspace *ws, uint16_t id);
 /* ---- definitions.c ---- */
 /* Moves the workspace to the newest catalog, with the transaction's DDL changes applied on top. Returns KL_E_CONFLICT
  * if they conflict with committed changes. */
-enum kl_rc kl__txn_follow(struct kl__workspace *ws, struct kl_err *err);
+enum kl_rc kl__txn_refresh_catalog(struct kl__workspace *ws, struct kl_err *err);
 /* Rolls the workspace's private catalog back to the saved state s, or closes it if it was created after s was saved. */
 void kl__txn_restore_definitions(struct kl__workspace *ws, struct kl_catalog_state *s);
 
 /* ---- watched_tables.c ---- */
 /* Validates the rows that other transactions have written to watched tables since the last call, and stores their
  * number in *ret_n. Returns KL_E_CONFLICT if a row violates the new table definition. */
-enum kl_rc kl__txn_look_at_watched(struct kl__workspace *ws, size_t *ret_n, struct kl_err *err);
+enum kl_rc kl__txn_validate_watched(struct kl__workspace *ws, size_t *ret_n, struct kl_err *err);
 /* Stops and frees all table watches of the workspace. */
 void kl__txn_end_watches(struct kl__workspace *ws);
 
@@ -97,7 +97,7 @@ bool kl__txn_has_replaced(const struct kl__workspace *ws, int64_t seq);
 /* Validates the transaction against the commits visible in `snap`. On a writer thread, `snap` is NULL, and the store
  * and the pending batches are read instead. *ret_new receives the number of new rows from other transactions. Returns
  * KL_E_CONFLICT on a conflict, or KL_E_STALE_PLAN if a table has changed. */
-enum kl_rc kl__txn_look(struct kl__workspace *ws, struct kl_snapshot *snap, size_t *ret_new, struct kl_err *err);
+enum kl_rc kl__txn_validate(struct kl__workspace *ws, struct kl_snapshot *snap, size_t *ret_new, struct kl_err *err);
 /* Records the row versions that the transaction has replaced so far, for use in later validations. */
 void kl__txn_note_replaced(struct kl__workspace *ws);
 
@@ -108,18 +108,18 @@ enum kl_rc kl__txn_relate(struct kl__writer *w, struct kl_table *t, struct kl_sl
     const struct kl__parent_entry *entry, struct kl_err *err);
 /* Checks whether a row that another transaction wrote to a related partition would leave an orphan. Returns
  * KL_E_CONFLICT if so. */
-enum kl_rc kl__txn_look_at_related(const struct kl__workspace *ws, struct kl__txn_partition *p,
+enum kl_rc kl__txn_validate_related(const struct kl__workspace *ws, struct kl__txn_partition *p,
     const struct kl_row_view *row, struct kl_arena *arena, struct kl_err *err);
 /* Checks that the unique index entries of the referenced parent rows still exist, and returns KL_E_CONFLICT if not.
  * Called after the partition's last new row has been validated. */
-enum kl_rc kl__txn_look_at_unique_parents(
+enum kl_rc kl__txn_validate_unique_parents(
     struct kl__txn_partition *p, const struct kl__partition *now, struct kl_err *err);
 /* Returns true if a row that another transaction wrote satisfies the foreign keys that this transaction adds to t. */
 bool kl__txn_has_parents(const struct kl__workspace *ws, struct kl_table *t, const struct kl_scope *scope,
     const struct kl_row_view *row, struct kl_arena *arena);
 /* Checks that the watched table t has kept the parent rows for the foreign keys that the transaction adds. Returns
  * KL_E_CONFLICT if a parent row may have been removed. */
-enum kl_rc kl__txn_look_at_watched_parent(
+enum kl_rc kl__txn_validate_watched_parent(
     const struct kl__workspace *ws, const struct kl_table *t, const struct kl__watched *w, struct kl_err *err);
 
 /* ---- commit.c ---- */

@@ -93,7 +93,7 @@ enum kl_rc kl__locks_begin(struct kl__locker *me, const struct kl__workspace *ws
     }
     me->releases = me->locks->releases;
     me->n_changes = ws->writer.n_changes;
-    me->depends = ws->writer.depends;
+    me->depends = ws->writer.read_set;
     return me->awaited != 0 ? KL_E_DECLINED : KL_OK;
 }
 
@@ -126,7 +126,7 @@ static enum kl_rc lock_change(
     struct kl_val key[KL_PK_COLS_MAX];
     struct kl_row_view view;
     bool is_new = c->old_row.len == 0;
-    if (t->n_pk == 0 && (is_new || c->prev_seq >= KL_OWN_SEQ)) {
+    if (t->n_pk == 0 && (is_new || c->prev_seq >= KL_PROVISIONAL_SEQ)) {
         return KL_OK;
     }
     bool readable =
@@ -160,7 +160,7 @@ enum kl_rc kl__lock_changes(struct kl__locker *me, const struct kl__workspace *w
     return rc;
 }
 
-void kl__locks_retract(const struct kl__locker *me, struct kl__workspace *ws) { ws->writer.depends = me->depends; }
+void kl__locks_retract(const struct kl__locker *me, struct kl__workspace *ws) { ws->writer.read_set = me->depends; }
 
 void kl__locks_end_wait(struct kl__locker *me) {
     me->awaited = 0;

@@ -85,7 +85,7 @@ static void put_first(struct kl__open_list *l, struct kl_slice actor, struct kl_
 
 /* Unlinks those of the user's transactions for which `ends` returns true, and returns them as a list. The caller frees
  * them. */
-static struct kl__open_txn *take_out(struct kl__open_list *l, struct kl_slice actor,
+static struct kl__open_txn *unlink_matching(struct kl__open_list *l, struct kl_slice actor,
     bool (*ends)(struct kl__open_txn *t, const void *arg), const void *arg) {
     struct kl__open_txn *first = kl_map_get(&l->users, actor), *out = NULL, **at = &first;
     while (*at != NULL) {
@@ -102,11 +102,11 @@ static struct kl__open_txn *take_out(struct kl__open_list *l, struct kl_slice ac
     return out;
 }
 
-static bool is_it(struct kl__open_txn *t, const void *it) { return t == it; }
+static bool is_same(struct kl__open_txn *t, const void *it) { return t == it; }
 
 static bool has_timed_out(struct kl__open_txn *t, const void *arg) {
     (void)arg;
-    return t->state == KL__OPEN_TIMED_OUT && !t->taken;
+    return t->state == KL__OPEN_TIMED_OUT && !t->in_use;
 }
 
 /* ---- begin, acquire, detach and end ---- */
@@ -132,7 +132,7 @@ enum kl_rc kl__open_begin(
     uint8_t uuid[16];
     size_t n = 0;
     t->e = e;
-    t->taken = true;
+    t->in_use = true;
     t->of_connection = of_connection;
     t->started_us = kl_clock_wall_us();
     t->locker.locks = l->row_locks;
@@ -146,25 +146,25 @@ enum kl_rc kl__open_begin(
     t->entry.id = t->id;
     t->entry.owner = kl_slice_str(t->actor);
     t->entry.state = KL__TXN_OPEN_READ;
-    t->entry.is_kept = true;
+    t->entry.spans_requests = true;
     pthread_mutex_lock(&l->lock);
     struct kl__open_txn *first = kl_map_get(&l->users, actor);
     for (const struct kl__open_txn *i = first; i != NULL && !of_connection; i = i->next) {
         n += !i->of_connection;
     }
     if (n >= e->o.max_open_transactions) {
-        old = take_out(l, actor, has_timed_out, NULL);
+        old = unlink_matching(l, actor, has_timed_out, NULL);
         first = kl_map_get(&l->users, actor);
         n -= old != NULL;
     }
-    bool room = of_connection || n < e->o.max_open_transactions;
-    if (room) {
+    bool is_allowed = of_connection || n < e->o.max_open_transactions;
+    if (is_allowed) {
         t->next = first;
         put_first(l, actor, t);
     }
     pthread_mutex_unlock(&l->lock);
     free_all(old);
-    if (!room) {
+    if (!is_allowed) {
         free_txn(t);
         kl_fail(err, KL_E_RATE_LIMIT, "user \"%.*s\" has too many open transactions (at most %u)", KL_FMT(actor),
             e->o.max_open_transactions);
@@ -176,7 +176,7 @@ enum kl_rc kl__open_begin(
     return KL_OK;
 }
 
-enum kl_rc kl__open_take(
+enum kl_rc kl__open_acquire(
     struct kl_engine *e, struct kl_slice id, struct kl_slice actor, struct kl__open_txn **ret, struct kl_err *err) {
     struct kl__open_list *l = e->open_txns;
     enum kl_rc rc = KL_OK;
@@ -190,10 +190,10 @@ enum kl_rc kl__open_take(
             KL_FMT(kl_slice(id.ptr, KL_MIN(id.len, sizeof(t->id)))));
     } else if (t->state == KL__OPEN_TIMED_OUT) {
         rc = kl_fail(err, KL_E_EXEC, "transaction \"%s\" was idle for too long and has been rolled back", t->id);
-    } else if (t->taken) {
+    } else if (t->in_use) {
         rc = kl_fail(err, KL_E_OVERLOADED, "another request is running in transaction \"%s\"; try again", t->id);
     } else {
-        t->taken = true;
+        t->in_use = true;
         t->locker.idle_since_ns = 0;
         *ret = t;
     }
@@ -204,19 +204,19 @@ enum kl_rc kl__open_take(
 void kl__open_end(struct kl__open_txn *t) {
     struct kl__open_list *l = t->e->open_txns;
     pthread_mutex_lock(&l->lock);
-    take_out(l, kl_slice_str(t->actor), is_it, t);
+    unlink_matching(l, kl_slice_str(t->actor), is_same, t);
     pthread_mutex_unlock(&l->lock);
     free_txn(t);
 }
 
-void kl__open_give_back(struct kl__open_txn *t) {
+void kl__open_detach(struct kl__open_txn *t) {
     struct kl__open_list *l = t->e->open_txns;
     pthread_mutex_lock(&l->lock);
-    bool unwanted = t->unwanted;
-    t->taken = unwanted;
+    bool must_end = t->must_end;
+    t->in_use = must_end;
     t->locker.idle_since_ns = t->idle_since_ns = kl_clock_mono_ns();
     pthread_mutex_unlock(&l->lock);
-    if (unwanted) {
+    if (must_end) {
         kl__open_end(t);
     }
 }
@@ -294,7 +294,7 @@ enum kl_rc kl__open_rollback_to(struct kl__open_txn *t, struct kl_slice name, st
     return kl__open_charge(t, err);
 }
 
-enum kl_rc kl__open_release(struct kl__open_txn *t, struct kl_slice name, struct kl_err *err) {
+enum kl_rc kl__open_release_savepoint(struct kl__open_txn *t, struct kl_slice name, struct kl_err *err) {
     struct kl__open_savepoint *to;
     KL_TRY(find_savepoint(t, name, &to, err));
     for (struct kl__open_savepoint *s = t->savepoints; s != to->below; s = s->below) {
@@ -314,7 +314,7 @@ static void end_all(struct kl_engine *e, bool (*ends)(struct kl__open_txn *t, co
     struct kl_map_entry *user;
     pthread_mutex_lock(&l->lock);
     for (size_t it = 0; (user = kl_map_next(&l->users, &it)) != NULL;) {
-        struct kl__open_txn *some = take_out(l, kl_slice(user->key, user->key_len), ends, arg);
+        struct kl__open_txn *some = unlink_matching(l, kl_slice(user->key, user->key_len), ends, arg);
         for (struct kl__open_txn *next; some != NULL; some = next) {
             next = some->next;
             some->next = out;
@@ -333,13 +333,13 @@ struct ending {
 static bool is_of_user(struct kl__open_txn *t, const void *arg) {
     const struct ending *x = arg;
     bool of = kl_slice_eq_str(x->user, t->actor);
-    if (t->taken) {
+    if (t->in_use) {
         /* A transaction that is in use ends when its request detaches it. Its commit checks for itself whether the
          * users that it writes for still exist. */
-        t->unwanted |= of;
+        t->must_end |= of;
         return false;
     }
-    return of || (x->rows && t->ws != NULL && kl__workspace_concerns(t->ws, x->user));
+    return of || (x->rows && t->ws != NULL && kl__workspace_touches_user(t->ws, x->user));
 }
 
 void kl__open_end_user(struct kl_engine *e, struct kl_slice user, bool rows) {
@@ -347,8 +347,8 @@ void kl__open_end_user(struct kl_engine *e, struct kl_slice user, bool rows) {
 }
 
 static bool is_idle(struct kl__open_txn *t, const void *arg) {
-    t->unwanted = true;
-    return !t->taken;
+    t->must_end = true;
+    return !t->in_use;
 }
 
 void kl__open_end_all(struct kl_engine *e) { end_all(e, is_idle, NULL); }
@@ -361,12 +361,12 @@ struct sweep {
 static bool is_forgotten(struct kl__open_txn *t, const void *arg) {
     const struct sweep *s = arg;
     int64_t idle_ns = s->now_ns - t->idle_since_ns;
-    if (t->taken || t->state == KL__OPEN_TIMED_OUT) {
-        return !t->taken && idle_ns > TIMED_OUT_NS;
+    if (t->in_use || t->state == KL__OPEN_TIMED_OUT) {
+        return !t->in_use && idle_ns > TIMED_OUT_NS;
     }
     if (idle_ns > t->e->o.transaction_idle_ms * 1000000 || kl_charge_is_evicted(&t->charge)) {
         t->state = KL__OPEN_TIMED_OUT;
-        t->taken = true; /* the sweep owns the transaction until it has discarded the changes */
+        t->in_use = true; /* the sweep owns the transaction until it has discarded the changes */
         t->timed_out = *s->idle;
         *s->idle = t;
     }
@@ -380,6 +380,6 @@ void kl__open_sweep(struct kl_engine *e) {
         next = t->timed_out;
         kl__running_leave(e->txns, &t->entry.running);
         kl__open_drop_changes(t);
-        kl__open_give_back(t);
+        kl__open_detach(t);
     }
 }

@@ -43,9 +43,9 @@ struct kl__open_savepoint {
 struct kl__open_txn {
     /* next transaction of the same user; protected by the list's lock, like the next two fields */
     struct kl__open_txn *next;
-    bool taken; /* true while a request is using the transaction */
+    bool in_use; /* true while a request is using the transaction */
     /* true if the user was dropped or leadership was lost; the transaction ends when its request detaches it */
-    bool unwanted;
+    bool must_end;
     struct kl_engine *e;
     char *actor; /* user who began the transaction */
     char id[40];
@@ -81,14 +81,14 @@ enum kl_rc kl__open_begin(
     struct kl_engine *e, struct kl_slice actor, bool of_connection, struct kl__open_txn **ret, struct kl_err *err);
 /* Acquires the actor's transaction with this ID for a request. Returns KL_E_NOT_FOUND if it has ended or belongs to
  * another user, KL_E_EXEC if it was idle for too long, and KL_E_OVERLOADED if another request is using it. */
-enum kl_rc kl__open_take(
+enum kl_rc kl__open_acquire(
     struct kl_engine *e, struct kl_slice id, struct kl_slice actor, struct kl__open_txn **ret, struct kl_err *err);
 /* Returns true if the ID belongs to a transaction that began on another node, or on this node before its last restart
  * or election. */
 bool kl__open_began_elsewhere(const struct kl_engine *e, struct kl_slice id);
 /* Makes the transaction available to later requests and starts its idle timer, or ends it if must_end is set. The
  * caller must not use t afterwards. */
-void kl__open_give_back(struct kl__open_txn *t);
+void kl__open_detach(struct kl__open_txn *t);
 /* Ends and frees an acquired transaction, and discards its uncommitted changes. */
 void kl__open_end(struct kl__open_txn *t);
 
@@ -106,7 +106,7 @@ enum kl_rc kl__open_savepoint(struct kl__open_txn *t, struct kl_slice name, stru
 enum kl_rc kl__open_rollback_to(struct kl__open_txn *t, struct kl_slice name, struct kl_err *err);
 /* Releases the newest savepoint with this name and all later ones, keeping their changes. Returns KL_E_NOT_FOUND if
  * there is no such savepoint. */
-enum kl_rc kl__open_release(struct kl__open_txn *t, struct kl_slice name, struct kl_err *err);
+enum kl_rc kl__open_release_savepoint(struct kl__open_txn *t, struct kl_slice name, struct kl_err *err);
 
 /* Registers a table to be dropped at commit. Returns KL_E_TOO_LARGE if there are too many such tables. */
 enum kl_rc kl__open_drop_on_commit(struct kl__open_txn *t, uint32_t table, struct kl_err *err);

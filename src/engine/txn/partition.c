@@ -3,18 +3,18 @@
 #include "engine/txn/internal.h"
 
 /* maximum number of the current request's changes to search; with more, every partition is assumed to be written */
-#define LOOKED_AT 4096
+#define MAX_SEARCHED_CHANGES 4096
 
 struct kl__partition kl__txn_partition(
     const struct kl__workspace *ws, const struct kl__txn_partition *p, struct kl_snapshot *snap) {
     return (struct kl__partition){.engine = ws->e, .table = p->table, .scope = p->scope, .snap = snap};
 }
 
-enum kl_rc kl__txn_see_partition(
+enum kl_rc kl__txn_sync_partition(
     const struct kl__workspace *ws, struct kl__txn_partition *p, struct kl_snapshot *snap, struct kl_err *err) {
     const struct kl__partition partition = kl__txn_partition(ws, p, snap);
     p->horizon = kl__gc_horizon(ws->e, p->table->id);
-    if (kl__cold_any(ws->e, p->table->id)) {
+    if (kl__may_have_segments(ws->e, p->table->id)) {
         KL_TRY(kl__watermark(&partition, &p->watermark, err));
     }
     return kl__newest_seq(&partition, &p->seen, err);
@@ -51,7 +51,7 @@ struct kl__shard *kl__txn_open_shard(struct kl__workspace *ws, uint16_t id) {
     struct kl__shard *s = &ws->shards[ws->writer.n_own++];
     s->id = id;
     s->batch = kl_batch_new(ws->e->o.store);
-    kl_batch_over(s->batch, ws->snap);
+    kl_batch_set_snapshot(s->batch, ws->snap);
     return s;
 }
 
@@ -71,11 +71,11 @@ enum kl_rc kl__workspace_open(struct kl__workspace *ws, struct kl_table *t, stru
     }
     *p = (struct kl__txn_partition){
         .next = ws->partitions, .table = now, .user = owner, .scope = kl_table_scope(now, owner, ws->e->user_shards)};
-    KL_TRY(kl__txn_see_partition(ws, p, ws->snap, err));
+    KL_TRY(kl__txn_sync_partition(ws, p, ws->snap, err));
     kl_table_ref(now);
-    p->real = ws->own != NULL ? kl_cat_table_by_id(kl_catalog_base(ws->own), t->id) : now;
-    if (p->real != NULL) {
-        kl_table_ref(p->real);
+    p->committed_table = ws->own != NULL ? kl_cat_table_by_id(kl_catalog_base(ws->own), t->id) : now;
+    if (p->committed_table != NULL) {
+        kl_table_ref(p->committed_table);
     }
     ws->partitions = p;
     kl__txn_open_shard(ws, p->scope.shard);
@@ -89,7 +89,8 @@ enum kl_rc kl__workspace_open(struct kl__workspace *ws, struct kl_table *t, stru
 bool kl__txn_has_written(struct kl__writer *w, const struct kl_table *t, struct kl_slice user) {
     const struct kl__workspace *ws = KL_CONTAINER_OF(w, struct kl__workspace, writer);
     const struct kl__txn_partition *p = find_partition(ws, t->id, user);
-    bool written = kl__workspace_defines(ws) || (p != NULL && p->written) || w->n_changes > ws->n_left + LOOKED_AT;
+    bool written =
+        kl__workspace_has_ddl(ws) || (p != NULL && p->written) || w->n_changes > ws->n_left + MAX_SEARCHED_CHANGES;
     for (size_t i = ws->n_left; !written && i < w->n_changes; i++) {
         written = w->changes[i].table->id == t->id;
     }
@@ -121,10 +122,10 @@ enum kl_rc kl__workspace_reads_key(struct kl__workspace *ws, const struct kl_tab
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         return rc;
     }
-    enum kl_rc kept = kl__writer_depends(w, kl__writer_shard(w, p->scope.shard), KL_CF_PK, kl_key_view(&key),
+    enum kl_rc recorded = kl__writer_add_read(w, kl__writer_shard(w, p->scope.shard), KL_CF_PK, kl_key_view(&key),
         rc == KL_OK ? partition.value : KL_SLICE_NONE, err);
     if (rc == KL_OK) {
         kl_pinned_release(&partition);
     }
-    return kept;
+    return recorded;
 }

@@ -9,7 +9,8 @@
 
 /* Adds rows read by a policy to the read set, so that revoking access before the commit makes it fail. A NULL key adds
  * the whole table. */
-static enum kl_rc rests_on(struct kl__writer *w, struct kl_table *t, const struct kl_val *key, struct kl_err *err) {
+static enum kl_rc add_policy_read(
+    struct kl__writer *w, struct kl_table *t, const struct kl_val *key, struct kl_err *err) {
     struct kl__workspace *ws = KL_CONTAINER_OF(w, struct kl__workspace, writer);
     KL_TRY(kl__workspace_open(ws, t, KL_SLICE_NONE, err));
     if (key == NULL) {
@@ -27,8 +28,8 @@ struct kl__workspace *kl__workspace_new(struct kl_engine *e, struct kl_charge *c
     ws->begun_ns = kl_clock_mono_ns();
     ws->writer.engine = e;
     ws->writer.kind = KL__PRIVATE;
-    ws->writer.rests_on = rests_on;
-    ws->writer.relates = kl__txn_relate;
+    ws->writer.record_policy_read = add_policy_read;
+    ws->writer.record_foreign_key_read = kl__txn_relate;
     ws->writer.own = ws->shards = kl_xcalloc(e->n_shards, sizeof(*ws->shards));
     kl_arena_init(&ws->arena, PARTITION_BYTES);
     kl__writer_buffers_init(&ws->writer);
@@ -48,7 +49,7 @@ static void free_workspace(struct kl__workspace *ws) {
         kl_map_deinit(&p->needed_keys);
         kl_map_deinit(&p->needed_unique);
         kl_table_unref(p->table);
-        kl_table_unref(p->real);
+        kl_table_unref(p->committed_table);
     }
     kl__writer_buffers_deinit(&ws->writer);
     kl_arena_deinit(&ws->arena);
@@ -94,16 +95,16 @@ enum kl_rc kl__workspace_error(const struct kl__workspace *ws, enum kl_rc rc, st
 static enum kl_rc move_to(struct kl__workspace *ws, struct kl_snapshot *snap, struct kl_err *err) {
     size_t n;
     kl__txn_note_replaced(ws);
-    KL_TRY(kl__txn_look(ws, snap, &n, err));
+    KL_TRY(kl__txn_validate(ws, snap, &n, err));
     for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
         int64_t before = p->watermark, now = 0;
         const struct kl__partition partition = kl__txn_partition(ws, p, snap);
-        if (!kl__txn_rests_on(p)) {
+        if (!kl__txn_depends_on(p)) {
             /* The transaction does not depend on this partition, so validation has skipped it. */
-            KL_TRY(kl__txn_see_partition(ws, p, snap, err));
+            KL_TRY(kl__txn_sync_partition(ws, p, snap, err));
             continue;
         }
-        if (kl__cold_any(ws->e, p->table->id)) {
+        if (kl__may_have_segments(ws->e, p->table->id)) {
             KL_TRY(kl__watermark(&partition, &now, err));
         }
         if (now > before) {
@@ -112,7 +113,7 @@ static enum kl_rc move_to(struct kl__workspace *ws, struct kl_snapshot *snap, st
         }
     }
     for (size_t i = 0; i < ws->writer.n_own; i++) {
-        kl_batch_over(ws->shards[i].batch, snap);
+        kl_batch_set_snapshot(ws->shards[i].batch, snap);
         free(ws->shards[i].max_keys); /* other transactions may have written higher keys */
         ws->shards[i].max_keys = NULL;
     }
@@ -125,14 +126,14 @@ enum kl_rc kl__workspace_begin(struct kl__workspace *ws, struct kl_err *err) {
     uint64_t version = kl_catalog_version(ws->e->o.catalog);
     struct kl_snapshot *snap = kl_snapshot_take(ws->e->o.store);
     enum kl_rc rc = first ? KL_OK : move_to(ws, snap, err);
-    rc = rc == KL_OK ? kl__txn_follow(ws, err) : rc;
+    rc = rc == KL_OK ? kl__txn_refresh_catalog(ws, err) : rc;
     if (rc != KL_OK) {
         kl_snapshot_release(ws->e->o.store, snap);
         return rc;
     }
     ws->snap = snap;
     ws->writer.cat_is_ahead = kl_cat_version(ws->own != NULL ? kl_catalog_base(ws->own) : ws->cat) != version;
-    ws->looked_ms = first ? kl_clock_wall_ms() : ws->looked_ms;
+    ws->validated_ms = first ? kl_clock_wall_ms() : ws->validated_ms;
     return KL_OK;
 }
 
@@ -151,7 +152,7 @@ const struct kl_cat *kl__workspace_cat(const struct kl__workspace *ws) { return 
 struct kl__writer *kl__workspace_enter(struct kl__workspace *ws) {
     ws->prepared = false;
     kl__txn_drop_bulks(ws);
-    kl__writer_act_as(&ws->writer);
+    kl__writer_set_current(&ws->writer);
     return &ws->writer;
 }
 
@@ -167,7 +168,7 @@ void kl__workspace_leave(struct kl__workspace *ws) {
         p->written = true;
     }
     ws->n_left = w->n_changes;
-    kl__writer_act_as(NULL);
+    kl__writer_set_current(NULL);
 }
 
 /* ---- savepoints ---- */
@@ -183,9 +184,9 @@ struct kl__savepoint kl__workspace_save(struct kl__workspace *ws) {
 }
 
 void kl__workspace_forget(struct kl__workspace *ws, struct kl__savepoint *s) {
-    kl_catalog_forget(&s->definitions);
+    kl_catalog_state_release(&s->definitions);
     for (size_t i = 0; i < s->n_shards; i++) {
-        kl_batch_forget(ws->shards[i].batch);
+        kl_batch_release_save_point(ws->shards[i].batch);
     }
 }
 
@@ -217,7 +218,7 @@ void kl__workspace_restore(struct kl__workspace *ws, struct kl__savepoint *s) {
     w->quota.n = w->quota.n_saved = s->n_quota_changes;
     ws->n_noted = 0; /* rebuild the set of replaced versions, because rolled-back changes cannot conflict */
     ws->n_left = KL_MIN(ws->n_left, s->n_changes);
-    kl_publisher_cut(w->publisher, s->n_topic_ops);
+    kl_publisher_truncate(w->publisher, s->n_topic_ops);
     find_written(ws);
     if (ws->own != NULL) {
         kl__txn_restore_definitions(ws, &s->definitions);
@@ -258,11 +259,11 @@ bool kl__workspace_is_large(const struct kl__workspace *ws) {
 
 /* ---- state needed for the commit ---- */
 
-bool kl__workspace_defers(const struct kl__workspace *ws) { return ws->writer.deferred.checks != NULL; }
+bool kl__workspace_has_deferred_checks(const struct kl__workspace *ws) { return ws->writer.deferred.checks != NULL; }
 
 bool kl__workspace_writes(const struct kl__workspace *ws) {
     return ws->writer.n_changes > 0 || ws->writer.counters.n > 0 || kl_publisher_count(ws->writer.publisher) > 0 ||
-           kl__workspace_defines(ws);
+           kl__workspace_has_ddl(ws);
 }
 
 bool kl__workspace_shard(const struct kl__workspace *ws, size_t i, uint16_t *ret) {
@@ -281,7 +282,7 @@ bool kl__workspace_is_closed(const struct kl__workspace *ws, uint16_t *ret_shard
     return p != NULL;
 }
 
-bool kl__workspace_concerns(const struct kl__workspace *ws, struct kl_slice user) {
+bool kl__workspace_touches_user(const struct kl__workspace *ws, struct kl_slice user) {
     const struct kl__txn_partition *p = ws->partitions;
     while (p != NULL && (p->table->type == KL_TABLE_SHARED || !kl_slice_eq(p->scope.user, user))) {
         p = p->next;
@@ -290,10 +291,10 @@ bool kl__workspace_concerns(const struct kl__workspace *ws, struct kl_slice user
 }
 
 int64_t kl__workspace_seq(const struct kl__workspace *ws, int64_t seq) {
-    if (seq < KL_OWN_SEQ || seq - KL_OWN_SEQ >= ws->writer.n_seqs) {
+    if (seq < KL_PROVISIONAL_SEQ || seq - KL_PROVISIONAL_SEQ >= ws->writer.n_seqs) {
         return seq;
     }
-    return ws->seqs.n > 0 ? kl_seq_taken(seq, &ws->seqs) : 0;
+    return ws->seqs.n > 0 ? kl_seq_resolve(seq, &ws->seqs) : 0;
 }
 
 int64_t kl__workspace_change(const struct kl__workspace *ws) { return ws->change; }

@@ -3,7 +3,7 @@
  *
  *   statements   see a snapshot with the transaction's own changes on top. INSERT, UPDATE and DELETE use the code in
  *                dml/ with a private writer (KL__PRIVATE), whose batches are never committed directly. Rows get
- *                provisional _seq values from KL_OWN_SEQ upward, above all real values.
+ *                provisional _seq values from KL_PROVISIONAL_SEQ upward, above all real values.
  *   validation   (validate.c) checks whether later commits have changed anything in the transaction's read set. It
  *                repeats in the query pool, on newer snapshots, until few new rows appear.
  *   commit       (commit.c) runs on the writer that owns the shards. It validates once more against the latest
@@ -86,25 +86,25 @@ void kl__workspace_forget(struct kl__workspace *ws, struct kl__savepoint *s);
 struct kl_catalog *kl__workspace_catalog(const struct kl__workspace *ws);
 /* Begins one operation on the transaction's private catalog, which is returned in *ret. Other records for the same
  * commit go into *ret_batch. The workspace must be entered, and kl__workspace_end_ddl must follow. */
-enum kl_rc kl__workspace_define(
+enum kl_rc kl__workspace_begin_ddl(
     struct kl__workspace *ws, struct kl_catalog **ret, struct kl_batch **ret_batch, struct kl_err *err);
 /* Ends the catalog operation. Keeps its changes if `keep` is true, and rolls them back otherwise. */
-void kl__workspace_defined(struct kl__workspace *ws, bool keep);
+void kl__workspace_end_ddl(struct kl__workspace *ws, bool keep);
 /* Returns true if committing the workspace changes the catalog. */
-bool kl__workspace_defines(const struct kl__workspace *ws);
+bool kl__workspace_has_ddl(const struct kl__workspace *ws);
 /* Starts watching a table, so that the commit validates the rows that other transactions write to it from now on. If
  * `none` is true, any such row is a conflict. Called before a statement that changes the requirements on the table's
  * rows. It waits for the writer threads, so it must run in the query pool. */
 enum kl_rc kl__workspace_watch(struct kl__workspace *ws, uint32_t table, bool none, struct kl_err *err);
 /* Returns true if the transaction created the table, so that other transactions cannot see it yet. */
-bool kl__workspace_has_made(const struct kl__workspace *ws, uint32_t table);
+bool kl__workspace_created_table(const struct kl__workspace *ws, uint32_t table);
 /* Calls `visit` for every partition of a table that has rows, including the partitions that the transaction has
  * opened. */
 enum kl_rc kl__workspace_each_partition(
     struct kl__workspace *ws, uint32_t table, kl__visit_partition *visit, void *ctx, struct kl_err *err);
 /* Sets the snapshot or batch in *at through which the transaction reads a partition. The caller sets its table and
  * scope first. */
-void kl__workspace_look_at(const struct kl__workspace *ws, struct kl__partition_at *at);
+void kl__workspace_set_source(const struct kl__workspace *ws, struct kl__partition_at *at);
 
 /* ---- the read set ---- */
 /* Adds a whole open partition to the read set, so that any change to it, including an insert, is a conflict. */
@@ -122,14 +122,14 @@ enum kl_rc kl__workspace_reads_key(struct kl__workspace *ws, const struct kl_tab
 enum kl_rc kl__workspace_prepare(struct kl__workspace *ws, struct kl_err *err);
 /* Prepares a small workspace that has just been validated, which leaves little for the writer thread to validate. May
  * be called on any thread. Returns false if the workspace needs kl__workspace_prepare instead. */
-bool kl__workspace_prepare_at_once(struct kl__workspace *ws);
+bool kl__workspace_try_fast_prepare(struct kl__workspace *ws);
 /* Validates a prepared workspace and moves its changes into the pending batches of their shards. Called on the writer
  * thread that owns the shards, or while the other writers are paused. After an error, the caller rolls the batches
  * back. The workspace cannot run more statements, but must stay allocated until the commit has finished, because the
  * changes point into its memory. */
 enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, struct kl_err *err);
 /* Returns true if deferred foreign key checks are pending. */
-bool kl__workspace_defers(const struct kl__workspace *ws);
+bool kl__workspace_has_deferred_checks(const struct kl__workspace *ws);
 /* Returns true if the workspace has changed any rows, sequence counters, topics or definitions. */
 bool kl__workspace_writes(const struct kl__workspace *ws);
 /* Stores in *ret the ID of the i-th shard, counting from 0, that the workspace has read or written. Returns false if
@@ -139,9 +139,9 @@ bool kl__workspace_shard(const struct kl__workspace *ws, size_t i, uint16_t *ret
  * written (hold.c). Called after kl__workspace_prepare. */
 bool kl__workspace_is_closed(const struct kl__workspace *ws, uint16_t *ret_shard);
 /* Returns true if the workspace has read or written a partition that belongs to this user. */
-bool kl__workspace_concerns(const struct kl__workspace *ws, struct kl_slice user);
-/* Converts a provisional _seq (KL_OWN_SEQ or above) of the workspace's rows to its committed value, or to 0 if there
- * was no commit. Other values are returned unchanged. */
+bool kl__workspace_touches_user(const struct kl__workspace *ws, struct kl_slice user);
+/* Converts a provisional _seq (KL_PROVISIONAL_SEQ or above) of the workspace's rows to its committed value, or to 0 if
+ * there was no commit. Other values are returned unchanged. */
 int64_t kl__workspace_seq(const struct kl__workspace *ws, int64_t seq);
 /* Returns the ID of the workspace's commit in the history, or 0 if there is none. */
 int64_t kl__workspace_change(const struct kl__workspace *ws);
@@ -163,11 +163,11 @@ struct kl__txn_command {
     bool alone;       /* commits the command separately, so that other commands do not wait for a large one */
     bool no_messages; /* commits the command separately, and publishes no topic messages for its changes */
     /* true if the command changes the catalog; it then runs between kl_catalog_begin and kl_catalog_publish */
-    bool defines;
+    bool changes_catalog;
     int64_t defined_seq; /* for a command that changes the catalog, a _seq below those of all its rows */
     /* true if the shards belong to several writers or the command changes the catalog; it then runs alone on writer 0
      * while all other writers are paused */
-    bool several;
+    bool pauses_writers;
     enum kl_rc (*run)(struct kl__txn_command *c, struct kl__writer *w, struct kl_err *err);
     /* Optional callback that returns true, and the shard, if the command must wait for a closed partition. */
     bool (*closed)(const struct kl__txn_command *c, uint16_t *ret_shard);

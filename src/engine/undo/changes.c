@@ -9,7 +9,7 @@
 
 void kl__undo_deinit(struct kl__undo *u) {
     for (struct kl__undo_table *t = u->tables; t != NULL; t = t->next) {
-        kl_guarding_deinit(&t->guarding);
+        kl_policy_state_deinit(&t->policy_state);
         kl_plan_unref(t->rules.plan);
         kl_map_deinit(&t->rows);
     }
@@ -17,7 +17,7 @@ void kl__undo_deinit(struct kl__undo *u) {
     kl_arena_deinit(&u->arena);
 }
 
-enum kl_rc kl__undo_no_room(struct kl__undo *u) {
+enum kl_rc kl__undo_out_of_memory(struct kl__undo *u) {
     kl_fail(u->err, KL_E_TOO_LARGE, "the changed rows do not fit in memory");
     kl_err_hint(u->err,
         "Undo fewer changes at a time, starting with the newest. UNDO ALL BY TOKEN .. SINCE accepts a timestamp.");
@@ -25,10 +25,10 @@ enum kl_rc kl__undo_no_room(struct kl__undo *u) {
 }
 
 enum kl_rc kl__undo_check_stop(struct kl__undo *u) {
-    return ++u->n_seen % STOP_EVERY == 0 ? kl_until_check(&u->call->ctx->until, u->err) : KL_OK;
+    return ++u->n_seen % STOP_EVERY == 0 ? kl_deadline_check(&u->call->ctx->until, u->err) : KL_OK;
 }
 
-bool kl__undo_is_refusal(enum kl_rc rc) {
+bool kl__undo_is_row_error(enum kl_rc rc) {
     return rc == KL_E_CONSTRAINT || rc == KL_E_TYPE || rc == KL_E_INVALID_INPUT || rc == KL_E_EXEC ||
            rc == KL_E_PERMISSION_DENIED;
 }
@@ -47,7 +47,7 @@ static bool is_by_token(const struct kl__undo *u, const struct kl_scope *scope, 
     struct kl_slice token = u->call->plan->token;
     bool by_name =
         kl_slice_eq(c->token_name, token) && (scope->kind != KL_SCOPE_SHARED || kl_slice_eq(c->user, s->user));
-    return (by_name || kl_slice_eq(c->token_id, token)) && is_own_token(s, c) && kl__change_is_shown(s, scope, c);
+    return (by_name || kl_slice_eq(c->token_id, token)) && is_own_token(s, c) && kl__change_is_visible(s, scope, c);
 }
 
 /* Visits the scope's changes that the statement's token made. A change that is already undone is skipped, unless the
@@ -65,16 +65,16 @@ static enum kl_rc each_by_token(struct kl__undo *u, struct kl__history_reader *h
         if (rc != KL_OK) {
             return rc == KL_E_NOT_FOUND ? KL_OK : rc;
         }
-        bool counts = is_by_token(u, &h->scope, &c);
-        *found |= counts;
-        if (counts && c.undone_by != 0) {
+        bool matches = is_by_token(u, &h->scope, &c);
+        *found |= matches;
+        if (matches && c.undone_by != 0) {
             rc = kl__change_find(h, c.undone_by, u->scratch, &undo, u->err);
             if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
                 return rc;
             }
-            counts = rc == KL_OK && is_by_token(u, &h->scope, &undo);
+            matches = rc == KL_OK && is_by_token(u, &h->scope, &undo);
         }
-        if (counts) {
+        if (matches) {
             KL_TRY(visit(u, h, &c));
         }
         after = c.id;
@@ -87,7 +87,7 @@ static enum kl_rc visit_by_id(struct kl__undo *u, struct kl__history_reader *h, 
     const struct kl_session *s = u->call->ctx->session;
     struct kl__change_record c;
     enum kl_rc rc = kl__change_find(h, u->call->plan->change, &u->arena, &c, u->err);
-    if (rc != KL_OK || !kl__change_is_shown(s, &h->scope, &c)) {
+    if (rc != KL_OK || !kl__change_is_visible(s, &h->scope, &c)) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
     if (u->ws != NULL && !is_own_token(s, &c)) {
@@ -128,7 +128,7 @@ enum kl_rc kl__undo_each_change(struct kl__undo *u, kl__undo_visit *visit) {
             .cat = u->cat,
             .scope = scopes[i],
             .snap = call->snap,
-            .shown_to = call->ctx->session};
+            .viewer = call->ctx->session};
         enum kl_rc rc;
         if (call->plan->change == 0) {
             rc = each_by_token(u, &h, visit, &found);
@@ -172,11 +172,11 @@ static enum kl_rc bind_rules(struct kl__undo *u, struct kl__undo_table *t) {
         KL_TRY(kl__workspace_open(u->ws, t->table, t->dml.user, u->err));
         t->dml.shard = kl__writer_shard(u->w, t->dml.scope.shard);
     }
-    if (t->rules.read_guard != NULL) {
-        kl_guarding_init(&t->guarding, u->call->engine, t->rules.plan, &t->dml.ev);
-        t->guarding.writer = u->w;
-        t->guarding.moment = (struct kl_scan){.snap = u->call->snap, .until = &ctx->until};
-        t->dml.guarding = &t->guarding;
+    if (t->rules.read_policy_filter != NULL) {
+        kl_policy_state_init(&t->policy_state, u->call->engine, t->rules.plan, &t->dml.ev);
+        t->policy_state.writer = u->w;
+        t->policy_state.base_scan = (struct kl_scan){.snap = u->call->snap, .until = &ctx->until};
+        t->dml.policy_state = &t->policy_state;
     }
     return KL_OK;
 }
@@ -192,27 +192,27 @@ enum kl_rc kl__undo_table(struct kl__undo *u, uint32_t id, struct kl__undo_table
     }
     struct kl__undo_table *t = *ret = *at = KL_ARENA_NEW(&u->arena, struct kl__undo_table);
     if (t == NULL) {
-        return kl__undo_no_room(u);
+        return kl__undo_out_of_memory(u);
     }
     t->id = id;
     t->table = kl_cat_table_by_id(u->cat, id);
     if (t->table == NULL) {
-        t->refusal = "the table was dropped";
+        t->skip_reason = "the table was dropped";
         return KL_OK;
     }
     t->a = KL_ARENA_ARRAY(&u->arena, struct kl_val, 2 * (t->table->n_cols + 1));
     if (t->a == NULL) {
-        return kl__undo_no_room(u);
+        return kl__undo_out_of_memory(u);
     }
     t->b = t->a + t->table->n_cols + 1;
     KL_TRY(kl__history_rewritten_at(u->call->engine, u->call->snap, id, &t->rewritten_us, u->err));
     enum kl_rc rc = bind_rules(u, t);
-    if (!kl__undo_is_refusal(rc)) {
+    if (!kl__undo_is_row_error(rc)) {
         return rc;
     }
-    t->refusal = kl_arena_dup(&u->arena, kl_slice_str(u->err->msg)).ptr;
+    t->skip_reason = kl_arena_dup(&u->arena, kl_slice_str(u->err->msg)).ptr;
     kl_err_clear(u->err);
-    return t->refusal != NULL ? KL_OK : kl__undo_no_room(u);
+    return t->skip_reason != NULL ? KL_OK : kl__undo_out_of_memory(u);
 }
 
 /* ---- rows ---- */
@@ -224,7 +224,7 @@ enum kl_rc kl__undo_open(
     enum kl_rc rc = kl_table_open_row(table, v.bytes, v.seq, &view);
     for (size_t i = 0; rc == KL_OK && i < table->n_cols; i++) {
         rc = kl_table_get(table, &view, (unsigned)i, u->scratch, &ret[i]);
-        if (kl__undo_is_refusal(rc)) {
+        if (kl__undo_is_row_error(rc)) {
             return kl_fail(
                 u->err, KL_E_TYPE, "the earlier value of column %s does not fit its new type", table->cols[i].name);
         }
@@ -236,11 +236,11 @@ enum kl_rc kl__undo_open(
     return KL_OK;
 }
 
-enum kl_rc kl__undo_passes(
-    struct kl__undo *u, struct kl__undo_table *t, const struct kl_guard *g, const struct kl_val *row, bool *ret) {
+enum kl_rc kl__undo_passes(struct kl__undo *u, struct kl__undo_table *t, const struct kl_policy_filter *g,
+    const struct kl_val *row, bool *ret) {
     struct kl_eval ev = t->dml.ev;
     ev.row = row;
-    return kl_guard_test(g, &ev, ret, u->err);
+    return kl_policy_filter_test(g, &ev, ret, u->err);
 }
 
 /* Values are formatted as by to_json(), except that BIGINT and DECIMAL values are strings, as in query results, because
@@ -262,5 +262,5 @@ enum kl_rc kl__undo_json(struct kl__undo *u, const struct kl_table *t, const str
     }
     kl_buf_puts(&u->json, n > 0 ? "}" : "");
     *ret = n > 0 ? kl_arena_dup(arena, kl_buf_view(&u->json)) : KL_SLICE_NONE;
-    return !u->json.failed && (n == 0 || ret->ptr != NULL) ? KL_OK : kl__undo_no_room(u);
+    return !u->json.failed && (n == 0 || ret->ptr != NULL) ? KL_OK : kl__undo_out_of_memory(u);
 }

@@ -9,12 +9,12 @@
 struct kl__undo_table {
     struct kl__undo_table *next;
     uint32_t id;
-    struct kl_table *table; /* the table's current definition; NULL if it was dropped */
-    const char *refusal;    /* the reason why the caller may not access the table's rows; NULL if access is allowed */
+    struct kl_table *table;  /* the table's current definition; NULL if it was dropped */
+    const char *skip_reason; /* the reason why the caller may not access the table's rows; NULL if access is allowed */
     struct kl_undo_rules rules; /* the bound plan and policy filters; zeroed if access is denied */
     int64_t rewritten_us;       /* time of the table's last rewrite; earlier changes to this table cannot be undone */
-    uint64_t n_refused;         /* number of rows skipped because access is denied or the table was rewritten */
-    struct kl_guarding guarding;
+    uint64_t n_skipped;         /* number of rows skipped because access is denied or the table was rewritten */
+    struct kl_policy_state policy_state;
     struct kl__dml dml; /* context for writing rows; SHOW CHANGE uses only its `ev` */
     struct kl__write write;
     struct kl_bound bound;
@@ -30,14 +30,14 @@ struct kl__undo_version {
 /* A row that is affected by the changes that UNDO reverts. */
 struct kl__undo_row {
     struct kl__undo_row *next; /* next row, in the order of the rows' first changes */
-    struct kl__undo_table *of;
+    struct kl__undo_table *undo_table;
     struct kl_slice identity; /* the row's key in its table's `rows` map */
     struct kl_slice key;      /* the primary key as JSON for the result; empty if there is none to show */
     /* The row's newest run of consecutive changes, and the row's versions before and after that run. */
     struct kl__undo_step *steps;
     struct kl__undo_version before, after;
     bool has_gap; /* an edit that is not being undone separates that run from older changes to the row */
-    struct kl__undo_version now;
+    struct kl__undo_version current;
     bool is_written;     /* the undo replaces `current` with `before` */
     const char *skipped; /* the reason why the row is left unchanged; NULL if it is not skipped */
 };
@@ -62,7 +62,7 @@ struct kl__undo {
 /* Frees the statement's plans, maps and memory. */
 void kl__undo_deinit(struct kl__undo *u);
 /* Sets an error which reports that the changes do not fit in memory, and returns KL_E_TOO_LARGE. */
-enum kl_rc kl__undo_no_room(struct kl__undo *u);
+enum kl_rc kl__undo_out_of_memory(struct kl__undo *u);
 /* Checks the deadline and cancellation at regular intervals. Call once for each row. */
 enum kl_rc kl__undo_check_stop(struct kl__undo *u);
 /* Callback that receives one change record and the reader of its scope. */
@@ -75,14 +75,14 @@ enum kl_rc kl__undo_each_change(struct kl__undo *u, kl__undo_visit *visit);
  * has `skip_reason` set instead. `u` owns *ret. */
 enum kl_rc kl__undo_table(struct kl__undo *u, uint32_t id, struct kl__undo_table **ret);
 /* Returns true if an error is caused by a single row, so that the row is skipped instead of failing the statement. */
-bool kl__undo_is_refusal(enum kl_rc rc);
+bool kl__undo_is_row_error(enum kl_rc rc);
 /* Decodes a row version into `ret`: one value for each column of the current definition, followed by _seq. Returns
  * KL_E_TYPE if a value does not fit its column's new type. */
 enum kl_rc kl__undo_open(
     struct kl__undo *u, const struct kl__undo_table *t, struct kl__undo_version v, struct kl_val *ret);
 /* Sets *ret to true if the row passes the policy filter `g`. */
-enum kl_rc kl__undo_passes(
-    struct kl__undo *u, struct kl__undo_table *t, const struct kl_guard *g, const struct kl_val *row, bool *ret);
+enum kl_rc kl__undo_passes(struct kl__undo *u, struct kl__undo_table *t, const struct kl_policy_filter *g,
+    const struct kl_val *row, bool *ret);
 /* Formats a row as a JSON object in the arena. If `key_only` is set, includes only the primary key, and the result is
  * empty if the table has none. */
 enum kl_rc kl__undo_json(struct kl__undo *u, const struct kl_table *t, const struct kl_val *row, bool key_only,

@@ -6,7 +6,7 @@
 
 #define ARENA_BYTES ((size_t)256 << 20)
 
-struct showing {
+struct show_state {
     struct kl__undo u;
     uint64_t n_rows;
 };
@@ -15,17 +15,17 @@ struct showing {
  * longer fits the table's types, or is hidden by a policy. */
 static enum kl_rc version_json(struct kl__undo *u, struct kl__undo_table *t, struct kl__undo_version v,
     struct kl_slice *key, struct kl_slice *row) {
-    bool is_shown = v.bytes.len > 0;
-    enum kl_rc rc = is_shown ? kl__undo_open(u, t, v, t->a) : KL_OK;
+    bool is_visible = v.bytes.len > 0;
+    enum kl_rc rc = is_visible ? kl__undo_open(u, t, v, t->a) : KL_OK;
     if (rc == KL_E_TYPE) {
         kl_err_clear(u->err);
         return KL_OK;
     }
     KL_TRY(rc);
-    if (is_shown) {
-        KL_TRY(kl__undo_passes(u, t, t->rules.read_guard, t->a, &is_shown));
+    if (is_visible) {
+        KL_TRY(kl__undo_passes(u, t, t->rules.read_policy_filter, t->a, &is_visible));
     }
-    if (!is_shown) {
+    if (!is_visible) {
         return KL_OK;
     }
     KL_TRY(kl__undo_json(u, t->table, t->a, true, u->scratch, key));
@@ -34,13 +34,13 @@ static enum kl_rc version_json(struct kl__undo *u, struct kl__undo_table *t, str
 
 /* Sends one row of the change to the result, unless the caller can see neither of its versions. */
 static enum kl_rc show_row(void *ctx, const struct kl__change_row *row, struct kl_err *err) {
-    struct showing *s = ctx;
+    struct show_state *s = ctx;
     struct kl__undo *u = &s->u;
     struct kl__undo_table *t;
     struct kl_slice key = KL_SLICE_NONE, before = KL_SLICE_NONE, after = KL_SLICE_NONE;
     KL_TRY(kl__undo_check_stop(u));
     KL_TRY(kl__undo_table(u, row->table->id, &t));
-    if (t->refusal != NULL) {
+    if (t->skip_reason != NULL) {
         return KL_OK;
     }
     kl_arena_reset(u->scratch);
@@ -62,17 +62,17 @@ static enum kl_rc show_row(void *ctx, const struct kl__change_row *row, struct k
 }
 
 static enum kl_rc show_rows(struct kl__undo *u, struct kl__history_reader *h, const struct kl__change_record *c) {
-    return kl__change_rows(h, c, show_row, KL_CONTAINER_OF(u, struct showing, u), u->err);
+    return kl__change_rows(h, c, show_row, KL_CONTAINER_OF(u, struct show_state, u), u->err);
 }
 
 enum kl_rc kl__show_change(const struct kl__undo_call *call, struct kl_err *err) {
     /* acquired after the snapshot, so it has the schema of every row */
     struct kl_cat *cat = kl_catalog_acquire(call->engine->o.catalog);
     struct kl_arena scratch;
-    struct showing s = {.u = {.call = call, .cat = cat, .scratch = &scratch, .err = err}};
+    struct show_state s = {.u = {.call = call, .cat = cat, .scratch = &scratch, .err = err}};
     kl_arena_init(&s.u.arena, ARENA_BYTES);
     kl_arena_init(&scratch, ARENA_BYTES);
-    call->ctx->steps = kl_steps_until(call->ctx->until);
+    call->ctx->steps = kl_steps_with_deadline(call->ctx->until);
     enum kl_rc rc = kl__undo_each_change(&s.u, show_rows);
     if (rc == KL_OK) {
         call->to->end(call->to, s.n_rows);

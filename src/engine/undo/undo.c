@@ -1,4 +1,4 @@
-/* UNDO: determines which rows to revert, and to which version (docs/adr/075). It has three phases:
+/* UNDO: determines which rows to revert, and to which version (ADR 075). It has three phases:
  *
  *   gather   Reads the changes, oldest first, and keeps each row's newest run of consecutive changes. A change
  *            continues the run if its old row equals the previous change's new row. Otherwise there is a gap,
@@ -48,15 +48,15 @@ static enum kl_rc compare_versions(struct kl__undo *u, struct kl__undo_table *t,
     return rc == KL_E_TYPE ? KL_OK : rc;
 }
 
-static enum kl_rc keep_version(struct kl__undo *u, struct kl__undo_version v, struct kl__undo_version *ret) {
+static enum kl_rc copy_version(struct kl__undo *u, struct kl__undo_version v, struct kl__undo_version *ret) {
     *ret = (struct kl__undo_version){v.bytes.len > 0 ? kl_arena_dup(&u->arena, v.bytes) : KL_SLICE_NONE, v.seq};
-    return v.bytes.len == 0 || ret->bytes.ptr != NULL ? KL_OK : kl__undo_no_room(u);
+    return v.bytes.len == 0 || ret->bytes.ptr != NULL ? KL_OK : kl__undo_out_of_memory(u);
 }
 
 /* ---- gather ---- */
 
-static bool is_left_out(const struct kl__undo_table *t, const struct kl__undo_change *c) {
-    return t->refusal != NULL || c->at_us < t->rewritten_us;
+static bool is_excluded(const struct kl__undo_table *t, const struct kl__undo_change *c) {
+    return t->skip_reason != NULL || c->at_us < t->rewritten_us;
 }
 
 /* Builds the identity of a row version: its encoded primary key, or its origin_seq in a table without one. Leaves the
@@ -95,10 +95,10 @@ static enum kl_rc find_row(
     }
     struct kl__undo_row *r = *ret = *u->last_row = KL_ARENA_NEW(&u->arena, struct kl__undo_row);
     if (r == NULL) {
-        return kl__undo_no_room(u);
+        return kl__undo_out_of_memory(u);
     }
     u->last_row = &r->next;
-    r->of = t;
+    r->undo_table = t;
     if (rc == KL_E_TYPE) {
         kl_err_clear(u->err);
         r->skipped = "the row does not fit the table's current primary key";
@@ -106,7 +106,7 @@ static enum kl_rc find_row(
     }
     r->identity = kl_arena_dup(&u->arena, kl_key_view(&identity));
     if (r->identity.ptr == NULL) {
-        return kl__undo_no_room(u);
+        return kl__undo_out_of_memory(u);
     }
     kl_map_put(&t->rows, r->identity, r);
     return kl__undo_json(u, t->table, t->a, true, &u->arena, &r->key);
@@ -123,7 +123,7 @@ static enum kl_rc gather_row(void *ctx, const struct kl__change_row *row, struct
     (void)err;
     KL_TRY(kl__undo_check_stop(u));
     KL_TRY(kl__undo_table(u, row->table->id, &t));
-    if (is_left_out(t, u->change)) {
+    if (is_excluded(t, u->change)) {
         return KL_OK;
     }
     t->first_seq = t->first_seq != 0 ? t->first_seq : row->seq;
@@ -134,13 +134,13 @@ static enum kl_rc gather_row(void *ctx, const struct kl__change_row *row, struct
     if (!continues) {
         r->has_gap = r->steps != NULL;
         r->steps = NULL;
-        KL_TRY(keep_version(u, before, &r->before));
+        KL_TRY(copy_version(u, before, &r->before));
     }
     struct kl__undo_step *step = KL_ARENA_NEW(&u->arena, struct kl__undo_step);
     if (step == NULL) {
-        return kl__undo_no_room(u);
+        return kl__undo_out_of_memory(u);
     }
-    KL_TRY(keep_version(u, after, &r->after));
+    KL_TRY(copy_version(u, after, &r->after));
     *step = (struct kl__undo_step){r->steps, u->change};
     r->steps = step;
     kl_arena_rewind(u->scratch, mark);
@@ -150,14 +150,14 @@ static enum kl_rc gather_row(void *ctx, const struct kl__change_row *row, struct
 static enum kl_rc gather_change(struct kl__undo *u, struct kl__history_reader *h, const struct kl__change_record *c) {
     u->change = KL_ARENA_NEW(&u->arena, struct kl__undo_change);
     if (u->change == NULL) {
-        return kl__undo_no_room(u);
+        return kl__undo_out_of_memory(u);
     }
     *u->change = (struct kl__undo_change){.scope = h->scope, .id = c->id, .at_us = c->at_us};
     for (size_t i = 0; i < c->n_tables; i++) {
         struct kl__undo_table *t;
         KL_TRY(kl__undo_table(u, c->tables[i].id, &t));
-        t->n_refused +=
-            is_left_out(t, u->change) ? c->tables[i].inserted + c->tables[i].updated + c->tables[i].deleted : 0;
+        t->n_skipped +=
+            is_excluded(t, u->change) ? c->tables[i].inserted + c->tables[i].updated + c->tables[i].deleted : 0;
     }
     return kl__change_rows(h, c, gather_row, u, u->err);
 }
@@ -177,7 +177,7 @@ static enum kl_rc find_keyless_rows(struct kl__undo *u, struct kl__undo_table *t
         .after_seq = t->first_seq - 1,
         .arena = u->scratch,
         .until = &u->call->ctx->until,
-        .sees_all = true};
+        .bypass_policies = true};
     struct kl_source *rows;
     struct kl_val vals[KL_LEN(slots)];
     enum kl_rc rc;
@@ -186,7 +186,7 @@ static enum kl_rc find_keyless_rows(struct kl__undo *u, struct kl__undo_table *t
     while ((rc = rows->next(rows, vals, u->err)) == KL_OK && (rc = kl__undo_check_stop(u)) == KL_OK) {
         struct kl__undo_row *r = kl_map_get(&t->rows, kl_slice((const char *)&vals[0].i, sizeof(vals[0].i)));
         if (r != NULL) {
-            r->now.seq = vals[1].i;
+            r->current.seq = vals[1].i;
         }
     }
     rows->close(rows);
@@ -195,63 +195,63 @@ static enum kl_rc find_keyless_rows(struct kl__undo *u, struct kl__undo_table *t
 
 /* Reads the row's current version into r->current, which stays empty if the row does not exist. */
 static enum kl_rc read_current(struct kl__undo *u, struct kl__undo_row *r) {
-    struct kl__dml *d = &r->of->dml;
-    struct kl__undo_version now = r->now;
+    struct kl__dml *d = &r->undo_table->dml;
+    struct kl__undo_version current = r->current;
     struct kl_key key = {.len = (uint16_t)r->identity.len};
     memcpy(key.data, r->identity.ptr, key.len);
     enum kl_rc rc = KL_OK;
     if (d->t->n_pk > 0) {
-        rc = kl__dml_find_key(d, &key, &now.seq);
-    } else if (now.seq == 0) {
+        rc = kl__dml_find_key(d, &key, &current.seq);
+    } else if (current.seq == 0) {
         rc = KL_E_NOT_FOUND;
     }
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
-    rc = kl__dml_get_row(d, now.seq, &now.bytes);
+    rc = kl__dml_get_row(d, current.seq, &current.bytes);
     if (rc == KL_E_NOT_FOUND) {
         return kl_fail(
             u->err, KL_E_CORRUPT, "primary key entry of table %s points to a missing row", d->t->qualified.ptr);
     }
-    return rc == KL_OK ? keep_version(u, now, &r->now) : rc;
+    return rc == KL_OK ? copy_version(u, current, &r->current) : rc;
 }
 
 /* Fails, and removes the row's key from the result, if the policies hide the row from the caller. Through a foreign key
  * action, a change can affect rows that its author cannot read. */
-static enum kl_rc check_shown(struct kl__undo *u, struct kl__undo_row *r) {
-    struct kl__undo_table *t = r->of;
+static enum kl_rc check_visible(struct kl__undo *u, struct kl__undo_row *r) {
+    struct kl__undo_table *t = r->undo_table;
     struct kl_slice key = r->key;
-    bool is_shown;
+    bool is_visible;
     r->key = KL_SLICE_NONE;
     KL_TRY(kl__undo_open(u, t, r->after.bytes.len > 0 ? r->after : r->before, t->a));
-    KL_TRY(kl__undo_passes(u, t, t->rules.read_guard, t->a, &is_shown));
-    r->key = is_shown ? key : r->key;
-    return is_shown ? KL_OK : kl_fail(u->err, KL_E_PERMISSION_DENIED, "the table's policies hide the row");
+    KL_TRY(kl__undo_passes(u, t, t->rules.read_policy_filter, t->a, &is_visible));
+    r->key = is_visible ? key : r->key;
+    return is_visible ? KL_OK : kl_fail(u->err, KL_E_PERMISSION_DENIED, "the table's policies hide the row");
 }
 
 /* Checks that the policies allow the INSERT, UPDATE or DELETE that reverts the row. The policies see the tables as they
  * are before the undo. */
 static enum kl_rc check_policies(struct kl__undo *u, struct kl__undo_row *r) {
-    struct kl__undo_table *t = r->of;
+    struct kl__undo_table *t = r->undo_table;
     const struct kl_plan *p = t->rules.plan;
-    bool is = r->now.bytes.len > 0, was = r->before.bytes.len > 0, passes = true;
-    if (is) {
-        KL_TRY(kl__undo_open(u, t, r->now, t->a));
-        KL_TRY(kl__undo_passes(u, t, was ? p->guard : t->rules.delete_guard, t->a, &passes));
+    bool exists_now = r->current.bytes.len > 0, existed_before = r->before.bytes.len > 0, passes = true;
+    if (exists_now) {
+        KL_TRY(kl__undo_open(u, t, r->current, t->a));
+        KL_TRY(kl__undo_passes(u, t, existed_before ? p->policy_filter : t->rules.delete_policy_filter, t->a, &passes));
     }
-    if (was) {
+    if (existed_before) {
         KL_TRY(kl__undo_open(u, t, r->before, t->a));
     }
-    const struct kl_guard *check = is ? p->write->update_guard : p->write->insert_guard;
-    if (was && passes) {
+    const struct kl_policy_filter *check = exists_now ? p->write->update_policy_filter : p->write->insert_policy_filter;
+    if (existed_before && passes) {
         KL_TRY(kl__undo_passes(u, t, check, t->a, &passes));
     }
     if (passes) {
         return KL_OK;
     }
     const char *operation = "DELETE";
-    if (was) {
-        operation = is ? "UPDATE" : "INSERT";
+    if (existed_before) {
+        operation = exists_now ? "UPDATE" : "INSERT";
     }
     return kl_fail(u->err, KL_E_PERMISSION_DENIED, "the table's policies do not allow this %s", operation);
 }
@@ -259,25 +259,25 @@ static enum kl_rc check_policies(struct kl__undo *u, struct kl__undo_row *r) {
 /* Compares the row's current version with the versions before and after its run of changes, and marks the row to be
  * reverted or skipped. A row that needs no change gets neither mark. */
 static enum kl_rc decide_row(struct kl__undo *u, struct kl__undo_row *r) {
-    bool is_guarded = r->of->dml.guarding != NULL, is_untouched, is_back;
-    if (r->before.bytes.len == 0 && r->after.bytes.len == 0 && (is_guarded || !r->has_gap)) {
+    bool has_policy = r->undo_table->dml.policy_state != NULL, is_untouched, is_reverted;
+    if (r->before.bytes.len == 0 && r->after.bytes.len == 0 && (has_policy || !r->has_gap)) {
         return KL_OK; /* the changes inserted the row and deleted it again */
     }
-    if (is_guarded) {
-        KL_TRY(check_shown(u, r));
+    if (has_policy) {
+        KL_TRY(check_visible(u, r));
     }
     KL_TRY(read_current(u, r));
-    KL_TRY(compare_versions(u, r->of, r->now, r->after, &is_untouched));
-    KL_TRY(compare_versions(u, r->of, r->now, r->before, &is_back));
-    if (is_untouched && !is_back) {
-        if (is_guarded) {
+    KL_TRY(compare_versions(u, r->undo_table, r->current, r->after, &is_untouched));
+    KL_TRY(compare_versions(u, r->undo_table, r->current, r->before, &is_reverted));
+    if (is_untouched && !is_reverted) {
+        if (has_policy) {
             KL_TRY(check_policies(u, r));
         }
         r->is_written = true;
     } else if (!is_untouched || r->has_gap) {
-        if (is_back && !r->has_gap) {
+        if (is_reverted && !r->has_gap) {
             r->skipped = "the row already has its earlier values";
-        } else if (r->now.bytes.len > 0) {
+        } else if (r->current.bytes.len > 0) {
             r->skipped = "the row has since been changed";
         } else {
             r->skipped = "the row has since been deleted";
@@ -312,7 +312,7 @@ static enum kl_rc mark_changes(struct kl__undo *u) {
         for (struct kl__undo_step *s = r->skipped == NULL ? r->steps : NULL; s != NULL; s = s->next) {
             struct kl__undo_change *c = s->change;
             if (!c->is_marked) {
-                KL_TRY(kl__journal_undoes(u->w, u->call->ctx->session, &c->scope, c->id, u->err));
+                KL_TRY(kl__journal_mark_undo(u->w, u->call->ctx->session, &c->scope, c->id, u->err));
             }
             c->is_marked = true;
         }
@@ -337,7 +337,7 @@ static enum kl_rc send_outcomes(struct kl__undo *u) {
         const char *outcome = "restored";
         if (r->before.bytes.len == 0) {
             outcome = "removed";
-        } else if (r->now.bytes.len == 0) {
+        } else if (r->current.bytes.len == 0) {
             outcome = "returned";
         }
         const char *detail = r->has_gap ? "reverted only to an intervening edit; earlier changes are kept" : "";
@@ -348,16 +348,17 @@ static enum kl_rc send_outcomes(struct kl__undo *u) {
                 outcome = "skipped";
                 detail = r->skipped;
             }
-            KL_TRY(send_outcome(u, r->of->table, key, outcome, detail));
+            KL_TRY(send_outcome(u, r->undo_table->table, key, outcome, detail));
             n++;
         }
     }
     for (const struct kl__undo_table *t = u->tables; t != NULL; t = t->next) {
-        if (t->n_refused > 0) {
-            const char *why = t->refusal != NULL ? t->refusal : "ALTER TABLE has since rewritten all rows";
-            const char *detail = kl_arena_printf(&u->arena, "%llu row(s): %s", (unsigned long long)t->n_refused, why);
+        if (t->n_skipped > 0) {
+            const char *reason = t->skip_reason != NULL ? t->skip_reason : "ALTER TABLE has since rewritten all rows";
+            const char *detail =
+                kl_arena_printf(&u->arena, "%llu row(s): %s", (unsigned long long)t->n_skipped, reason);
             if (detail == NULL) {
-                return kl__undo_no_room(u);
+                return kl__undo_out_of_memory(u);
             }
             KL_TRY(send_outcome(u, t->table, KL_SLICE_NONE, "skipped", detail));
             n++;
@@ -373,7 +374,7 @@ enum kl_rc kl__undo(
     u.last_row = &u.rows;
     kl_arena_init(&u.arena, ARENA_BYTES);
     u.arena.charge = w->scratch.charge;
-    call->ctx->steps = kl_steps_until(call->ctx->until);
+    call->ctx->steps = kl_steps_with_deadline(call->ctx->until);
     enum kl_rc rc = kl__quota_begin(w, call->ctx->session, KL__QUOTA_UNDO, call->ctx->until.cancelled, err);
     rc = rc == KL_OK ? kl__undo_each_change(&u, gather_change) : rc;
     rc = rc == KL_OK ? decide_rows(&u) : rc;

@@ -12,44 +12,44 @@
 #include "engine/undo/internal.h"
 
 enum kl_rc kl__undo_skip(struct kl__undo *u, struct kl__undo_row *r, enum kl_rc rc) {
-    if (!kl__undo_is_refusal(rc)) {
+    if (!kl__undo_is_row_error(rc)) {
         return rc;
     }
     r->is_written = false;
     r->skipped = kl_arena_dup(&u->arena, kl_slice_str(u->err->msg)).ptr;
     kl_err_clear(u->err);
-    return r->skipped != NULL ? KL_OK : kl__undo_no_room(u);
+    return r->skipped != NULL ? KL_OK : kl__undo_out_of_memory(u);
 }
 
 /* ---- one row ---- */
 
 static enum kl_rc clear_current(struct kl__undo *u, struct kl__undo_row *r) {
-    struct kl__undo_table *t = r->of;
-    if (r->now.bytes.len == 0) {
+    struct kl__undo_table *t = r->undo_table;
+    if (r->current.bytes.len == 0) {
         return KL_OK;
     }
     if (r->before.bytes.len == 0) {
-        return kl__dml_delete(&t->dml, r->now.bytes, r->now.seq, t->a);
+        return kl__dml_delete(&t->dml, r->current.bytes, r->current.seq, t->a);
     }
-    KL_TRY(kl__undo_open(u, t, r->now, t->a));
-    return kl__index_row_removed(&t->dml, t->a, r->now.seq);
+    KL_TRY(kl__undo_open(u, t, r->current, t->a));
+    return kl__index_row_removed(&t->dml, t->a, r->current.seq);
 }
 
 /* Checks the row's earlier version against the current constraints, and writes it as an INSERT or UPDATE. Does nothing
  * if the row did not exist before. */
 static enum kl_rc put_earlier(struct kl__undo *u, struct kl__undo_row *r) {
-    struct kl__undo_table *t = r->of;
+    struct kl__undo_table *t = r->undo_table;
     struct kl__dml *d = &t->dml;
-    bool replaces = r->now.bytes.len > 0, changed = false;
+    bool replaces = r->current.bytes.len > 0, changed = false;
     struct kl_val *vals = t->b;
     struct kl_row_head head = {0};
     struct kl_key key;
     if (r->before.bytes.len == 0) {
         return KL_OK;
     }
-    KL_TRY(kl__check_room(u->call->engine, u->err));
+    KL_TRY(kl__check_disk_space(u->call->engine, u->err));
     if (replaces) {
-        KL_TRY(kl__undo_open(u, t, r->now, t->a));
+        KL_TRY(kl__undo_open(u, t, r->current, t->a));
     }
     KL_TRY(kl__undo_open(u, t, r->before, vals));
     for (size_t i = 0; i < d->t->n_cols; i++) {
@@ -59,20 +59,20 @@ static enum kl_rc put_earlier(struct kl__undo *u, struct kl__undo_row *r) {
     KL_TRY(kl__dml_check_row(d, NULL, vals));
     KL_TRY(kl__dml_check_files(d, replaces ? t->a : NULL, vals));
     if (replaces || d->t->n_pk == 0) {
-        const struct kl__undo_version *v = replaces ? &r->now : &r->before;
+        const struct kl__undo_version *v = replaces ? &r->current : &r->before;
         KL_TRY(kl_row_head(v->bytes, v->seq, &head));
     }
     if (replaces) {
-        KL_TRY(kl__dml_remove_version(d, r->now.seq));
+        KL_TRY(kl__dml_remove_version(d, r->current.seq));
     }
     if (d->t->n_pk > 0) {
         KL_TRY(kl__dml_key(d, vals, &key));
     }
-    KL_TRY(kl__dml_put_row(d, &key, vals, head.origin_seq, r->now.seq));
+    KL_TRY(kl__dml_put_row(d, &key, vals, head.origin_seq, r->current.seq));
     int64_t seq = vals[d->t->n_cols].i;
     KL_TRY(kl__index_row_added(d, vals, seq));
-    return kl__dml_tell(
-        d, replaces ? KL_CHANGE_UPDATE : KL_CHANGE_INSERT, seq, r->now.seq, kl_buf_view(&d->w->row), r->now.bytes);
+    return kl__dml_record_change(d, replaces ? KL_CHANGE_UPDATE : KL_CHANGE_INSERT, seq, r->current.seq,
+        kl_buf_view(&d->w->row), r->current.bytes);
 }
 
 /* ---- foreign keys ---- */
@@ -80,7 +80,7 @@ static enum kl_rc put_earlier(struct kl__undo *u, struct kl__undo_row *r) {
 /* Copies the values of a foreign key's columns from `row` to `ret`, and returns true if they need a check. Returns
  * false if `row` is NULL, if `other` has the same values, or if a value is NULL, except for a partly NULL child key
  * with MATCH FULL. */
-static bool has_own_values(const struct kl_reference *ref, const uint16_t *cols, const struct kl_val *row,
+static bool needs_key_check(const struct kl_reference *ref, const uint16_t *cols, const struct kl_val *row,
     const struct kl_val *other, struct kl_val *ret) {
     bool differs = other == NULL;
     for (size_t i = 0; row != NULL && other != NULL && i < ref->key->n_cols; i++) {
@@ -105,25 +105,25 @@ static enum kl_rc find_parent(struct kl__dml *d, const struct kl_reference *ref,
         return KL_E_NOT_FOUND;
     }
     KL_TRY(kl__parent_find(NULL, d->shard->batch, NULL, &entry, d->err));
-    return d->w->relates(d->w, ref->parent, d->user, &entry, d->err);
+    return d->w->record_foreign_key_read(d->w, ref->parent, d->user, &entry, d->err);
 }
 
 /* Checks that a parent row exists for each foreign key value that the undo changes in this row. Returns KL_E_CONSTRAINT
  * otherwise. */
 static enum kl_rc check_parents(struct kl__undo *u, struct kl__undo_row *r) {
-    struct kl__undo_table *t = r->of;
+    struct kl__undo_table *t = r->undo_table;
     struct kl_val vals[KL_FOREIGN_KEY_COLS_MAX];
     struct kl_reference ref;
     if (t->table->n_foreign_keys == 0 || r->before.bytes.len == 0) {
         return KL_OK;
     }
-    if (r->now.bytes.len > 0) {
-        KL_TRY(kl__undo_open(u, t, r->now, t->a));
+    if (r->current.bytes.len > 0) {
+        KL_TRY(kl__undo_open(u, t, r->current, t->a));
     }
     KL_TRY(kl__undo_open(u, t, r->before, t->b));
     for (size_t i = 0; i < t->table->n_foreign_keys; i++) {
         KL_TRY(kl_cat_reference(u->cat, t->table, &t->table->foreign_keys[i], &ref, u->err));
-        bool is_new = has_own_values(&ref, ref.cols, t->b, r->now.bytes.len > 0 ? t->a : NULL, vals);
+        bool is_new = needs_key_check(&ref, ref.cols, t->b, r->current.bytes.len > 0 ? t->a : NULL, vals);
         enum kl_rc rc = is_new ? find_parent(&t->dml, &ref, vals) : KL_OK;
         if (rc == KL_E_NOT_FOUND) {
             return kl_fail(u->err, KL_E_CONSTRAINT, "the referenced row of %s no longer exists (foreign key \"%s\")",
@@ -144,7 +144,7 @@ struct orphan_search {
     struct kl_reference ref;
 };
 
-static enum kl_rc keep_parent(void *ctx, const struct kl__key_value *value, int64_t seq) {
+static enum kl_rc skip_referenced_parent(void *ctx, const struct kl__key_value *value, int64_t seq) {
     const struct orphan_search *s = ctx;
     (void)seq;
     return kl__undo_skip(s->u, KL_CONTAINER_OF(value, const struct lost_value, value)->row,
@@ -159,21 +159,21 @@ static enum kl_rc check_children(struct kl__undo *u, struct kl__undo_table *t, c
     struct kl__key_value *lost = NULL;
     KL_TRY(kl_cat_reference(u->cat, by->child, by->key, &s.ref, u->err));
     for (struct kl__undo_row *r = u->rows; r != NULL; r = r->next) {
-        if (r->of != t || !r->is_written || r->now.bytes.len == 0) {
+        if (r->undo_table != t || !r->is_written || r->current.bytes.len == 0) {
             continue;
         }
         struct kl_arena_mark mark = kl_arena_mark(u->scratch);
         struct lost_value *v = KL_ARENA_NEW(u->scratch, struct lost_value);
         struct kl_val *vals = KL_ARENA_ARRAY(u->scratch, struct kl_val, by->key->n_cols);
         if (v == NULL || vals == NULL) {
-            return kl__undo_no_room(u);
+            return kl__undo_out_of_memory(u);
         }
         KL_TRY(kl__undo_check_stop(u));
-        KL_TRY(kl__undo_open(u, t, r->now, t->a));
+        KL_TRY(kl__undo_open(u, t, r->current, t->a));
         if (r->before.bytes.len > 0) {
             KL_TRY(kl__undo_open(u, t, r->before, t->b));
         }
-        bool loses = has_own_values(&s.ref, s.ref.parent_cols, t->a, r->before.bytes.len > 0 ? t->b : NULL, vals);
+        bool loses = needs_key_check(&s.ref, s.ref.parent_cols, t->a, r->before.bytes.len > 0 ? t->b : NULL, vals);
         /* another parent row may have this key now */
         enum kl_rc rc = loses ? find_parent(&t->dml, &s.ref, vals) : KL_OK;
         if (rc == KL_E_NOT_FOUND) {
@@ -185,13 +185,13 @@ static enum kl_rc check_children(struct kl__undo *u, struct kl__undo_table *t, c
         }
     }
     if (lost != NULL) {
-        KL_TRY(u->w->relates(u->w, by->child, t->dml.user, NULL, u->err));
+        KL_TRY(u->w->record_foreign_key_read(u->w, by->child, t->dml.user, NULL, u->err));
     }
     return kl__each_child(&t->dml, &(struct kl__children){.reference = &s.ref,
                                        .values = lost,
                                        .one_each = true,
                                        .rows = &u->n_seen,
-                                       .visit = keep_parent,
+                                       .visit = skip_referenced_parent,
                                        .ctx = &s});
 }
 
@@ -228,7 +228,7 @@ static enum kl_rc run_round(struct kl__undo *u, size_t n) {
     bool all_fit = count_written(u) == n;
     for (struct kl__undo_table *t = u->tables; all_fit && t != NULL; t = t->next) {
         struct kl_referencing by = {0};
-        while (t->refusal == NULL && kl_cat_next_referencing(u->cat, t->table, &by)) {
+        while (t->skip_reason == NULL && kl_cat_next_referencing(u->cat, t->table, &by)) {
             if (u->w->cat_is_ahead) {
                 return KL_E_STALE_PLAN;
             }

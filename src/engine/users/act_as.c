@@ -4,7 +4,7 @@
 #include "engine/users/audit.h"
 #include "engine/users/users.h"
 
-enum kl_rc kl_engine_may_record(const struct kl_engine *e, struct kl_err *err) {
+enum kl_rc kl_engine_check_can_audit(const struct kl_engine *e, struct kl_err *err) {
     return e->follows ? kl__fail_not_leader(e, err) : KL_OK;
 }
 
@@ -12,7 +12,7 @@ enum kl_rc kl_engine_act_as(
     struct kl_engine *e, struct kl_session *s, struct kl_slice target, struct kl_arena *arena, struct kl_err *err) {
     struct kl_user u;
     struct kl_slice acts_for;
-    KL_TRY(kl_agent_refuse(s, "EXECUTE AS USER", err));
+    KL_TRY(kl_agent_reject(s, "EXECUTE AS USER", err));
     KL_TRY(kl_user_id_check(target, err));
     KL_TRY(kl_acts_for(e->o.store, s, arena, &acts_for, err));
     enum kl_rc rc = kl_user_get(e->o.store, target, arena, &u, err);

@@ -12,7 +12,7 @@
  * The next such entry after that minute states how many were omitted.
  *
  * The log keeps entries for 90 days, and at most 100,000 of them. A sweep removes the rest with a range deletion. */
-#include "engine/shard/ask.h"
+#include "engine/shard/peer_requests.h"
 #include "engine/users/audit.h"
 #include "engine/users/users.h"
 #include "sql/plan/standing.h"
@@ -76,7 +76,9 @@ void kl__audit(struct kl_batch *b, const struct kl__audit_entry *e) {
     put_record(b, e, e->us != 0 ? e->us : kl_clock_wall_us(), atomic_fetch_add(&next_number, 1));
 }
 
-static struct kl_slice get_optional(struct kl_reader *r, bool there) { return there ? kl_read_lstr(r) : KL_SLICE_NONE; }
+static struct kl_slice get_optional(struct kl_reader *r, bool is_present) {
+    return is_present ? kl_read_lstr(r) : KL_SLICE_NONE;
+}
 
 /* Decodes an audit record. The strings in *ret point into `rec`. Returns KL_E_CORRUPT if the key or value is
  * malformed. */
@@ -136,40 +138,40 @@ static void free_posted(struct posted *p) {
 
 /* ---- entries forwarded by a follower: s actor | s action | s target | s details | s ip | s subject ---- */
 
-static void note_leader(struct kl_engine *engine, const struct kl__audit_entry *e) {
+static void forward_to_leader(struct kl_engine *engine, const struct kl__audit_entry *e) {
     const struct kl_slice texts[] = {e->actor, e->action, e->target, e->details, e->ip, e->subject};
     struct kl_buf b = {0};
-    kl_autofree char *lost =
+    kl_autofree char *fallback_message =
         kl_xprintf("%.*s of %.*s by %.*s is recorded only in this server log, not in system.audit_log",
             KL_FMT(e->action), KL_FMT(e->target), KL_FMT(e->actor));
     for (size_t i = 0; i < KL_LEN(texts); i++) {
         kl_buf_lstr(&b, texts[i]);
     }
-    kl__note_leader(engine, &kl__audit_notes, kl_buf_view(&b), lost);
+    kl__notify_leader(engine, &kl__audit_peer_source, kl_buf_view(&b), fallback_message);
     kl_buf_deinit(&b);
 }
 
-static enum kl_rc take_note(
-    void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
+static enum kl_rc handle_forwarded(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
     struct kl__audit_entry e = {0};
     struct kl_slice *texts[] = {&e.actor, &e.action, &e.target, &e.details, &e.ip, &e.subject};
     struct kl_reader r;
-    kl_reader_init(&r, question);
+    kl_reader_init(&r, request);
     for (size_t i = 0; i < KL_LEN(texts); i++) {
         *texts[i] = kl_read_lstr(&r);
     }
     KL_TRY(kl__check_read(&r, err));
-    return kl__audit_now(ctx, &e, err);
+    return kl__audit_sync(ctx, &e, err);
 }
 
-const struct kl_peer_source kl__audit_notes = {.kind = TARGET, .answer = take_note};
+const struct kl_peer_source kl__audit_peer_source = {.kind = TARGET, .handle = handle_forwarded};
 
 static void finish_posted(struct kl_task *t) {
     struct kl__cmd *c = KL_CONTAINER_OF(t, struct kl__cmd, task);
     struct posted *p = KL_CONTAINER_OF(c, struct posted, cmd);
     const struct kl__audit_entry *e = &p->entry;
     if (c->rc == KL_E_NOT_LEADER || c->rc == KL_E_COMMIT_UNKNOWN) {
-        note_leader(c->engine, e);
+        forward_to_leader(c->engine, e);
     } else if (c->rc != KL_OK) {
         kl_log_error(TARGET, "%.*s was not recorded: %s", KL_FMT(e->action), c->err.msg);
     }
@@ -187,7 +189,7 @@ static enum kl_rc apply_awaited(struct kl__cmd *c, struct kl__writer *w, struct 
     return KL_OK;
 }
 
-enum kl_rc kl__audit_now(struct kl_engine *e, const struct kl__audit_entry *entry, struct kl_err *err) {
+enum kl_rc kl__audit_sync(struct kl_engine *e, const struct kl__audit_entry *entry, struct kl_err *err) {
     struct awaited_entry a = {.entry = entry};
     kl__awaited_init(&a.awaited, e, KL_SHARD_META, apply_awaited);
     return kl__awaited_end(&a.awaited, kl__cmd_post(&a.awaited.cmd), err);
@@ -222,7 +224,7 @@ static uint64_t hash_of(const struct kl_engine *e, const struct kl__audit_entry 
 
 /* Returns true if the entry should be recorded, and false if it repeats a recent one. Sets *ret_more to the number of
  * identical entries omitted so far, and *ret_sweep to true if a sweep should run now. */
-static bool is_due(
+static bool should_record(
     struct kl_engine *e, const struct kl__audit_entry *entry, int64_t now_us, uint32_t *ret_more, bool *ret_sweep) {
     uint64_t h = hash_of(e, entry);
     pthread_mutex_lock(&recent.lock);
@@ -246,11 +248,11 @@ void kl__audit_post(struct kl_engine *e, const struct kl__audit_entry *entry) {
     char counted[128];
     uint32_t more;
     bool sweep;
-    if (!is_due(e, entry, kl_clock_wall_us(), &more, &sweep)) {
+    if (!should_record(e, entry, kl_clock_wall_us(), &more, &sweep)) {
         return;
     }
     if (sweep) {
-        kl__timer_hurry(e, kl__audit_sweep);
+        kl__timer_run_now(e, kl__audit_sweep);
     }
     struct kl__audit_entry with_count = *entry;
     if (more > 0) {
@@ -328,8 +330,8 @@ static const char *const actions[] = {
     [KL_PLAN_SUBSCRIBE] = "SUBSCRIBE",
 };
 
-static struct kl_slice print_target(struct kl_arena *arena, const char *what, struct kl_slice name) {
-    const char *s = kl_arena_printf(arena, "%s%.*s", what, KL_FMT(name));
+static struct kl_slice print_target(struct kl_arena *arena, const char *prefix, struct kl_slice name) {
+    const char *s = kl_arena_printf(arena, "%s%.*s", prefix, KL_FMT(name));
     return s != NULL ? kl_slice_str(s) : name;
 }
 
@@ -417,7 +419,8 @@ bool kl__audit_of(
     return true;
 }
 
-void kl_engine_acted(struct kl_engine *e, const struct kl_session *s, enum kl_plan_kind kind, struct kl_arena *arena) {
+void kl_engine_audit_act_as(
+    struct kl_engine *e, const struct kl_session *s, enum kl_plan_kind kind, struct kl_arena *arena) {
     struct kl__audit_entry entry = {
         .actor = actor_of(s),
         .action = KL_S("EXECUTE_AS_USER"),
@@ -443,7 +446,7 @@ void kl__audit_denied(struct kl_engine *e, const struct kl_session *s, struct kl
 
 /* ---- redaction for an erased user ---- */
 
-struct forgetting {
+struct redaction {
     struct kl__awaited awaited;
     struct kl_slice user;
     struct kl__audit_entry *entries;
@@ -453,27 +456,28 @@ struct forgetting {
 
 /* Collects a copy of the entry without its IP address and details, if its actor is the erased user and it has either
  * field. */
-static enum kl_rc note_act(void *ctx, const struct kl__audit_entry *e, struct kl_err *err) {
-    struct forgetting *f = ctx;
+static enum kl_rc collect_redacted(void *ctx, const struct kl__audit_entry *e, struct kl_err *err) {
+    struct redaction *f = ctx;
     if (!kl_slice_eq(e->actor, f->user) || (e->ip.len == 0 && e->details.len == 0)) {
         return KL_OK;
     }
-    struct kl__audit_entry bare = {.us = e->us,
+    struct kl__audit_entry redacted = {.us = e->us,
         .number = e->number,
         .actor = f->user,
         .action = kl_arena_dup(&f->arena, e->action),
         .target = kl_arena_dup(&f->arena, e->target),
         .subject = kl_arena_dup(&f->arena, e->subject)};
-    if (bare.action.ptr == NULL || bare.target.ptr == NULL || (e->subject.len > 0 && bare.subject.ptr == NULL)) {
+    if (redacted.action.ptr == NULL || redacted.target.ptr == NULL ||
+        (e->subject.len > 0 && redacted.subject.ptr == NULL)) {
         return kl_fail(err, KL_E_TOO_LARGE, "the audit log has too many entries for one user");
     }
     KL_GROW(f->entries, f->cap, f->n + 1);
-    f->entries[f->n++] = bare;
+    f->entries[f->n++] = redacted;
     return KL_OK;
 }
 
-static enum kl_rc apply_forgetting(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
-    const struct forgetting *f = KL_CONTAINER_OF(c, struct forgetting, awaited.cmd);
+static enum kl_rc apply_redaction(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    const struct redaction *f = KL_CONTAINER_OF(c, struct redaction, awaited.cmd);
     (void)w;
     for (size_t i = 0; i < f->n; i++) {
         put_record(s->batch, &f->entries[i], f->entries[i].us, f->entries[i].number);
@@ -481,12 +485,12 @@ static enum kl_rc apply_forgetting(struct kl__cmd *c, struct kl__writer *w, stru
     return KL_OK;
 }
 
-enum kl_rc kl__audit_forget(struct kl_engine *e, struct kl_slice user, struct kl_err *err) {
-    struct forgetting f = {.user = user};
+enum kl_rc kl__audit_redact_user(struct kl_engine *e, struct kl_slice user, struct kl_err *err) {
+    struct redaction f = {.user = user};
     kl_arena_init(&f.arena, (size_t)KEEP_ENTRIES * 2 * KL__AUDIT_TEXT_MAX);
-    enum kl_rc rc = kl__audit_each(e, note_act, &f, err);
+    enum kl_rc rc = kl__audit_each(e, collect_redacted, &f, err);
     if (rc == KL_OK && f.n > 0) {
-        kl__awaited_init(&f.awaited, e, KL_SHARD_META, apply_forgetting);
+        kl__awaited_init(&f.awaited, e, KL_SHARD_META, apply_redaction);
         rc = kl__awaited_end(&f.awaited, kl__cmd_post(&f.awaited.cmd), err);
     }
     free(f.entries);
@@ -498,7 +502,7 @@ enum kl_rc kl__audit_forget(struct kl_engine *e, struct kl_slice user, struct kl
 
 /* Stores the first key to retain in cut_key. Returns false if there is nothing to remove, or on an error, which is
  * returned in *ret_rc. */
-static bool find_cut(struct kl_engine *e, char cut_key[KEY_BYTES], enum kl_rc *ret_rc, struct kl_err *err) {
+static bool find_cutoff(struct kl_engine *e, char cut_key[KEY_BYTES], enum kl_rc *ret_rc, struct kl_err *err) {
     struct kl_iter *it = kl_record_iter(e->o.store, KL_META_AUDIT, NULL);
     struct kl_slice old = make_key(kl_clock_wall_us() - KEEP_DAYS * KL_US_PER_DAY, 0, cut_key);
     bool any = false;
@@ -509,8 +513,8 @@ static bool find_cut(struct kl_engine *e, char cut_key[KEY_BYTES], enum kl_rc *r
         kl_iter_prev(it);
     }
     if (kl_iter_valid(it) && kl_iter_key(it).len == KEY_BYTES && kl_slice_cmp(kl_iter_key(it), old) > 0) {
-        struct kl_slice oldest_to_stay = kl_iter_key(it);
-        memcpy(cut_key, oldest_to_stay.ptr, KEY_BYTES);
+        struct kl_slice oldest_retained = kl_iter_key(it);
+        memcpy(cut_key, oldest_retained.ptr, KEY_BYTES);
         kl_iter_prev(it);
         any = kl_iter_valid(it);
     }
@@ -524,7 +528,7 @@ void kl__audit_sweep(struct kl_engine *e) {
     struct kl_err err;
     enum kl_rc rc;
     kl_err_clear(&err);
-    if (find_cut(e, key, &rc, &err)) {
+    if (find_cutoff(e, key, &rc, &err)) {
         const struct kl__range old = {KL_CF_META, kl_slice(from, 1), kl_slice(key, KEY_BYTES)};
         rc = kl__remove_ranges(e, KL_SHARD_META, &old, 1, &err);
     }

@@ -27,9 +27,10 @@ void kl__audit(struct kl_batch *b, const struct kl__audit_entry *e);
 /* Copies an entry and records it asynchronously, without waiting for the commit. Repetitions within a minute are
  * counted instead of recorded. May be called from any thread. */
 void kl__audit_post(struct kl_engine *e, const struct kl__audit_entry *entry);
-extern const struct kl_peer_source kl__audit_notes; /* receives the entries that followers forward to the leader */
+extern const struct kl_peer_source
+    kl__audit_peer_source; /* receives the entries that followers forward to the leader */
 /* Records an entry and blocks until the metadata writer thread has committed it. */
-enum kl_rc kl__audit_now(struct kl_engine *e, const struct kl__audit_entry *entry, struct kl_err *err);
+enum kl_rc kl__audit_sync(struct kl_engine *e, const struct kl__audit_entry *entry, struct kl_err *err);
 /* Callback for kl__audit_each. The entry's strings are valid only during the call. */
 typedef enum kl_rc kl__audit_visit(void *ctx, const struct kl__audit_entry *e, struct kl_err *err);
 /* Calls `visit` for each entry in chronological order, reading from one snapshot. Stops at the first result other than
@@ -46,7 +47,7 @@ void kl__audit_denied(struct kl_engine *e, const struct kl_session *s, struct kl
 
 /* Removes the IP address and details from all entries whose actor is `user`. The entries themselves remain. Blocks
  * until the metadata writer thread has committed the change. */
-enum kl_rc kl__audit_forget(struct kl_engine *e, struct kl_slice user, struct kl_err *err);
+enum kl_rc kl__audit_redact_user(struct kl_engine *e, struct kl_slice user, struct kl_err *err);
 
 /* Removes the entries that exceed the log's limits on age and count. Runs on the background thread. */
 void kl__audit_sweep(struct kl_engine *e);

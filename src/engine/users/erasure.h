@@ -20,10 +20,10 @@
 #define KL__DIGEST_BYTES 32 /* size of a SHA-256 digest */
 
 enum kl__erasure_state {
-    KL__ERASURE_ASKED = 1,
+    KL__ERASURE_REQUESTED = 1,
     KL__ERASURE_COUNTED = 2,
     KL__ERASURE_DONE = 3,
-    KL__ERASURE_LEFT = 4
+    KL__ERASURE_REMAINING = 4
 }; /* the values are stored on disk */
 struct kl__erasure {
     int64_t requested_us; /* time of the request; forms the record's key together with the user id */
@@ -49,12 +49,12 @@ enum kl_rc kl__erasures_start(struct kl_engine *e, struct kl_err *err);
 bool kl__is_dropped(struct kl_engine *e, struct kl_slice user);
 /* Requests an erasure by adding its record to the metadata shard's batch, and blocks the user's writes. After the
  * commit, pass *ret to kl__erasure_queue_job. Runs on the metadata writer thread. */
-void kl__erasure_ask(struct kl_engine *e, struct kl_batch *batch, struct kl_slice user, struct kl__erasure *ret);
+void kl__erasure_request(struct kl_engine *e, struct kl_batch *batch, struct kl_slice user, struct kl__erasure *ret);
 /* Unblocks the user's writes asynchronously, unless the store has an unfinished erasure for the user. Call it if the
  * commit after kl__erasure_request failed or its outcome is unknown. May be called from any thread; never blocks. */
 void kl__erasure_reread(struct kl_engine *e, struct kl_slice user);
 /* Queues the erasure's job, or queues it again if it has failed. May be called from any thread; never blocks. */
-void kl__erasure_go(struct kl_engine *e, const struct kl__erasure *x);
+void kl__erasure_queue_job(struct kl_engine *e, const struct kl__erasure *x);
 /* Writes the id of the erasure's job ("UC-" and 12 hex digits) to `ret` as a C string. */
 void kl__erasure_job_id(const struct kl__erasure *x, char ret[KL__JOB_ID_BYTES]);
 /* Requests the erasure of dropped users whose grace period has ended, and queues failed erasure jobs again. Runs on the
@@ -70,7 +70,8 @@ enum kl_rc kl__erasures_each(struct kl_engine *e, kl__erasure_visit *visit, void
 
 /* Updates the in-memory state from an erasure record that another node has written. Writes as the record's user are
  * rejected until the erasure is done. */
-enum kl_rc kl__erasure_follow(struct kl_engine *e, struct kl_slice key, struct kl_slice value, struct kl_err *err);
+enum kl_rc kl__erasure_apply_replicated(
+    struct kl_engine *e, struct kl_slice key, struct kl_slice value, struct kl_err *err);
 /* Drops a user's data from the in-memory caches and indexes, after it has been removed from the store. */
 void kl__erasure_drop_caches(struct kl_engine *e, struct kl_slice user);
 
@@ -84,20 +85,20 @@ struct kl__erasure_step {
 /* Runs the step on every node, including this one, and appends the nodes that did not complete it to the list
  * `missing`. Blocks. Returns KL_E_CLUSTER_UNAVAILABLE if a node is offline, or KL_E_TIMEOUT if a node needs more time
  * or another log entry. */
-enum kl_rc kl__erasure_ask_members(
+enum kl_rc kl__erasure_run_on_members(
     struct kl_engine *e, const struct kl__erasure_step *q, struct kl_buf *missing, struct kl_err *err);
 /* Registers the handler that runs erasure steps requested by other nodes. Call it once. */
 void kl__erasures_serve(struct kl_engine *e);
 /* Returns true if an item of kl__erasure.outstanding names a cluster node rather than a storage. */
 bool kl__erasure_is_server(struct kl_slice item);
 /* Returns true if the only outstanding items of the erasure are nodes that are currently offline. */
-bool kl__erasure_waits(struct kl_engine *e, const struct kl__erasure *x);
+bool kl__erasure_is_waiting(struct kl_engine *e, const struct kl__erasure *x);
 /* Sets the error for an erasure that is waiting for the nodes listed in `outstanding`, and returns
  * KL_E_CLUSTER_UNAVAILABLE. */
 enum kl_rc kl__erasure_fail_waiting(struct kl_slice outstanding, struct kl_err *err);
 /* Queues the erasure jobs again if one has failed because of an offline node and all nodes are now online. Runs on the
  * background thread. */
-void kl__erasures_look(struct kl_engine *e);
+void kl__erasures_retry_waiting(struct kl_engine *e);
 
 /* ---- rows in SHARED tables (erasure_shared.c) ---- */
 /* Converts the user id to a value of the table's owner column. The value may point into `user` or the arena. Returns
@@ -118,6 +119,6 @@ enum kl_rc kl__erasure_read(
 void kl__erasure_put(struct kl_batch *batch, const struct kl__erasure *x);
 /* Completes an erasure after its job has succeeded: marks the record as done and deletes the user's record, in the
  * batch. Runs on the metadata writer thread. */
-void kl__erasure_forget(struct kl_engine *e, struct kl_batch *batch, const struct kl__job_end *job);
+void kl__erasure_complete(struct kl_engine *e, struct kl_batch *batch, const struct kl__job_end *job);
 
 #endif

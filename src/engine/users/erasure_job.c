@@ -53,7 +53,8 @@ struct erase {
     EVP_MD_CTX *digest;
     struct kl_arena arena; /* holds the strings of the erasure record */
     uint64_t shared_rows;  /* number of rows that this run has deleted or updated in SHARED tables */
-    bool garbage_stays; /* the garbage list still has file names, because another node has yet to remove those files */
+    bool
+        garbage_remains; /* the garbage list still has file names, because another node has yet to remove those files */
 };
 struct step {
     struct kl__awaited awaited;
@@ -81,7 +82,7 @@ static enum kl_rc run_step(struct erase *x, uint16_t shard,
 static enum kl_rc apply_barrier(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct step *st = KL_CONTAINER_OF(c, struct step, awaited.cmd);
     if (s->id == KL_SHARD_SHARED) {
-        kl__streams_drop_writer(s->streams, w, st->erase->scope.user);
+        kl__streams_drop_author(s->streams, w, st->erase->scope.user);
     } else {
         kl__streams_drop_user(s->streams, st->erase->scope.user);
     }
@@ -91,9 +92,9 @@ static enum kl_rc apply_barrier(struct kl__cmd *c, struct kl__writer *w, struct 
 static enum kl_rc find_export(void *ctx, const struct kl__job_view *job) {
     const struct erase *x = ctx;
     size_t prefix = strlen(KL__EXPORT_KEY);
-    bool works = job->status == KL__JOB_RUNNING || (job->status == KL__JOB_CANCELLED && job->finished_us == 0);
+    bool is_running = job->status == KL__JOB_RUNNING || (job->status == KL__JOB_CANCELLED && job->finished_us == 0);
     bool mine = strncmp(job->key, KL__EXPORT_KEY, prefix) == 0 && kl_slice_eq_str(x->scope.user, job->key + prefix);
-    return works && mine ? KL_E_END : KL_OK;
+    return is_running && mine ? KL_E_END : KL_OK;
 }
 
 /* Waits until the user has no running export. An export job checks periodically whether its user is being erased, and
@@ -180,7 +181,7 @@ static enum kl_rc with_segment(
 
 /* Adds a storage to the record's outstanding list, where it stays until its files are removed. If the storage is
  * dropped before that, the receipt names it. */
-static enum kl_rc note_storage(struct erase *x, const char *id, struct kl_err *err) {
+static enum kl_rc add_outstanding_storage(struct erase *x, const char *id, struct kl_err *err) {
     struct kl_slice known = x->record.outstanding;
     if (list_has(known, kl_slice_str(id))) {
         return KL_OK;
@@ -192,7 +193,7 @@ static enum kl_rc note_storage(struct erase *x, const char *id, struct kl_err *e
 }
 
 static enum kl_rc count_file(struct erase *x, const struct kl_segment *s, struct kl_err *err) {
-    KL_TRY(note_storage(x, s->storage_id, err));
+    KL_TRY(add_outstanding_storage(x, s->storage_id, err));
     count_removed(x, s->rows, 1, s->bytes);
     digest_line(x, "file %s %s %" PRIu64 " %016" PRIx64 "\n", s->storage_id, s->path, s->bytes, s->checksum);
     return KL_OK;
@@ -227,7 +228,7 @@ static enum kl_rc count_upload(struct erase *x, const struct kl_file *f, struct 
     if (storage_id == NULL) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
-    KL_TRY(note_storage(x, storage_id, err));
+    KL_TRY(add_outstanding_storage(x, storage_id, err));
     count_removed(x, 0, 1, f->size);
     digest_line(
         x, "file %.*s %.*s %" PRIu64 " %016" PRIx64 "\n", KL_FMT(f->storage_id), KL_FMT(f->path), f->size, f->checksum);
@@ -264,7 +265,7 @@ static enum kl_rc apply_record(struct kl__cmd *c, struct kl__writer *w, struct k
 /* Counts the user's rows, files and exports, and commits the totals and their digest to the erasure record. Does
  * nothing if an earlier run has already counted them. */
 static enum kl_rc count_all(struct erase *x, struct kl_err *err) {
-    if (x->record.state != KL__ERASURE_ASKED) {
+    if (x->record.state != KL__ERASURE_REQUESTED) {
         return KL_OK;
     }
     x->digest = EVP_MD_CTX_new();
@@ -286,7 +287,7 @@ static enum kl_rc apply_garbage(struct kl__cmd *c, struct kl__writer *w, struct 
     const struct kl_segment *segment = KL_CONTAINER_OF(c, struct step, awaited.cmd)->segment;
     char manifest[KL_BLOB_PATH_MAX + sizeof(KL__MANIFEST)];
     (void)w;
-    kl__manifest_beside(segment->path, manifest);
+    kl__manifest_path(segment->path, manifest);
     kl__garbage_put(s, segment->storage_id, segment->path);
     kl__garbage_put(s, segment->storage_id, manifest);
     return KL_OK;
@@ -304,8 +305,8 @@ static enum kl_rc drop_uploads(struct erase *x, uint32_t table, struct kl_err *e
     return kl__files_forget_all(x->engine, &x->scope, table, err);
 }
 
-static enum kl_rc apply_forget_usage(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
-    kl__quota_forget_shared(w, KL_CONTAINER_OF(c, struct step, awaited.cmd)->erase->scope.user);
+static enum kl_rc apply_delete_usage(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    kl__quota_erase_shared(w, KL_CONTAINER_OF(c, struct step, awaited.cmd)->erase->scope.user);
     return KL_OK;
 }
 
@@ -314,7 +315,7 @@ static enum kl_rc apply_forget_usage(struct kl__cmd *c, struct kl__writer *w, st
 static enum kl_rc remove_keys(struct erase *x, struct kl_err *err) {
     KL_TRY(each_key(x, KL_CF_SEG, drop_segment, err));
     KL_TRY(each_indexed_table(x, drop_uploads, err));
-    KL_TRY(run_step(x, KL_SHARD_SHARED, apply_forget_usage, NULL, err));
+    KL_TRY(run_step(x, KL_SHARD_SHARED, apply_delete_usage, NULL, err));
     KL_TRY(kl__remove_scope(x->engine, &x->scope, err));
     KL_TRY(run_step(x, x->scope.shard, apply_barrier, NULL, err));
     return kl__remove_scope(x->engine, &x->scope, err);
@@ -331,13 +332,13 @@ void kl__erasure_drop_caches(struct kl_engine *e, struct kl_slice user) {
     kl_cat_release(cat);
     kl__vector_erase(e, user);
     kl__standing_forget_user(e, user);
-    kl__keys_forget(e->key_stamps);
+    kl__keys_invalidate_all(e->key_stamps);
 }
 
 static enum kl_rc empty_store(struct erase *x, struct kl_err *err) {
-    kl__cold_hold_all_still(x->engine);
+    kl__cold_lock_all(x->engine);
     enum kl_rc rc = remove_keys(x, err);
-    kl__cold_let_all_move(x->engine);
+    kl__cold_unlock_all(x->engine);
     kl__erasure_drop_caches(x->engine, x->scope.user);
     return rc;
 }
@@ -346,14 +347,14 @@ static enum kl_rc empty_store(struct erase *x, struct kl_err *err) {
 
 /* Replaces the user's record with a minimal one without personal data, and deletes the user's email tokens, agent
  * tokens and sessions. Runs on the metadata writer thread. */
-static enum kl_rc apply_bare(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+static enum kl_rc apply_strip_account(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct erase *x = KL_CONTAINER_OF(c, struct step, awaited.cmd)->erase;
     struct kl_user old;
     enum kl_rc rc = kl_user_get_in_batch(s->batch, x->scope.user, &w->scratch, &old, &c->err);
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
-    const struct kl_user bare = {.id = old.id,
+    const struct kl_user stripped = {.id = old.id,
         .role = KL_ROLE_ANONYMOUS,
         .auth_type = KL_AUTH_INTERNAL,
         .created_us = old.created_us,
@@ -361,10 +362,10 @@ static enum kl_rc apply_bare(struct kl__cmd *c, struct kl__writer *w, struct kl_
         .deleted_us = old.deleted_us,
         .token_epoch = old.token_epoch,
         .storage_id = old.storage_id}; /* this storage may still have files of the user */
-    kl_user_put(s->batch, &bare);
+    kl_user_put(s->batch, &stripped);
     KL_TRY(kl_mail_tokens_sweep(x->engine->o.store, s->batch, &old, &c->err));
-    KL_TRY(kl_agent_tokens_forget(s->batch, old.id, &c->err));
-    return kl_logins_forget(x->engine->o.tokens, s->batch, old.id, &c->err);
+    KL_TRY(kl_agent_tokens_erase(s->batch, old.id, &c->err));
+    return kl_logins_erase(x->engine->o.tokens, s->batch, old.id, &c->err);
 }
 
 /* ---- step 6: files ---- */
@@ -382,7 +383,7 @@ static void drop_copy(void *ctx, const char *storage_id, const char *path) {
 }
 
 static enum kl_rc empty_storage(struct erase *x, const struct kl_storage *s, struct kl_err *err) {
-    const struct kl_until until = {.cancelled = kl__job_stop(x->job)};
+    const struct kl_deadline until = {.cancelled = kl__job_stop(x->job)};
     struct copies copies = {x->engine, s->id};
     struct kl_err ignored;
     KL_TRY(check_stop(x, err));
@@ -390,26 +391,26 @@ static enum kl_rc empty_storage(struct erase *x, const struct kl_storage *s, str
     if (rc != KL_OK) { /* remove the locally cached copies even so */
         kl__garbage_each(x->engine, drop_copy, &copies, &ignored);
     }
-    x->garbage_stays = x->garbage_stays || rc == KL_E_CLUSTER_UNAVAILABLE;
+    x->garbage_remains = x->garbage_remains || rc == KL_E_CLUSTER_UNAVAILABLE;
     if (rc != KL_OK && rc != KL_E_CLUSTER_UNAVAILABLE) {
         return rc;
     }
     return kl__archive_remove_user(x->engine, s, &x->scope, &until, err);
 }
 
-static void name_storage(struct kl_buf *list, struct kl_slice id) {
+static void append_storage(struct kl_buf *list, struct kl_slice id) {
     kl_buf_puts(list, list->len > 0 ? KL__ERASURE_SEPARATOR : "");
     kl_buf_slice(list, id);
 }
 
 /* Appends to `list` the outstanding storages that have since been dropped, whose files can no longer be removed. */
-static void name_dropped(const struct erase *x, struct kl_buf *list) {
+static void append_dropped_storages(const struct erase *x, struct kl_buf *list) {
     struct kl_cat *cat = kl_catalog_acquire(x->engine->o.catalog);
     struct kl_slice rest = x->record.outstanding;
     while (rest.len > 0) {
         struct kl_slice id = kl__erasure_next_item(&rest);
         if (!kl__erasure_is_server(id) && kl_cat_storage(cat, id) == NULL && !list_has(kl_buf_view(list), id)) {
-            name_storage(list, id);
+            append_storage(list, id);
         }
     }
     kl_cat_release(cat);
@@ -422,23 +423,23 @@ static enum kl_rc empty_storages(struct erase *x, const struct kl_cat *cat, stru
     for (int remote = 0; remote < 2; remote++) {
         for (size_t i = 0; i < kl_cat_n_storages(cat); i++) {
             const struct kl_storage *s = kl_cat_storage_at(cat, i);
-            struct kl_err why;
-            kl_err_clear(&why);
-            enum kl_rc one = (strcmp(s->type, "filesystem") != 0) == remote ? empty_storage(x, s, &why) : KL_OK;
+            struct kl_err storage_err;
+            kl_err_clear(&storage_err);
+            enum kl_rc one = (strcmp(s->type, "filesystem") != 0) == remote ? empty_storage(x, s, &storage_err) : KL_OK;
             if (one != KL_OK) {
-                name_storage(left, kl_slice_str(s->id));
+                append_storage(left, kl_slice_str(s->id));
             }
             if (rc == KL_OK && one != KL_OK) {
                 rc = one;
-                *err = why;
+                *err = storage_err;
             }
         }
     }
     return rc;
 }
 
-static enum kl_rc note_left(struct erase *x, const struct kl_buf *left, struct kl_err *err) {
-    x->record.state = KL__ERASURE_LEFT;
+static enum kl_rc commit_outstanding(struct erase *x, const struct kl_buf *left, struct kl_err *err) {
+    x->record.state = KL__ERASURE_REMAINING;
     x->record.outstanding = kl_buf_view(left);
     enum kl_rc rc = run_step(x, KL_SHARD_META, apply_record, NULL, err);
     x->record.outstanding = KL_SLICE_NONE;
@@ -452,16 +453,17 @@ static enum kl_rc note_left(struct erase *x, const struct kl_buf *left, struct k
 static enum kl_rc erase_members(struct erase *x, struct kl_buf *left, struct kl_err *err) {
     struct kl__erasure_step q = {KL__ERASE_STORE, x->scope.user, kl__stored_index(x->engine), kl__job_stop(x->job)};
     size_t storages = left->len;
-    KL_TRY(kl__erasure_ask_members(x->engine, &q, left, err));
+    KL_TRY(kl__erasure_run_on_members(x->engine, &q, left, err));
     enum kl_rc rc = KL_E_TIMEOUT;
     q.kind = KL__ERASE_LOG;
     for (int i = 0; rc == KL_E_TIMEOUT && i < LOG_TRIES; i++) {
-        KL_TRY(note_left(x, left, err));
+        KL_TRY(commit_outstanding(x, left, err));
         left->len = storages;
-        rc = kl__erasure_ask_members(x->engine, &q, left, err);
+        rc = kl__erasure_run_on_members(x->engine, &q, left, err);
     }
-    return rc == KL_OK && x->garbage_stays ? kl_fail(err, KL_E_IO, "a node was offline while files were being removed")
-                                           : rc;
+    return rc == KL_OK && x->garbage_remains
+               ? kl_fail(err, KL_E_IO, "a node was offline while files were being removed")
+               : rc;
 }
 
 /* Runs steps 6 and 7, and stores the storages and nodes that are still outstanding in the erasure record. Returns the
@@ -472,15 +474,15 @@ static enum kl_rc remove_files(struct erase *x, struct kl_err *err) {
     struct kl_err later;
     enum kl_rc rc = empty_storages(x, cat, &left, err);
     kl_cat_release(cat);
-    name_dropped(x, &left);
+    append_dropped_storages(x, &left);
     bool changed = x->engine->cluster != NULL || !kl_slice_eq(kl_buf_view(&left), x->record.outstanding);
     if (x->engine->cluster != NULL) {
         enum kl_rc members = erase_members(x, &left, rc == KL_OK ? err : &later);
         rc = rc == KL_OK ? members : rc;
     }
     if (changed && !*kl__job_stop(x->job)) {
-        enum kl_rc noted = note_left(x, &left, rc == KL_OK ? err : &later);
-        rc = rc == KL_OK ? noted : rc;
+        enum kl_rc commit_rc = commit_outstanding(x, &left, rc == KL_OK ? err : &later);
+        rc = rc == KL_OK ? commit_rc : rc;
     }
     kl_buf_deinit(&left);
     return rc;
@@ -497,7 +499,7 @@ static enum kl_rc stop_writes(struct erase *x, struct kl_err *err) {
 }
 
 /* Runs steps 2 to 5 on this node. */
-static enum kl_rc erase_here(struct erase *x, struct kl_err *err) {
+static enum kl_rc erase_locally(struct erase *x, struct kl_err *err) {
     struct kl_key scope;
     kl_key_scope(&scope, &x->scope);
     KL_TRY(count_all(x, err));
@@ -506,8 +508,8 @@ static enum kl_rc erase_here(struct erase *x, struct kl_err *err) {
     KL_TRY(kl_topics_erase_user(x->engine->topics, x->engine->o.catalog, x->scope.user, kl__job_stop(x->job), err));
     kl__job_progress(x->job, 0.3);
     KL_TRY(kl__exports_remove(x->engine, x->scope.user, err));
-    KL_TRY(run_step(x, KL_SHARD_META, apply_bare, NULL, err));
-    KL_TRY(kl__audit_forget(x->engine, x->scope.user, err));
+    KL_TRY(run_step(x, KL_SHARD_META, apply_strip_account, NULL, err));
+    KL_TRY(kl__audit_redact_user(x->engine, x->scope.user, err));
     KL_TRY(kl_store_scrub(x->engine->o.store, kl_key_view(&scope), kl__job_stop(x->job), err));
     /* repeated, because some transactions were still in use by requests the first time */
     kl__open_end_user(x->engine, x->scope.user, true);
@@ -517,8 +519,8 @@ static enum kl_rc erase_here(struct erase *x, struct kl_err *err) {
 }
 
 static enum kl_rc erase_own(struct erase *x, struct kl_err *err) {
-    if (x->record.state != KL__ERASURE_LEFT) {
-        KL_TRY(erase_here(x, err));
+    if (x->record.state != KL__ERASURE_REMAINING) {
+        KL_TRY(erase_locally(x, err));
     }
     KL_TRY(remove_files(x, err));
     if (x->record.files == 0 || x->engine->cluster != NULL) {
@@ -531,19 +533,22 @@ static enum kl_rc erase_own(struct erase *x, struct kl_err *err) {
     return kl_store_scrub(x->engine->o.store, kl_key_view(&scope), kl__job_stop(x->job), err);
 }
 
+/* Erases the user's rows in SHARED tables, and then the user's own data. The second step runs even if the first
+ * fails. */
 static enum kl_rc erase_user(struct erase *x, struct kl_err *err) {
-    struct kl_err why;
-    if (kl__erasure_waits(x->engine, &x->record)) {
+    struct kl_err shared_err;
+    if (kl__erasure_is_waiting(x->engine, &x->record)) {
         return kl__erasure_fail_waiting(x->record.outstanding, err);
     }
-    if (x->record.state != KL__ERASURE_LEFT) {
+    if (x->record.state != KL__ERASURE_REMAINING) {
         KL_TRY(stop_writes(x, err));
     }
-    kl_err_clear(&why);
-    enum kl_rc shared = kl__erase_shared(x->engine, x->scope.user, NULL, kl__job_stop(x->job), &x->shared_rows, &why);
+    kl_err_clear(&shared_err);
+    enum kl_rc shared =
+        kl__erase_shared(x->engine, x->scope.user, NULL, kl__job_stop(x->job), &x->shared_rows, &shared_err);
     KL_TRY(erase_own(x, err));
     if (shared != KL_OK) {
-        *err = why;
+        *err = shared_err;
     }
     return shared;
 }
@@ -562,9 +567,9 @@ static enum kl_rc run_erasure(struct kl_engine *e, struct kl__job *job, struct k
     EVP_MD_CTX_free(x.digest);
     kl_arena_deinit(&x.arena);
     kl_autofree char *more = kl_xprintf(", and %" PRIu64 " rows in SHARED tables", x.shared_rows);
-    kl__job_say(job, "Erased %" PRIu64 " rows and %" PRIu64 " files (%" PRIu64 " bytes)%s", x.record.rows,
+    kl__job_set_message(job, "Erased %" PRIu64 " rows and %" PRIu64 " files (%" PRIu64 " bytes)%s", x.record.rows,
         x.record.files, x.record.bytes, x.shared_rows > 0 ? more : "");
     return rc;
 }
 
-const struct kl__job_kind kl__erasure_kind = {"user_cleanup", "UC", 1, true, run_erasure, kl__erasure_forget};
+const struct kl__job_kind kl__erasure_kind = {"user_cleanup", "UC", 1, true, run_erasure, kl__erasure_complete};

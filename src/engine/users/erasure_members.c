@@ -21,13 +21,13 @@
 #define STORED_MS 10000
 #define LOG_MS 3000
 #define SERVER "server "
-#define WAITS "the erasure is waiting for "
+#define WAITING_PREFIX "the erasure is waiting for "
 
 /* ---- on every node ---- */
 
 /* Returns KL_E_NOT_FOUND unless the user is currently being erased. A request from a deposed leader may name a user id
  * that has since been reused. */
-static enum kl_rc check_under_way(struct kl_engine *e, const struct kl__erasure_step *q, struct kl_err *err) {
+static enum kl_rc check_in_progress(struct kl_engine *e, const struct kl__erasure_step *q, struct kl_err *err) {
     return kl__is_erased(e, q->user) ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "no erasure of this user is in progress");
 }
 
@@ -37,9 +37,9 @@ static void drop_copy(void *ctx, const char *storage_id, const char *path) {
 
 /* Removes the user's files from all filesystem storages and returns the first error. The leader handles remote
  * storages. */
-static enum kl_rc empty_folders(
+static enum kl_rc empty_local_storages(
     struct kl_engine *e, const struct kl_scope *user, const _Atomic bool *stop, struct kl_err *err) {
-    const struct kl_until until = {.cancelled = stop};
+    const struct kl_deadline until = {.cancelled = stop};
     struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
     enum kl_rc rc = KL_OK;
     for (size_t i = 0; i < kl_cat_n_storages(cat); i++) {
@@ -68,35 +68,34 @@ static enum kl_rc erase_store(struct kl_engine *e, const struct kl__erasure_step
     kl__erasure_drop_caches(e, q->user); /* no request remains that could repopulate the caches */
     KL_TRY(kl__garbage_each(e, drop_copy, e, err));
     kl_cluster_scrub_begin(e->cluster, q->index);
-    KL_TRY(check_under_way(e, q, err));
-    return empty_folders(e, &user, q->stop, err);
+    KL_TRY(check_in_progress(e, q, err));
+    return empty_local_storages(e, &user, q->stop, err);
 }
 
 static enum kl_rc erase_log(struct kl_engine *e, const struct kl__erasure_step *q, struct kl_err *err) {
-    const struct kl_until until = {kl__deadline_in(LOG_MS), q->stop};
+    const struct kl_deadline until = {kl__deadline_in(LOG_MS), q->stop};
     struct kl_position durable;
-    KL_TRY(kl_store_write_out(e->o.store, KL_CF_META, err));
+    KL_TRY(kl_store_flush(e->o.store, KL_CF_META, err));
     KL_TRY(kl_commit_log_durable(e->o.store, &durable, err));
     kl_cluster_durable(e->cluster, durable);
     return kl_cluster_scrub(e->cluster, q->index, &until, err);
 }
 
-static enum kl_rc take_step(
-    struct kl_engine *e, const struct kl__erasure_step *q, uint64_t stored, struct kl_err *err) {
+static enum kl_rc run_step(struct kl_engine *e, const struct kl__erasure_step *q, uint64_t stored, struct kl_err *err) {
     KL_TRY(kl__wait_stored(e, stored, STORED_MS, err));
-    KL_TRY(check_under_way(e, q, err));
+    KL_TRY(check_in_progress(e, q, err));
     return q->kind == KL__ERASE_STORE ? erase_store(e, q, err) : erase_log(e, q, err);
 }
 
 /* Handles the leader's request to run an erasure step: decodes and validates the request, and runs the step on this
  * node. Blocks. */
-static enum kl_rc answer_step(
-    void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
+static enum kl_rc handle_step(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
     struct kl_engine *e = ctx;
     struct kl__erasure_step q = {.stop = &e->stopping};
     struct kl_reader r;
-    (void)from, (void)rest, (void)answer;
-    kl_reader_init(&r, question);
+    (void)from, (void)rest, (void)response;
+    kl_reader_init(&r, request);
     q.kind = kl_read_u8(&r);
     q.index = kl_read_le64(&r);
     uint64_t stored = kl_read_le64(&r);
@@ -106,70 +105,70 @@ static enum kl_rc answer_step(
     }
     KL_TRY(kl_user_id_check(q.user, err));
     kl_pool_wait_begin();
-    enum kl_rc rc = take_step(e, &q, stored, err);
+    enum kl_rc rc = run_step(e, &q, stored, err);
     kl_pool_wait_end();
     return rc;
 }
 
 void kl__erasures_serve(struct kl_engine *e) {
-    kl_peer_serve(e->cluster, &(struct kl_peer_source){.kind = "erasure", .answer = answer_step, .ctx = e});
+    kl_peer_serve(e->cluster, &(struct kl_peer_source){.kind = "erasure", .handle = handle_step, .ctx = e});
 }
 
 /* ---- on the leader ---- */
 
-static void name_server(struct kl_buf *list, unsigned node) {
+static void append_server(struct kl_buf *list, unsigned node) {
     kl_buf_printf(list, "%s" SERVER "%u", list->len > 0 ? KL__ERASURE_SEPARATOR : "", node);
 }
 
 bool kl__erasure_is_server(struct kl_slice item) { return kl_slice_starts_with(item, KL_S(SERVER)); }
 
 enum kl_rc kl__erasure_fail_waiting(struct kl_slice outstanding, struct kl_err *err) {
-    return kl_fail(
-        err, KL_E_CLUSTER_UNAVAILABLE, WAITS "%.*s to reconnect or be removed from the cluster", KL_FMT(outstanding));
+    return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, WAITING_PREFIX "%.*s to reconnect or be removed from the cluster",
+        KL_FMT(outstanding));
 }
 
-enum kl_rc kl__erasure_ask_members(
+enum kl_rc kl__erasure_run_on_members(
     struct kl_engine *e, const struct kl__erasure_step *q, struct kl_buf *missing, struct kl_err *err) {
-    struct kl_buf question = {0};
+    struct kl_buf request = {0};
     struct kl__peers p;
     uint64_t stored = kl__stored_index(e);
     enum kl_rc rc = KL_OK;
-    kl_buf_u8(&question, (uint8_t)q->kind);
-    kl_buf_le64(&question, q->index);
-    kl_buf_le64(&question, stored);
-    kl_buf_slice(&question, q->user);
-    kl__peers_look(e, &p);
+    kl_buf_u8(&request, (uint8_t)q->kind);
+    kl_buf_le64(&request, q->index);
+    kl_buf_le64(&request, stored);
+    kl_buf_slice(&request, q->user);
+    kl__peers_status(e, &p);
     for (size_t i = 0; i <= p.n; i++) {
-        unsigned node = i < p.n ? p.list[i].node : e->o.facts.node_id;
-        struct kl_err why;
-        kl_err_clear(&why);
-        bool away = i < p.n && !p.list[i].present;
+        unsigned node = i < p.n ? p.list[i].node : e->o.server_info.node_id;
+        struct kl_err node_err;
+        kl_err_clear(&node_err);
+        bool is_offline = i < p.n && !p.list[i].present;
         enum kl_rc one;
-        if (away) {
+        if (is_offline) {
             one = KL_E_CLUSTER_UNAVAILABLE;
         } else if (i < p.n) {
-            one = kl__peer_ask(e, (uint16_t)node, "erasure/", kl_buf_view(&question), q->stop, &why);
+            one = kl__peer_call(e, (uint16_t)node, "erasure/", kl_buf_view(&request), q->stop, &node_err);
         } else {
-            one = take_step(e, q, stored, &why);
+            one = run_step(e, q, stored, &node_err);
         }
         if (one != KL_OK) {
-            name_server(missing, node);
+            append_server(missing, node);
         }
-        if (one != KL_OK && !away && rc == KL_OK) {
+        if (one != KL_OK && !is_offline && rc == KL_OK) {
             rc = kl_fail(
-                err, one == KL_E_TIMEOUT || one == KL_E_CANCELLED ? one : KL_E_IO, "server %u: %s", node, why.msg);
+                err, one == KL_E_TIMEOUT || one == KL_E_CANCELLED ? one : KL_E_IO, "server %u: %s", node, node_err.msg);
         }
     }
-    kl_buf_deinit(&question);
+    kl_buf_deinit(&request);
     return p.all_present || rc == KL_E_CANCELLED ? rc : kl__erasure_fail_waiting(kl_buf_view(missing), err);
 }
 
-bool kl__erasure_waits(struct kl_engine *e, const struct kl__erasure *x) {
+bool kl__erasure_is_waiting(struct kl_engine *e, const struct kl__erasure *x) {
     struct kl_slice rest = x->outstanding;
     struct kl__peers p;
-    bool waits = e->cluster != NULL && x->state == KL__ERASURE_LEFT && rest.len > 0;
+    bool waits = e->cluster != NULL && x->state == KL__ERASURE_REMAINING && rest.len > 0;
     if (waits) {
-        kl__peers_look(e, &p);
+        kl__peers_status(e, &p);
     }
     while (waits && rest.len > 0) {
         struct kl_slice item = kl__erasure_next_item(&rest);
@@ -187,18 +186,19 @@ bool kl__erasure_waits(struct kl_engine *e, const struct kl__erasure *x) {
 
 static enum kl_rc find_waiting(void *ctx, const struct kl__job_view *job) {
     (void)ctx;
-    return job->status == KL__JOB_FAILED && strncmp(job->error, WAITS, strlen(WAITS)) == 0 ? KL_E_END : KL_OK;
+    return job->status == KL__JOB_FAILED && strncmp(job->error, WAITING_PREFIX, strlen(WAITING_PREFIX)) == 0 ? KL_E_END
+                                                                                                             : KL_OK;
 }
 
 /* This retries only when all nodes are online. While some are still offline, the sweep that runs every ten minutes
  * handles those that have reconnected. */
-void kl__erasures_look(struct kl_engine *e) {
+void kl__erasures_retry_waiting(struct kl_engine *e) {
     struct kl__peers p;
     struct kl_err ignored;
     if (e->cluster == NULL || kl__jobs_each(e->jobs, find_waiting, NULL) != KL_E_END) {
         return;
     }
-    kl__peers_look(e, &p);
+    kl__peers_status(e, &p);
     if (p.all_present) {
         (void)kl__erasures_start(e, &ignored);
     }

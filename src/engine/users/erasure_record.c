@@ -107,13 +107,14 @@ enum kl_rc kl__erasures_each(struct kl_engine *e, kl__erasure_visit *visit, void
     return kl_iter_end(it, rc, err);
 }
 
-enum kl_rc kl__erasure_follow(struct kl_engine *e, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
+enum kl_rc kl__erasure_apply_replicated(
+    struct kl_engine *e, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
     struct kl__erasure x;
     KL_TRY(decode_record(key, value, &x, err));
     if (x.state != KL__ERASURE_DONE || kl__is_erased(e, x.user)) {
         /* a later user with the same id must not see the old STREAM rows */
         kl__streams_drop_user(e->shards[kl_shard_of_user(x.user, e->user_shards)].streams, x.user);
-        kl__relay_again(e);
+        kl__relay_restart(e);
     }
     kl__erased_set(e, x.user, x.state != KL__ERASURE_DONE);
     return KL_OK;
@@ -153,7 +154,7 @@ enum kl_rc kl__erasure_read(
 }
 
 /* At this point, the job has removed everything except the user's record and the erasure record. */
-void kl__erasure_forget(struct kl_engine *e, struct kl_batch *batch, const struct kl__job_end *job) {
+void kl__erasure_complete(struct kl_engine *e, struct kl_batch *batch, const struct kl__job_end *job) {
     struct kl__erasure x;
     struct kl_err err;
     if (kl__erasure_read(e, job->subject, &kl__writer_current()->scratch, &x, &err) != KL_OK) {
@@ -173,10 +174,10 @@ void kl__erasure_job_id(const struct kl__erasure *x, char ret[KL__JOB_ID_BYTES])
     snprintf(ret, KL__JOB_ID_BYTES, "UC-%012" PRIx64, x->job & 0xffffffffffff);
 }
 
-void kl__erasure_ask(struct kl_engine *e, struct kl_batch *batch, struct kl_slice user, struct kl__erasure *ret) {
+void kl__erasure_request(struct kl_engine *e, struct kl_batch *batch, struct kl_slice user, struct kl__erasure *ret) {
     *ret = (struct kl__erasure){.requested_us = kl_clock_wall_us(),
         .user = user,
-        .state = KL__ERASURE_ASKED,
+        .state = KL__ERASURE_REQUESTED,
         .job = kl_random_u64() & 0xffffffffffff};
     kl__erasure_put(batch, ret);
     kl__erased_set(e, user, true);
@@ -189,7 +190,7 @@ struct reread {
     char user[];
 };
 
-static enum kl_rc find_under_way(void *ctx, const struct kl__erasure *x) {
+static enum kl_rc find_in_progress(void *ctx, const struct kl__erasure *x) {
     const struct reread *r = ctx;
     return x->state != KL__ERASURE_DONE && kl_slice_eq(x->user, kl_slice(r->user, r->len)) ? KL_E_END : KL_OK;
 }
@@ -199,7 +200,7 @@ static enum kl_rc find_under_way(void *ctx, const struct kl__erasure *x) {
 static void run_reread(struct kl_shard_call *call) {
     struct reread *r = KL_CONTAINER_OF(call, struct reread, call);
     struct kl_err ignored;
-    if (kl__erasures_each(r->engine, find_under_way, r, &ignored) == KL_OK) {
+    if (kl__erasures_each(r->engine, find_in_progress, r, &ignored) == KL_OK) {
         kl__erased_set(r->engine, kl_slice(r->user, r->len), false);
     }
     free(r);
@@ -214,7 +215,7 @@ void kl__erasure_reread(struct kl_engine *e, struct kl_slice user) {
     }
 }
 
-void kl__erasure_go(struct kl_engine *e, const struct kl__erasure *x) {
+void kl__erasure_queue_job(struct kl_engine *e, const struct kl__erasure *x) {
     char id[KL__JOB_ID_BYTES], subject[SUBJECT_BYTES], key[16 + KL_USER_ID_MAX];
     struct kl_buf parameters = {0};
     kl__erasure_job_id(x, id);
@@ -233,18 +234,20 @@ void kl__erasure_go(struct kl_engine *e, const struct kl__erasure *x) {
     kl_buf_deinit(&parameters);
 }
 
-static enum kl_rc go_on(void *ctx, const struct kl__erasure *x) {
+static enum kl_rc resume_erasure(void *ctx, const struct kl__erasure *x) {
     struct kl_engine *e = ctx;
     if (x->state != KL__ERASURE_DONE) {
         kl__erased_set(e, x->user, true);
         if (!e->follows) {
-            kl__erasure_go(e, x);
+            kl__erasure_queue_job(e, x);
         }
     }
     return KL_OK;
 }
 
-enum kl_rc kl__erasures_start(struct kl_engine *e, struct kl_err *err) { return kl__erasures_each(e, go_on, e, err); }
+enum kl_rc kl__erasures_start(struct kl_engine *e, struct kl_err *err) {
+    return kl__erasures_each(e, resume_erasure, e, err);
+}
 
 /* ---- grace period ---- */
 
@@ -261,7 +264,7 @@ static bool is_due(const struct due *d, const struct kl_user *u) {
     return u->deleted_us != 0 && u->deleted_us <= d->before_us && !kl__is_erased(d->engine, u->id);
 }
 
-static enum kl_rc note_due(void *ctx, const struct kl_user *u) {
+static enum kl_rc collect_due(void *ctx, const struct kl_user *u) {
     struct due *d = ctx;
     if (is_due(d, u)) {
         KL_GROW(d->users, d->cap, d->n + 1);
@@ -279,7 +282,7 @@ static enum kl_rc apply_due(struct kl__cmd *c, struct kl__writer *w, struct kl__
         struct kl__erasure x;
         struct kl_user u;
         if (kl_user_get_in_batch(s->batch, d->users[i], &w->scratch, &u, NULL) == KL_OK && is_due(d, &u)) {
-            kl__erasure_ask(d->engine, s->batch, u.id, &x);
+            kl__erasure_request(d->engine, s->batch, u.id, &x);
         }
     }
     return KL_OK;
@@ -292,7 +295,7 @@ void kl__erasures_sweep(struct kl_engine *e) {
     kl__erased_forget(e, kl__running_oldest(e->queries));
     kl_err_clear(&err);
     kl_arena_init(&d.arena, (size_t)64 << 20);
-    enum kl_rc rc = kl_user_each(e->o.store, note_due, &d, &err);
+    enum kl_rc rc = kl_user_each(e->o.store, collect_due, &d, &err);
     if (rc == KL_OK && d.n > 0) {
         kl__awaited_init(&d.awaited, e, KL_SHARD_META, apply_due);
         rc = kl__awaited_end(&d.awaited, kl__cmd_post(&d.awaited.cmd), &err);
@@ -301,7 +304,7 @@ void kl__erasures_sweep(struct kl_engine *e) {
         }
     }
     if (rc == KL_OK) {
-        rc = kl__erasures_each(e, go_on, e, &err);
+        rc = kl__erasures_each(e, resume_erasure, e, &err);
     }
     if (rc != KL_OK) {
         kl_log_error(TARGET, "could not start erasing dropped users: %s", err.msg);

@@ -20,9 +20,9 @@
 
 #include <stdlib.h>
 
-#define ROWS_AT_ONCE 200
-#define FOUND_MAX 1000000 /* maximum rows collected per scan; the next scan finds the rest */
-#define FRUITLESS_MAX 8   /* maximum number of scans that make no progress */
+#define ROWS_PER_COMMIT 200
+#define FOUND_MAX 1000000   /* maximum rows collected per scan; the next scan finds the rest */
+#define STALLED_SCANS_MAX 8 /* maximum number of scans that make no progress */
 #define ARENA_BYTES ((size_t)256 << 20)
 
 struct seqs {
@@ -53,13 +53,13 @@ bool kl__owner_value(const struct kl_table *t, struct kl_slice user, struct kl_a
 
 /* Collects the _seq values of the rows that belong to `owner` in x->live, and those of their tombstones in x->deleted.
  * Returns KL_E_END at the end of the source, or KL_OK after FOUND_MAX live rows. */
-static enum kl_rc note_rows(
+static enum kl_rc collect_rows(
     struct erasing *x, struct kl_source *source, const struct kl_val *owner, struct kl_err *err) {
     const struct kl_arena_mark mark = kl_arena_mark(&x->arena);
     for (uint64_t i = 0; x->live.n < FOUND_MAX; i++) {
         struct kl_val row[3];
         if (i % 1024 == 0) {
-            KL_TRY(kl_until_check(&x->ctx.until, err));
+            KL_TRY(kl_deadline_check(&x->ctx.until, err));
         }
         KL_TRY(source->next(source, row, err));
         if (!row[0].null && kl_val_cmp(&row[0], owner) == 0) {
@@ -89,9 +89,9 @@ static enum kl_rc read_table(struct erasing *x, struct kl_snapshot *snap, struct
         .n_slots = KL_LEN(slots),
         .tombstones = true,
         .arena = &x->arena,
-        .sees_all = true};
+        .bypass_policies = true};
     KL_TRY(kl_engine_scan(x->engine, &scan, &source, err));
-    enum kl_rc rc = note_rows(x, source, &owner, err);
+    enum kl_rc rc = collect_rows(x, source, &owner, err);
     source->close(source);
     return rc == KL_E_END ? KL_OK : rc;
 }
@@ -149,7 +149,8 @@ static enum kl_rc commit_workspace(struct kl_engine *e, struct kl__workspace *ws
     return rc;
 }
 
-static enum kl_rc write_in(struct erasing *x, struct kl__workspace *ws, struct kl__write *write, struct kl_err *err) {
+static enum kl_rc write_in_workspace(
+    struct erasing *x, struct kl__workspace *ws, struct kl__write *write, struct kl_err *err) {
     KL_TRY(kl__workspace_begin(ws, err));
     KL_TRY(kl__workspace_open(ws, x->table, x->session.user, err));
     struct kl__writer *w = kl__workspace_enter(ws);
@@ -164,7 +165,7 @@ static enum kl_rc write_in(struct erasing *x, struct kl__workspace *ws, struct k
 
 /* Sends the rows to the sink as if a query inside the statement had selected them. Each row has the _seq and, for an
  * UPDATE, the new owner (NULL). */
-static enum kl_rc give_rows(
+static enum kl_rc emit_rows(
     const struct erasing *x, const int64_t *seqs, size_t n, struct kl_sink *to, struct kl_err *err) {
     const struct kl_type type = x->table->cols[kl_table_owner_col(x->table)].type;
     const struct kl_sink_col cols[] = {
@@ -178,15 +179,15 @@ static enum kl_rc give_rows(
 }
 
 /* Deletes or updates the given rows in one commit. Rows that no longer exist are skipped. */
-static enum kl_rc write_some(
+static enum kl_rc write_chunk(
     struct erasing *x, const struct kl_bound *b, const int64_t *seqs, size_t n, struct kl_err *err) {
-    struct kl__write write = {.ctx = &x->ctx, .bound = b, .given = kl__rows_new(NULL), .unseen_seq = INT64_MAX};
+    struct kl__write write = {.ctx = &x->ctx, .bound = b, .input_rows = kl__rows_new(NULL), .unseen_seq = INT64_MAX};
     struct kl_charge charge = {0};
     x->ctx.now_us = kl_clock_wall_us();
     kl_charge_begin(&charge, x->engine->long_writes, x->session.actor);
     struct kl__workspace *ws = kl__workspace_new(x->engine, &charge);
-    enum kl_rc rc = give_rows(x, seqs, n, &write.given->sink, err);
-    rc = kl__workspace_error(ws, rc == KL_OK ? write_in(x, ws, &write, err) : rc, err);
+    enum kl_rc rc = emit_rows(x, seqs, n, &write.input_rows->sink, err);
+    rc = kl__workspace_error(ws, rc == KL_OK ? write_in_workspace(x, ws, &write, err) : rc, err);
     x->rows += rc == KL_OK ? write.affected : 0;
     kl__workspace_free(ws);
     kl_charge_end(&charge);
@@ -216,8 +217,8 @@ static enum kl_rc bind_write(struct erasing *x, struct kl_bound *ret, struct kl_
 static enum kl_rc write_rows(struct erasing *x, struct kl_err *err) {
     struct kl_bound b = {0};
     enum kl_rc rc = bind_write(x, &b, err);
-    for (size_t i = 0; rc == KL_OK && i < x->live.n; i += ROWS_AT_ONCE) {
-        rc = write_some(x, &b, x->live.at + i, KL_MIN(x->live.n - i, (size_t)ROWS_AT_ONCE), err);
+    for (size_t i = 0; rc == KL_OK && i < x->live.n; i += ROWS_PER_COMMIT) {
+        rc = write_chunk(x, &b, x->live.at + i, KL_MIN(x->live.n - i, (size_t)ROWS_PER_COMMIT), err);
         rc = rc == KL_E_CONFLICT ? KL_OK : rc;
     }
     kl_bound_release(&b);
@@ -257,9 +258,9 @@ static enum kl_rc remove_tombstones(
     struct step st = {.table = table, .seqs = seqs, .n = n};
     kl__awaited_init(&st.awaited, e, KL_SHARD_META, apply_horizon);
     KL_TRY(kl__awaited_end(&st.awaited, kl__cmd_post(&st.awaited.cmd), err));
-    for (size_t i = 0; i < n; i += ROWS_AT_ONCE) {
+    for (size_t i = 0; i < n; i += ROWS_PER_COMMIT) {
         st.seqs = seqs + i;
-        st.n = KL_MIN(n - i, (size_t)ROWS_AT_ONCE);
+        st.n = KL_MIN(n - i, (size_t)ROWS_PER_COMMIT);
         kl__awaited_init(&st.awaited, e, KL_SHARD_SHARED, apply_removal);
         KL_TRY(kl__awaited_end(&st.awaited, kl__cmd_post(&st.awaited.cmd), err));
     }
@@ -285,7 +286,7 @@ static enum kl_rc erase_history(struct erasing *x, struct kl_err *err) {
 
 static enum kl_rc erase_rows(struct erasing *x, struct kl_err *err) {
     size_t before = SIZE_MAX;
-    for (int fruitless = 0; fruitless < FRUITLESS_MAX; before = KL_MIN(before, x->live.n)) {
+    for (int stalled = 0; stalled < STALLED_SCANS_MAX; before = KL_MIN(before, x->live.n)) {
         KL_TRY(find_rows(x, err));
         if (x->live.n == 0) {
             if (x->deleted.n > 0) {
@@ -293,7 +294,7 @@ static enum kl_rc erase_rows(struct erasing *x, struct kl_err *err) {
             }
             return erase_history(x, err);
         }
-        fruitless += x->live.n >= before && x->live.n < FOUND_MAX;
+        stalled += x->live.n >= before && x->live.n < FOUND_MAX;
         KL_TRY(write_rows(x, err));
     }
     return kl_fail(err, KL_E_CONFLICT, "could not erase the user's rows, because other transactions keep writing them");
@@ -315,15 +316,15 @@ static enum kl_rc each_table(struct erasing *x, const struct kl_cat *cat,
     struct kl_err *err) {
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
-        struct kl_err why;
+        struct kl_err step_err;
         if (x->only != NULL && kl_map_get(x->only, kl_slice(&t->id, sizeof(t->id))) == NULL) {
             continue;
         }
-        kl_err_clear(&why);
-        enum kl_rc one = step(x, t, &why);
+        kl_err_clear(&step_err);
+        enum kl_rc one = step(x, t, &step_err);
         if (rc == KL_OK && one != KL_OK) {
             rc = one;
-            *err = why;
+            *err = step_err;
             kl_err_prefix(err, "table %s", t->qualified.ptr);
         }
     }
@@ -337,13 +338,13 @@ enum kl_rc kl__erase_shared(struct kl_engine *e, struct kl_slice user, const str
         .only = only,
         .session = {.user = KL_S("root"), .role = KL_ROLE_SYSTEM, .actor = KL_S("root"), .actor_role = KL_ROLE_SYSTEM}};
     x.ctx = (struct kl__context){
-        .session = &x.session, .begun_ns = kl_clock_mono_ns(), .until.cancelled = stop, .erases = true};
+        .session = &x.session, .begun_ns = kl_clock_mono_ns(), .until.cancelled = stop, .is_erasure = true};
     kl_arena_init(&x.arena, ARENA_BYTES);
     struct kl_cat *cat = kl_catalog_acquire(e->o.catalog);
     struct kl_err later;
     enum kl_rc rc = each_table(&x, cat, erase_owned, KL_OK, err);
-    enum kl_rc noted = kl__history_erase_noted(e, remove_tombstones, stop, rc == KL_OK ? err : &later);
-    rc = each_table(&x, cat, erase_files, rc == KL_OK ? noted : rc, err);
+    enum kl_rc history_rc = kl__history_erase_noted(e, remove_tombstones, stop, rc == KL_OK ? err : &later);
+    rc = each_table(&x, cat, erase_files, rc == KL_OK ? history_rc : rc, err);
     kl_cat_release(cat);
     if (rc == KL_OK && only == NULL) {
         rc = kl__history_erase_actor(e, user, stop, err);

@@ -15,7 +15,7 @@
 
 #define TARGET "export"
 
-bool kl__export_read_name(const char *name, struct kl__export_file *ret) {
+bool kl__export_parse_name(const char *name, struct kl__export_file *ret) {
     size_t len = strlen(name);
     size_t job = len > KL__EXPORT_STAMP_LEN + 5 ? len - KL__EXPORT_STAMP_LEN - 5 : 0;
     if (job == 0 || job >= sizeof(ret->job) || name[KL__EXPORT_STAMP_LEN] != '.' ||
@@ -31,7 +31,7 @@ bool kl__export_read_name(const char *name, struct kl__export_file *ret) {
 }
 
 /* Appends the path of the user's export directory to `out`, as a C string. */
-static enum kl_rc folder_of(struct kl_engine *e, struct kl_slice user, struct kl_buf *out, struct kl_err *err) {
+static enum kl_rc user_dir(struct kl_engine *e, struct kl_slice user, struct kl_buf *out, struct kl_err *err) {
     kl_buf_printf(out, "%s/", e->o.exports_dir);
     kl__archive_put_user(user, out);
     kl_buf_u8(out, 0);
@@ -39,11 +39,11 @@ static enum kl_rc folder_of(struct kl_engine *e, struct kl_slice user, struct kl
 }
 
 static enum kl_rc visit_file(
-    const struct kl__export_file *like, const char *folder, const char *name, kl__export_visit *visit, void *ctx) {
-    struct kl__export_file f = *like;
+    const struct kl__export_file *base, const char *dir_path, const char *name, kl__export_visit *visit, void *ctx) {
+    struct kl__export_file f = *base;
     struct stat st;
-    char *path = kl_xprintf("%s/%s", folder, name);
-    bool ours = kl__export_read_name(name, &f) && stat(path, &st) == 0;
+    char *path = kl_xprintf("%s/%s", dir_path, name);
+    bool ours = kl__export_parse_name(name, &f) && stat(path, &st) == 0;
     f.path = path;
     f.bytes = ours ? (uint64_t)st.st_size : 0;
     enum kl_rc rc = ours ? visit(ctx, &f) : KL_OK;
@@ -52,33 +52,33 @@ static enum kl_rc visit_file(
 }
 
 enum kl_rc kl__exports_each(struct kl_engine *e, struct kl_slice user, kl__export_visit *visit, void *ctx) {
-    const struct kl__export_file like = {.user = user};
-    struct kl_buf folder = {0};
+    const struct kl__export_file base = {.user = user};
+    struct kl_buf dir_path = {0};
     struct dirent **names = NULL;
-    int n = e->o.exports_dir != NULL && folder_of(e, user, &folder, NULL) == KL_OK
-                ? scandir(folder.data, &names, NULL, alphasort)
+    int n = e->o.exports_dir != NULL && user_dir(e, user, &dir_path, NULL) == KL_OK
+                ? scandir(dir_path.data, &names, NULL, alphasort)
                 : 0;
     enum kl_rc rc = KL_OK;
     for (int i = 0; i < n; i++) {
-        rc = rc == KL_OK ? visit_file(&like, folder.data, names[i]->d_name, visit, ctx) : rc;
+        rc = rc == KL_OK ? visit_file(&base, dir_path.data, names[i]->d_name, visit, ctx) : rc;
         free(names[i]);
     }
     free(names);
-    kl_buf_deinit(&folder);
+    kl_buf_deinit(&dir_path);
     return rc;
 }
 
 /* ---- exports of all users ---- */
 
-typedef enum kl_rc visit_folder(void *ctx, const char *name);
+typedef enum kl_rc visit_dir(void *ctx, const char *name);
 
-static enum kl_rc each_folder(struct kl_engine *e, visit_folder *visit, void *ctx) {
+static enum kl_rc each_dir(struct kl_engine *e, visit_dir *visit, void *ctx) {
     DIR *dir = e->o.exports_dir != NULL ? opendir(e->o.exports_dir) : NULL;
     const struct dirent *en;
     enum kl_rc rc = KL_OK;
     while (dir != NULL && rc == KL_OK && (en = readdir(dir)) != NULL) {
-        bool folder = strcmp(en->d_name, ".") != 0 && strcmp(en->d_name, "..") != 0;
-        rc = folder ? visit(ctx, en->d_name) : KL_OK;
+        bool is_user_dir = strcmp(en->d_name, ".") != 0 && strcmp(en->d_name, "..") != 0;
+        rc = is_user_dir ? visit(ctx, en->d_name) : KL_OK;
     }
     if (dir != NULL) {
         closedir(dir);
@@ -86,7 +86,7 @@ static enum kl_rc each_folder(struct kl_engine *e, visit_folder *visit, void *ct
     return rc;
 }
 
-struct every {
+struct user_visitor {
     struct kl_engine *engine;
     kl__export_visit *visit;
     void *ctx;
@@ -94,7 +94,7 @@ struct every {
 
 /* Decodes a directory name into a user id, reversing kl__archive_put_user, and visits that user's exports. */
 static enum kl_rc visit_user(void *ctx, const char *name) {
-    const struct every *all = ctx;
+    const struct user_visitor *all = ctx;
     char user[NAME_MAX + 1];
     size_t len = 0;
     for (const char *p = name; *p != '\0'; p++) {
@@ -105,14 +105,14 @@ static enum kl_rc visit_user(void *ctx, const char *name) {
     return kl__exports_each(all->engine, kl_slice(user, len), all->visit, all->ctx);
 }
 
-enum kl_rc kl__exports_of_all(struct kl_engine *e, kl__export_visit *visit, void *ctx) {
-    struct every all = {e, visit, ctx};
-    return each_folder(e, visit_user, &all);
+enum kl_rc kl__exports_each_all(struct kl_engine *e, kl__export_visit *visit, void *ctx) {
+    struct user_visitor all = {e, visit, ctx};
+    return each_dir(e, visit_user, &all);
 }
 
 /* ---- requesting an export ---- */
 
-static enum kl_rc made_today(void *ctx, const struct kl__export_file *f) {
+static enum kl_rc check_same_day(void *ctx, const struct kl__export_file *f) {
     return strncmp(ctx, f->stamp, 8) == 0 ? KL_E_EXISTS : KL_OK;
 }
 
@@ -128,7 +128,7 @@ enum kl_rc kl__export_submit(
     struct tm t;
     gmtime_r(&s, &t);
     strftime(stamp, KL__EXPORT_STAMP_LEN + 1, "%Y%m%d-%H%M%S", &t);
-    if (kl__exports_each(e, user, made_today, stamp) == KL_E_EXISTS) {
+    if (kl__exports_each(e, user, check_same_day, stamp) == KL_E_EXISTS) {
         return kl_fail(err, KL_E_EXISTS,
             "your data was already exported today; use SHOW EXPORT to get the download link, or export again tomorrow "
             "(UTC)");
@@ -151,22 +151,22 @@ enum kl_rc kl__export_submit(
     return rc;
 }
 
-char *kl__export_place(const struct kl_engine *e, struct kl_slice user, const char *name) {
-    struct kl_buf folder = {0};
-    kl__archive_put_user(user, &folder);
-    char *path = kl_xprintf("%s/%.*s/%s", e->o.exports_dir, KL_FMT(kl_buf_view(&folder)), name);
-    kl_buf_deinit(&folder);
+char *kl__export_path(const struct kl_engine *e, struct kl_slice user, const char *name) {
+    struct kl_buf dir_path = {0};
+    kl__archive_put_user(user, &dir_path);
+    char *path = kl_xprintf("%s/%.*s/%s", e->o.exports_dir, KL_FMT(kl_buf_view(&dir_path)), name);
+    kl_buf_deinit(&dir_path);
     return path;
 }
 
-enum kl_rc kl__export_put(const char *file, const char *path, struct kl_err *err) {
-    kl_autofree char *folder = kl_xprintf("%.*s", (int)(strrchr(path, '/') - path), path);
-    KL_TRY(kl_dir_make(folder, 0700, err));
+enum kl_rc kl__export_install(const char *file, const char *path, struct kl_err *err) {
+    kl_autofree char *dir_path = kl_xprintf("%.*s", (int)(strrchr(path, '/') - path), path);
+    KL_TRY(kl_dir_create(dir_path, 0700, err));
     if (rename(file, path) != 0) {
         return kl_fail(err, KL_E_IO, "could not move the export file into place: %s", strerror(errno));
     }
-    KL_TRY(kl_file_sync_name(path, err));
-    return kl_file_sync_name(folder, err);
+    KL_TRY(kl_file_sync_parent(path, err));
+    return kl_file_sync_parent(dir_path, err);
 }
 
 /* ---- looking up an export ---- */
@@ -174,13 +174,13 @@ enum kl_rc kl__export_put(const char *file, const char *path, struct kl_err *err
 /* how long to retry fetching a missing export, because nodes serve none while there is no leader */
 #define ELECTION_MS 5000
 
-struct wanted {
+struct lookup {
     const char *stamp;
     struct kl_buf *path;
 };
 
 static enum kl_rc find_file(void *ctx, const struct kl__export_file *f) {
-    const struct wanted *w = ctx;
+    const struct lookup *w = ctx;
     if (strcmp(w->stamp, f->stamp) != 0) {
         return KL_OK;
     }
@@ -200,7 +200,7 @@ enum kl_rc kl_engine_export_file(struct kl_engine *e, struct kl_slice user, stru
         return KL_E_NOT_FOUND;
     }
     snprintf(stamp, sizeof(stamp), "%.*s", KL_FMT(rest));
-    struct wanted w = {stamp, out};
+    struct lookup w = {stamp, out};
     bool found = kl__exports_each(e, user, find_file, &w) == KL_E_END;
     int64_t deadline_ns = kl__deadline_in(ELECTION_MS);
     for (bool has_all = e->cluster == NULL; !found && !has_all;) {
@@ -216,16 +216,16 @@ enum kl_rc kl_engine_export_file(struct kl_engine *e, struct kl_slice user, stru
 /* ---- removing exports ---- */
 
 enum kl_rc kl__exports_remove(struct kl_engine *e, struct kl_slice user, struct kl_err *err) {
-    struct kl_buf folder = {0};
+    struct kl_buf dir_path = {0};
     if (e->o.exports_dir == NULL) {
         return KL_OK;
     }
-    enum kl_rc rc = folder_of(e, user, &folder, err);
-    if (rc == KL_OK && kl_path_exists(folder.data)) {
-        rc = kl_dir_remove(folder.data);
-        rc = rc == KL_OK ? rc : kl_fail(err, KL_E_IO, "could not remove the user's exports from \"%s\"", folder.data);
+    enum kl_rc rc = user_dir(e, user, &dir_path, err);
+    if (rc == KL_OK && kl_path_exists(dir_path.data)) {
+        rc = kl_dir_remove(dir_path.data);
+        rc = rc == KL_OK ? rc : kl_fail(err, KL_E_IO, "could not remove the user's exports from \"%s\"", dir_path.data);
     }
-    kl_buf_deinit(&folder);
+    kl_buf_deinit(&dir_path);
     return rc;
 }
 
@@ -236,25 +236,25 @@ static void remove_old(const char *path, const struct kl__export_file *f, int64_
 }
 
 /* Removes the expired exports in one user's directory, and then the directory itself if it is empty. */
-static enum kl_rc sweep_folder(void *ctx, const char *name) {
+static enum kl_rc sweep_dir(void *ctx, const char *name) {
     const struct kl_engine *e = ctx;
     int64_t before_us = kl_clock_wall_us() - e->o.export_days * KL_US_PER_DAY;
-    char *folder = kl_xprintf("%s/%s", e->o.exports_dir, name);
+    char *dir_path = kl_xprintf("%s/%s", e->o.exports_dir, name);
     struct dirent **names = NULL;
-    int n = scandir(folder, &names, NULL, NULL);
+    int n = scandir(dir_path, &names, NULL, NULL);
     for (int i = 0; i < n; i++) {
         struct kl__export_file f;
-        char *path = kl_xprintf("%s/%s", folder, names[i]->d_name);
-        if (kl__export_read_name(names[i]->d_name, &f)) {
+        char *path = kl_xprintf("%s/%s", dir_path, names[i]->d_name);
+        if (kl__export_parse_name(names[i]->d_name, &f)) {
             remove_old(path, &f, before_us);
         }
         free(path);
         free(names[i]);
     }
     free(names);
-    rmdir(folder);
-    free(folder);
+    rmdir(dir_path);
+    free(dir_path);
     return KL_OK;
 }
 
-void kl__exports_sweep(struct kl_engine *e) { each_folder(e, sweep_folder, e); }
+void kl__exports_sweep(struct kl_engine *e) { each_dir(e, sweep_dir, e); }

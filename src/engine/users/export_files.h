@@ -26,7 +26,7 @@ typedef enum kl_rc kl__export_visit(void *ctx, const struct kl__export_file *f);
 /* Calls `visit` for each export of the user, oldest first. Returns the first result other than KL_OK. */
 enum kl_rc kl__exports_each(struct kl_engine *e, struct kl_slice user, kl__export_visit *visit, void *ctx);
 /* Calls `visit` for each export of every user. Returns the first result other than KL_OK. */
-enum kl_rc kl__exports_of_all(struct kl_engine *e, kl__export_visit *visit, void *ctx);
+enum kl_rc kl__exports_each_all(struct kl_engine *e, kl__export_visit *visit, void *ctx);
 
 /* Queues an export job for the user and returns its id in ret_id. Returns KL_E_EXISTS if the user already has an export
  * from today (UTC), or one is in progress. */
@@ -37,19 +37,19 @@ extern const struct kl__job_kind kl__export_kind;
 #define KL__EXPORT_KEY "export:"
 /* Parses an export's file name into the stamp, job and created_us fields of *ret. Returns false if the name does not
  * have that form. */
-bool kl__export_read_name(const char *name, struct kl__export_file *ret);
+bool kl__export_parse_name(const char *name, struct kl__export_file *ret);
 /* Returns the path of the user's export file with this name. The caller frees the result. */
-char *kl__export_place(const struct kl_engine *e, struct kl_slice user, const char *name);
+char *kl__export_path(const struct kl_engine *e, struct kl_slice user, const char *name);
 /* Moves a complete file from the temporary directory to `path`, and syncs the directories so that the move is
  * durable. */
-enum kl_rc kl__export_put(const char *file, const char *path, struct kl_err *err);
+enum kl_rc kl__export_install(const char *file, const char *path, struct kl_err *err);
 
 /* ---- in a cluster (export_replicas.c) ---- */
 /* Registers the handlers that let other nodes list, download and replicate exports. Call it once. */
 void kl__exports_serve(struct kl_engine *e);
 /* Has every reachable node copy a new export from this one. Returns KL_E_IO if the export does not reach a quorum.
  * Without a cluster, does nothing and returns KL_OK. */
-enum kl_rc kl__export_spread(
+enum kl_rc kl__export_replicate(
     struct kl_engine *e, struct kl_slice user, const char *path, const _Atomic bool *stop, struct kl_err *err);
 /* Fetches the exports of `user`, or of all users if `user` is empty, that other nodes have and this node lacks. Returns
  * false if some may still be missing, so the caller should retry. */

@@ -28,7 +28,7 @@
 
 /* memory limit for the decoded values of one row that do not point into its stored bytes */
 #define ROW_ARENA_BYTES ((size_t)256 << 20)
-#define LOOK_EVERY 256 /* rows between two checks for cancellation */
+#define CHECK_EVERY 256 /* rows between two checks for cancellation */
 
 struct export {
     struct kl_source source; /* the row source that DuckDB reads from */
@@ -72,11 +72,11 @@ static void put_value(const struct kl_val *v, struct kl_buf *line, struct kl_buf
     }
 }
 
-static char *entry_name(const struct export *x, const char *ending) {
-    return kl_xprintf("%s.%s.%s", x->table->ns, x->table->name, ending);
+static char *entry_name(const struct export *x, const char *extension) {
+    return kl_xprintf("%s.%s.%s", x->table->ns, x->table->name, extension);
 }
 
-static void note_files(struct export *x, const struct kl_val *row) {
+static void collect_file_ids(struct export *x, const struct kl_val *row) {
     for (size_t i = 0; i < x->table->n_cols; i++) {
         int64_t id;
         if (x->table->cols[i].type.id == KL_T_FILE && !row[i].null &&
@@ -88,14 +88,14 @@ static void note_files(struct export *x, const struct kl_val *row) {
 
 static enum kl_rc read_own_row(struct export *x, struct kl_val *row, struct kl_err *err) {
     do {
-        if (x->n_read++ % LOOK_EVERY == 0 && (*kl__job_stop(x->job) || kl__is_erased(x->engine, x->user))) {
+        if (x->n_read++ % CHECK_EVERY == 0 && (*kl__job_stop(x->job) || kl__is_erased(x->engine, x->user))) {
             return kl_fail(err, KL_E_CANCELLED, "the export was canceled");
         }
         kl_arena_reset(&x->arena);
         KL_TRY(x->from->next(x->from, row, err));
     } while (x->owner_col >= 0 && (row[x->owner_col].null || kl_val_cmp(&row[x->owner_col], &x->owner) != 0));
     if (x->owner_col >= 0) {
-        note_files(x, row);
+        collect_file_ids(x, row);
     }
     return KL_OK;
 }
@@ -225,7 +225,7 @@ static enum kl_rc open_table(struct export *x, struct kl_table *t, struct kl_err
         .slots = slots,
         .n_slots = t->n_cols,
         .arena = &x->arena,
-        .sees_all = true};
+        .bypass_policies = true};
     enum kl_rc rc = kl__scan_tiers(x->engine, &scan, &x->from, err);
     if (rc == KL_OK) {
         x->table = t;
@@ -292,7 +292,7 @@ static void put_file_name(const struct kl_file *f, struct kl_buf *out) {
 /* Adds an uploaded file to the zip file. The file is first downloaded to the temporary Parquet path, which is unused
  * between tables. */
 static enum kl_rc add_file(struct export *x, const struct kl_file *f, struct kl_err *err) {
-    const struct kl_until until = {.cancelled = kl__job_stop(x->job)};
+    const struct kl_deadline until = {.cancelled = kl__job_stop(x->job)};
     struct kl__open_storage *o;
     struct kl_buf name = {0};
     kl_arena_reset(&x->arena);
@@ -304,7 +304,7 @@ static enum kl_rc add_file(struct export *x, const struct kl_file *f, struct kl_
     enum kl_rc rc =
         storage_id == NULL || path == NULL || name.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
     const struct kl__stored_file file = {storage_id, path, f->size, f->checksum};
-    rc = rc == KL_OK ? kl__replica_need(x->engine, &file, &until, err) : rc;
+    rc = rc == KL_OK ? kl__replica_ensure(x->engine, &file, &until, err) : rc;
     rc = rc == KL_OK ? kl__archive_open(x->engine, storage_id, &o, err) : rc;
     if (rc == KL_OK) {
         rc = kl_blob_get_file(kl__archive_blob(o), path, NULL, x->parquet_path, &until, err);
@@ -317,7 +317,8 @@ static enum kl_rc add_file(struct export *x, const struct kl_file *f, struct kl_
 }
 
 /* Returns KL_OK if one of the user's rows references the file, and otherwise KL_E_NOT_FOUND. */
-static enum kl_rc is_named(const struct export *x, const struct kl_scope *scope, int64_t id, struct kl_err *err) {
+static enum kl_rc check_referenced(
+    const struct export *x, const struct kl_scope *scope, int64_t id, struct kl_err *err) {
     struct kl_key k;
     if (x->owner_col >= 0) {
         return kl_map_get(&x->files, kl_slice(&id, sizeof(id))) != NULL ? KL_OK : KL_E_NOT_FOUND;
@@ -339,7 +340,7 @@ static enum kl_rc add_files(struct export *x, const struct kl_table *t, struct k
         int64_t id = kl_file_key_last(kl_iter_key(it));
         struct kl_file f;
         rc = kl_file_decode(kl_iter_value(it), id, &f, err);
-        rc = rc == KL_OK ? is_named(x, &scope, id, err) : rc;
+        rc = rc == KL_OK ? check_referenced(x, &scope, id, err) : rc;
         if (rc == KL_OK) {
             rc = add_file(x, &f, err);
         } else if (rc == KL_E_NOT_FOUND) {
@@ -377,7 +378,7 @@ static enum kl_rc export_relation(struct export *x, const struct kl_cat *cat, ui
 
 static enum kl_rc write_piece(void *ctx, struct kl_slice bytes, struct kl_err *err) {
     const struct export *x = ctx;
-    return *kl__job_stop(x->job) ? kl_until_fail(KL_E_CANCELLED, err) : kl_zip_write(x->zip, bytes, err);
+    return *kl__job_stop(x->job) ? kl_deadline_fail(KL_E_CANCELLED, err) : kl_zip_write(x->zip, bytes, err);
 }
 
 static struct kl__durable_scope streams_of(const struct export *x) {
@@ -392,7 +393,7 @@ static enum kl_rc add_stream(void *ctx, const char *path, const struct kl_durabl
     struct export *x = ctx;
     const struct kl__durable_scope in = streams_of(x);
     char name[48];
-    if (kl__durable_is_over(s, kl_clock_wall_us())) {
+    if (kl__durable_has_ended(s, kl_clock_wall_us())) {
         return KL_OK;
     }
     const char *extension = "bin";
@@ -445,11 +446,11 @@ static enum kl_rc export_tables(struct export *x, struct kl_err *err) {
 
 /* Writes the complete zip file to x->zip_path and sets *ret_bytes to its size. The caller releases the snapshot, the
  * DuckDB instance and the zip writer, even after an error. */
-static enum kl_rc make_archive(struct export *x, uint64_t *ret_bytes, struct kl_err *err) {
+static enum kl_rc write_archive(struct export *x, uint64_t *ret_bytes, struct kl_err *err) {
     const struct kl_engine_options *o = &x->engine->o;
-    const char *folders[] = {o->temp_dir};
+    const char *dirs[] = {o->temp_dir};
     struct kl_duck_options duck = {
-        .memory_bytes = o->query_memory_bytes, .temp_dir = o->temp_dir, .folders = folders, .n_folders = 1};
+        .memory_bytes = o->query_memory_bytes, .temp_dir = o->temp_dir, .directories = dirs, .n_directories = 1};
     int64_t now_us = kl_clock_wall_us();
     const struct kl_zip_options zip = {.now_us = now_us};
     KL_TRY(kl_zip_new(x->zip_path, &zip, &x->zip, err));
@@ -484,20 +485,20 @@ static enum kl_rc run_export(struct kl_engine *e, struct kl__job *job, struct kl
     uint64_t random = kl_random_u64(), bytes;
     x.user = kl_slice_str(kl__job_subject(job) + KL__EXPORT_STAMP_LEN + 1);
     if (kl__is_dropped(e, x.user)) {
-        kl__job_say(job, "The user was dropped");
+        kl__job_set_message(job, "The user was dropped");
         return KL_E_UNCHANGED;
     }
     snprintf(x.zip_path, sizeof(x.zip_path), "%s/export-%016llx.zip", e->o.temp_dir, (unsigned long long)random);
     snprintf(
         x.parquet_path, sizeof(x.parquet_path), "%s/export-%016llx.parquet", e->o.temp_dir, (unsigned long long)random);
     kl_arena_init(&x.arena, ROW_ARENA_BYTES);
-    enum kl_rc rc = make_archive(&x, &bytes, err);
+    enum kl_rc rc = write_archive(&x, &bytes, err);
     if (rc == KL_OK) {
         kl_autofree char *name = kl_xprintf("%.*s.%s.zip", KL__EXPORT_STAMP_LEN, kl__job_subject(job), kl__job_id(job));
-        kl_autofree char *path = kl__export_place(e, x.user, name);
+        kl_autofree char *path = kl__export_path(e, x.user, name);
         /* keep an existing file, because other nodes may already have copied it */
-        rc = kl_path_exists(path) ? KL_OK : kl__export_put(x.zip_path, path, err);
-        rc = rc == KL_OK ? kl__export_spread(e, x.user, path, kl__job_stop(job), err) : rc;
+        rc = kl_path_exists(path) ? KL_OK : kl__export_install(x.zip_path, path, err);
+        rc = rc == KL_OK ? kl__export_replicate(e, x.user, path, kl__job_stop(job), err) : rc;
     }
     kl_snapshot_release(x.engine->o.store, x.snap);
     kl_duck_free(x.duck);
@@ -508,7 +509,7 @@ static enum kl_rc run_export(struct kl_engine *e, struct kl__job *job, struct kl
     unlink(x.parquet_path);
     unlink(x.zip_path); /* exists only if it was not moved into place */
     if (rc == KL_OK) {
-        kl__job_say(job, "Exported %llu rows of %llu tables (%llu bytes)", (unsigned long long)x.rows,
+        kl__job_set_message(job, "Exported %llu rows of %llu tables (%llu bytes)", (unsigned long long)x.rows,
             (unsigned long long)x.tables, (unsigned long long)bytes);
     }
     return rc;

@@ -22,21 +22,21 @@
 
 /* Parses "<user>/<name>" as received from another node. ret->user points into `rest`, and the caller frees the local
  * path in *ret_path. Returns KL_E_NOT_FOUND if `rest` cannot name an export. */
-static enum kl_rc read_rest(
+static enum kl_rc parse_export_name(
     struct kl_engine *e, const char *rest, struct kl__export_file *ret, char **ret_path, struct kl_err *err) {
     const char *slash = strrchr(rest, '/');
     *ret = (struct kl__export_file){.user = kl_slice(rest, slash != NULL ? (size_t)(slash - rest) : 0)};
     if (slash == NULL || e->o.exports_dir == NULL || kl_user_id_check(ret->user, NULL) != KL_OK ||
-        !kl__export_read_name(slash + 1, ret)) {
+        !kl__export_parse_name(slash + 1, ret)) {
         return kl_fail(err, KL_E_NOT_FOUND, "export not found");
     }
-    *ret_path = kl__export_place(e, ret->user, slash + 1);
+    *ret_path = kl__export_path(e, ret->user, slash + 1);
     return KL_OK;
 }
 
 /* Returns true if the export's user still exists and the export has not expired. The node that offers it may have been
  * offline when the user was erased or the export expired. */
-static bool is_kept(struct kl_engine *e, const struct kl__export_file *f) {
+static bool should_retain(struct kl_engine *e, const struct kl__export_file *f) {
     struct kl_arena arena;
     struct kl_user u;
     kl_arena_init(&arena, (size_t)1 << 20);
@@ -48,22 +48,22 @@ static bool is_kept(struct kl_engine *e, const struct kl__export_file *f) {
 /* Fetches an export from node `from`, unless this node already has it or should not retain it. An erasure marks its
  * user before it removes the user's directory, so the second check removes an export that arrives during the
  * erasure. */
-static enum kl_rc take_export(struct kl_engine *e, uint16_t from, const char *rest, struct kl_err *err) {
-    const struct kl_until until = {.cancelled = &e->stopping};
+static enum kl_rc fetch_export(struct kl_engine *e, uint16_t from, const char *rest, struct kl_err *err) {
+    const struct kl_deadline until = {.cancelled = &e->stopping};
     kl_autofree char *path = NULL, *name = kl_xprintf(KIND "%s", rest);
     kl_autofree char *file = kl_xprintf("%s/export-%016llx.zip", e->o.temp_dir, (unsigned long long)kl_random_u64());
     struct kl__export_file f;
-    KL_TRY(read_rest(e, rest, &f, &path, err));
-    if (kl_path_exists(path) || !is_kept(e, &f)) {
+    KL_TRY(parse_export_name(e, rest, &f, &path, err));
+    if (kl_path_exists(path) || !should_retain(e, &f)) {
         return KL_OK;
     }
     if (!kl_store_is_writable(e->o.store)) {
         return kl_fail(err, KL_E_DISK_FULL, "the disk is full");
     }
     KL_TRY(kl_peer_fetch(e->cluster, &(struct kl_peer_fetch){from, name, file, &until, NULL}, err));
-    enum kl_rc rc = kl__export_put(file, path, err);
+    enum kl_rc rc = kl__export_install(file, path, err);
     unlink(file);
-    if (!is_kept(e, &f)) {
+    if (!should_retain(e, &f)) {
         unlink(path);
     }
     return rc;
@@ -71,39 +71,40 @@ static enum kl_rc take_export(struct kl_engine *e, uint16_t from, const char *re
 
 /* ---- replicating a new export ---- */
 
-enum kl_rc kl__export_spread(
+enum kl_rc kl__export_replicate(
     struct kl_engine *e, struct kl_slice user, const char *path, const _Atomic bool *stop, struct kl_err *err) {
     struct kl__peers p;
-    struct kl_err why;
+    struct kl_err peer_err;
     size_t replicas = 1;
     if (e->cluster == NULL) {
         return KL_OK;
     }
     kl_autofree char *name = kl_xprintf(KIND "%.*s%s", KL_FMT(user), strrchr(path, '/'));
-    kl_fail(&why, KL_E_IO, "the other nodes are not responding");
-    kl__peers_look(e, &p);
+    kl_fail(&peer_err, KL_E_IO, "the other nodes are not responding");
+    kl__peers_status(e, &p);
     for (size_t i = 0; i < p.n; i++) {
         const struct kl__peer *m = &p.list[i];
-        replicas += m->reachable && kl__peer_ask(e, m->node, name, KL_SLICE_NONE, stop, &why) == KL_OK && m->votes;
+        replicas +=
+            m->reachable && kl__peer_call(e, m->node, name, KL_SLICE_NONE, stop, &peer_err) == KL_OK && m->votes;
     }
     if (replicas < p.majority) {
-        return kl_fail(err, KL_E_IO, "could not replicate the export to a quorum of nodes: %s", why.msg);
+        return kl_fail(err, KL_E_IO, "could not replicate the export to a quorum of nodes: %s", peer_err.msg);
     }
     return KL_OK;
 }
 
 /* ---- fetching missed exports ---- */
 
-static enum kl_rc take_listed(struct kl_engine *e, uint16_t node, struct kl_slice user, struct kl_err *err) {
-    const struct kl_until until = {kl__deadline_in(LIST_MS), &e->stopping};
+static enum kl_rc fetch_listed(struct kl_engine *e, uint16_t node, struct kl_slice user, struct kl_err *err) {
+    const struct kl_deadline until = {kl__deadline_in(LIST_MS), &e->stopping};
     struct kl_buf list;
     struct kl_reader r;
-    kl_buf_init(&list, KL_PEER_TEXT_MAX);
-    enum kl_rc rc = kl_peer_ask(e->cluster, &(struct kl_peer_question){node, KIND, user, &until}, &list, err);
+    kl_buf_init(&list, KL_PEER_BODY_MAX);
+    enum kl_rc rc = kl_peer_call(e->cluster, &(struct kl_peer_request){node, KIND, user, &until}, &list, err);
     for (kl_reader_init(&r, kl_buf_view(&list)); rc == KL_OK && !r.failed && r.ptr != r.end;) {
         struct kl_slice one = kl_read_lstr(&r);
         kl_autofree char *rest = kl_xprintf("%.*s", (int)KL_MIN(one.len, KL_PEER_NAME_MAX - sizeof(KIND)), one.ptr);
-        rc = take_export(e, node, rest, err);
+        rc = fetch_export(e, node, rest, err);
         rc = rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
     kl_buf_deinit(&list);
@@ -117,12 +118,12 @@ bool kl__exports_fetch(struct kl_engine *e, struct kl_slice user) {
         return false;
     }
     bool all = true;
-    kl__peers_look(e, &p);
+    kl__peers_status(e, &p);
     for (size_t i = 0; i < p.n; i++) {
         /* a node that is still catching up is queried too, but its failure is ignored */
         const struct kl__peer *m = &p.list[i];
-        bool has_answered = (m->present || m->reachable) && take_listed(e, m->node, user, &err) == KL_OK;
-        all = all && (has_answered || !m->present);
+        bool has_responded = (m->present || m->reachable) && fetch_listed(e, m->node, user, &err) == KL_OK;
+        all = all && (has_responded || !m->present);
     }
     return all;
 }
@@ -135,23 +136,23 @@ static enum kl_rc list_export(void *ctx, const struct kl__export_file *f) {
     return KL_OK;
 }
 
-static enum kl_rc answer_export(
-    void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
+static enum kl_rc handle_request(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
     if (rest[0] != '\0') {
         KL_TRY(kl__wait_current(ctx, err));
-        return take_export(ctx, from, rest, err);
+        return fetch_export(ctx, from, rest, err);
     }
-    if (question.len == 0) {
-        return kl__exports_of_all(ctx, list_export, answer);
+    if (request.len == 0) {
+        return kl__exports_each_all(ctx, list_export, response);
     }
-    KL_TRY(kl_user_id_check(question, err));
-    return kl__exports_each(ctx, question, list_export, answer);
+    KL_TRY(kl_user_id_check(request, err));
+    return kl__exports_each(ctx, request, list_export, response);
 }
 
 static enum kl_rc open_export(void *ctx, const char *rest, int *ret_fd, struct kl_err *err) {
     kl_autofree char *path = NULL;
     struct kl__export_file f;
-    KL_TRY(read_rest(ctx, rest, &f, &path, err));
+    KL_TRY(parse_export_name(ctx, rest, &f, &path, err));
     *ret_fd = open(path, O_RDONLY | O_CLOEXEC);
     if (*ret_fd < 0) {
         return kl_fail(
@@ -161,5 +162,5 @@ static enum kl_rc open_export(void *ctx, const char *rest, int *ret_fd, struct k
 }
 
 void kl__exports_serve(struct kl_engine *e) {
-    kl_peer_serve(e->cluster, &(struct kl_peer_source){"export", open_export, answer_export, e});
+    kl_peer_serve(e->cluster, &(struct kl_peer_source){"export", open_export, handle_request, e});
 }

@@ -14,7 +14,8 @@
 #include <stdlib.h>
 
 #define WAITING_MAX 256
-#define ASKERS 1024 /* slots for the clients' last turns; a collision only makes two clients wait a little longer */
+#define CLIENT_SLOTS                                                                                                   \
+    1024 /* slots for the clients' last turns; a collision only makes two clients wait a little longer */
 #define THREADS_MAX 4
 #define HASHING_LOWERED 10 /* how much the threads' priority is lowered, so that queries take precedence */
 
@@ -24,11 +25,11 @@ struct kl__hashing {
     pthread_cond_t opened;
     struct kl__hash_job *waiting; /* queued jobs in order of arrival */
     size_t n_waiting;
-    struct kl__hash_job *first; /* the job for root's initial password, until a thread takes it */
-    uint64_t now;               /* current turn: the highest turn of any job that has started */
-    uint64_t last[ASKERS];      /* for each client slot, the turn after that of its latest job */
-    uint64_t begun;             /* number of jobs started */
-    bool closed;                /* true while root's initial password is being set */
+    struct kl__hash_job *first;  /* the job for root's initial password, until a thread takes it */
+    uint64_t now;                /* current turn: the highest turn of any job that has started */
+    uint64_t last[CLIENT_SLOTS]; /* for each client slot, the turn after that of its latest job */
+    uint64_t begun;              /* number of jobs started */
+    bool closed;                 /* true while root's initial password is being set */
     bool stopping;
 };
 
@@ -36,7 +37,7 @@ struct kl__hashing *kl__hashing_new(void) {
     struct kl__hashing *h = kl_xcalloc(1, sizeof *h);
     unsigned threads = KL_MIN((kl_cpu_count() + 1) / 2, THREADS_MAX);
     h->pool = kl_pool_new(&(struct kl_pool_options){
-        .name = "password", .threads = threads, .lowered = HASHING_LOWERED, .capacity = WAITING_MAX + THREADS_MAX});
+        .name = "password", .threads = threads, .nice = HASHING_LOWERED, .capacity = WAITING_MAX + THREADS_MAX});
     pthread_mutex_init(&h->lock, NULL);
     pthread_cond_init(&h->opened, NULL);
     return h;
@@ -81,7 +82,7 @@ static struct kl__hash_job *take_next(struct kl__hashing *h) {
 
 /* Frees a queue slot for `j` by removing the job of an unknown client with the latest turn, if `j` is from a known
  * client or has an earlier turn. Returns the removed job, or NULL. The caller holds the lock. */
-static struct kl__hash_job *make_room(struct kl__hashing *h, const struct kl__hash_job *j) {
+static struct kl__hash_job *evict_job(struct kl__hashing *h, const struct kl__hash_job *j) {
     struct kl__hash_job **last = NULL;
     for (struct kl__hash_job **at = &h->waiting; *at != NULL; at = &(*at)->next) {
         if (!(*at)->known && (last == NULL || (*at)->turn >= (*last)->turn)) {
@@ -118,7 +119,7 @@ static struct kl__hash_job *wait_for_job(struct kl__hashing *h) {
 
 /* Takes the next job from the queue and runs it on the calling pool thread. The job gets an error code if the pool is
  * stopping or the job was canceled. */
-static void take_turn(struct kl_task *t) {
+static void run_turn(struct kl_task *t) {
     struct kl__hashing *h = KL_CONTAINER_OF(t, struct turn, task)->hashing;
     free(KL_CONTAINER_OF(t, struct turn, task));
     pthread_mutex_lock(&h->lock);
@@ -137,7 +138,7 @@ static void take_turn(struct kl_task *t) {
 
 static struct turn *new_turn(struct kl__hashing *h) {
     struct turn *t = kl_xmalloc(sizeof(*t));
-    *t = (struct turn){.task.run = take_turn, .hashing = h};
+    *t = (struct turn){.task.run = run_turn, .hashing = h};
     return t;
 }
 
@@ -150,14 +151,14 @@ static void append_job(struct kl__hashing *h, struct kl__hash_job *j) {
     j->next = NULL;
     *end = j;
     h->n_waiting++;
-    h->last[j->asker % ASKERS] = j->turn + 1;
+    h->last[j->client % CLIENT_SLOTS] = j->turn + 1;
 }
 
 enum kl_rc kl__hashing_post(struct kl__hashing *h, struct kl__hash_job *j) {
-    struct kl__hash_job *gone = NULL;
+    struct kl__hash_job *evicted = NULL;
     enum kl_rc rc = KL_OK;
     pthread_mutex_lock(&h->lock);
-    j->turn = KL_MAX(h->now, h->last[j->asker % ASKERS]);
+    j->turn = KL_MAX(h->now, h->last[j->client % CLIENT_SLOTS]);
     if (h->n_waiting < WAITING_MAX) {
         struct turn *t = new_turn(h); /* the task cannot pick a job until the lock is released */
         rc = kl_pool_post(h->pool, &t->task);
@@ -165,15 +166,15 @@ enum kl_rc kl__hashing_post(struct kl__hashing *h, struct kl__hash_job *j) {
             free(t);
         }
     } else { /* the new job reuses the pool task of the evicted job */
-        gone = make_room(h, j);
-        rc = gone != NULL ? KL_OK : KL_E_OVERLOADED;
+        evicted = evict_job(h, j);
+        rc = evicted != NULL ? KL_OK : KL_E_OVERLOADED;
     }
     if (rc == KL_OK) {
         append_job(h, j);
     }
     pthread_mutex_unlock(&h->lock);
-    if (gone != NULL) {
-        run_job(gone, KL_E_OVERLOADED);
+    if (evicted != NULL) {
+        run_job(evicted, KL_E_OVERLOADED);
     }
     return rc;
 }

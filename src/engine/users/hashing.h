@@ -11,7 +11,7 @@ struct kl__hash_job {
      * must not hash anything. */
     void (*run)(struct kl__hash_job *j);
     const _Atomic bool *cancelled; /* set when the result is no longer needed; may be NULL */
-    uint64_t asker;                /* identifies the client for fair scheduling */
+    uint64_t client;               /* identifies the client for fair scheduling */
     bool known;                    /* true if the client has authenticated before, which gives the job priority */
     enum kl_rc rc;
     /* private to the queue */

@@ -4,7 +4,7 @@
  * thread, and tokens are issued at the end, on the event loop. An unknown user costs the same bcrypt work and gets the
  * same response as a wrong password. Wrong passwords delay further attempts from the same address. */
 #include "auth/agent.h"
-#include "engine/shard/ask.h"
+#include "engine/shard/peer_requests.h"
 #include "engine/shard/writer.h"
 #include "engine/users/audit.h"
 #include "engine/users/hashing.h"
@@ -32,9 +32,9 @@ struct op_run {
 
 /* ---- results ---- */
 
-static enum kl_rc refuse_login(struct kl_auth_op *op, enum kl_rc rc, const char *code, const char *fmt, ...)
+static enum kl_rc reject_login(struct kl_auth_op *op, enum kl_rc rc, const char *code, const char *fmt, ...)
     KL_PRINTF(4, 5);
-static enum kl_rc refuse_login(struct kl_auth_op *op, enum kl_rc rc, const char *code, const char *fmt, ...) {
+static enum kl_rc reject_login(struct kl_auth_op *op, enum kl_rc rc, const char *code, const char *fmt, ...) {
     char text[400];
     va_list ap;
     va_start(ap, fmt);
@@ -76,9 +76,9 @@ static enum kl_rc issue_token(
     return rc == KL_OK && ret->ptr == NULL ? KL_E_NOMEM : rc;
 }
 
-static void answer_op(struct op_run *r) {
+static void finish_op(struct op_run *r) {
     struct kl_auth_op *op = r->op;
-    if (op->rc == KL_OK && !op->bare && (op->kind == KL_AUTH_LOGIN || op->kind == KL_AUTH_REFRESH)) {
+    if (op->rc == KL_OK && !op->verify_only && (op->kind == KL_AUTH_LOGIN || op->kind == KL_AUTH_REFRESH)) {
         op->rc = issue_token(r, KL_TOKEN_ACCESS, &op->access, &op->access_expires_us);
         if (op->rc == KL_OK) {
             op->rc = issue_token(r, KL_TOKEN_REFRESH, &op->refresh, &op->refresh_expires_us);
@@ -90,15 +90,15 @@ static void answer_op(struct op_run *r) {
     op->done(op);
 }
 
-static void answer_task(struct kl_task *t) {
+static void finish_task(struct kl_task *t) {
     struct kl_auth_op *op = KL_CONTAINER_OF(t, struct kl_auth_op, task_);
-    answer_op(op->run_);
+    finish_op(op->run_);
 }
 
 /* ---- on the metadata writer thread ---- */
 
 /* Adds the system.sessions record for the session of r->claims[0] to the shard's batch. */
-static enum kl_rc keep_login(struct op_run *r, struct kl__shard *s, int64_t opened_us) {
+static enum kl_rc record_session(struct op_run *r, struct kl__shard *s, int64_t opened_us) {
     struct kl_slice agent = kl_slice_head(r->op->agent, AGENT_MAX);
     struct kl_login l = {.user = r->claims[0].subject,
         .grant = kl_grant_of(&r->claims[0]),
@@ -137,13 +137,13 @@ static enum kl_rc apply_login(struct op_run *r, struct kl__shard *s, struct kl_a
         kl__audit(s->batch, &e);
     }
     kl_user_put(s->batch, &u);
-    if (r->op->bare) {
+    if (r->op->verify_only) {
         return KL_OK;
     }
     r->claims[0] = (struct kl_token_claims){.subject = u.id, .role = u.role, .epoch = u.token_epoch};
     kl_token_id_new(r->claims[0].session);
     memcpy(r->session, r->claims[0].session, sizeof(r->session));
-    return keep_login(r, s, r->now_us);
+    return record_session(r, s, r->now_us);
 }
 
 /* Performs the initial setup: sets root's password and creates the first dba account. Fails if root already has a
@@ -153,11 +153,11 @@ static enum kl_rc apply_setup(struct op_run *r, struct kl__shard *s, struct kl_a
     struct kl_user root, old;
     KL_TRY(kl_user_get_in_batch(s->batch, KL_S("root"), arena, &root, &r->cmd.err));
     if (root.password_hash.len > 0) {
-        return refuse_login(op, KL_E_EXISTS, "already_configured", "the server is already set up: root has a password");
+        return reject_login(op, KL_E_EXISTS, "already_configured", "the server is already set up: root has a password");
     }
     enum kl_rc rc = kl_user_get_in_batch(s->batch, op->user, arena, &old, &r->cmd.err);
     if (rc == KL_OK) {
-        return refuse_login(op, KL_E_EXISTS, "user_exists", "User '%.*s' already exists", KL_FMT(op->user));
+        return reject_login(op, KL_E_EXISTS, "user_exists", "User '%.*s' already exists", KL_FMT(op->user));
     }
     if (rc != KL_E_NOT_FOUND) {
         return rc;
@@ -174,8 +174,8 @@ static enum kl_rc apply_setup(struct op_run *r, struct kl__shard *s, struct kl_a
         .created_us = r->now_us,
         .updated_us = r->now_us,
     };
-    rc = kl_user_change(s->batch, &op->record, KL_EMAIL_REFUSE, arena, &r->cmd.err);
-    return rc == KL_E_EXISTS ? refuse_login(op, rc, "user_exists", "%s", r->cmd.err.msg) : rc;
+    rc = kl_user_change(s->batch, &op->record, KL_EMAIL_REJECT, arena, &r->cmd.err);
+    return rc == KL_E_EXISTS ? reject_login(op, rc, "user_exists", "%s", r->cmd.err.msg) : rc;
 }
 
 /* Marks the refresh token as used and updates its session's record. If the token is rejected, the command still
@@ -187,10 +187,11 @@ static enum kl_rc apply_refresh(struct op_run *r, struct kl__shard *s) {
         kl_log_warn("auth",
             "user \"%.*s\" presented a refresh token that was already used or whose session was revoked",
             KL_FMT(r->claims[0].subject));
-        refuse_login(r->op, rc, "unauthorized", "%s", err.msg);
+        reject_login(r->op, rc, "unauthorized", "%s", err.msg);
         return KL_OK;
     }
-    return rc == KL_OK ? keep_login(r, s, r->claims[0].issued_s * 1000000) : kl_fail(&r->cmd.err, rc, "%s", err.msg);
+    return rc == KL_OK ? record_session(r, s, r->claims[0].issued_s * 1000000)
+                       : kl_fail(&r->cmd.err, rc, "%s", err.msg);
 }
 
 /* Applies the operation's changes to the metadata shard's batch. Runs on the metadata writer thread. */
@@ -229,15 +230,15 @@ static void op_applied(struct kl_task *t) {
         kl_tokens_touch(r->e->o.tokens);
         kl__admins_changed(r->e);
     }
-    answer_op(r);
+    finish_op(r);
 }
 
 /* Submits the operation to the metadata writer thread. After KL_OK, op_applied will run on the event loop. Returns
  * KL_E_END if the operation is already complete, because a login that issues no tokens does not need the leader when it
  * arrives at a follower. */
-static enum kl_rc to_writer(struct op_run *r) {
+static enum kl_rc submit_to_writer(struct op_run *r) {
     struct kl__audit_entry e;
-    if (r->op->bare && r->e->follows) {
+    if (r->op->verify_only && r->e->follows) {
         if (audit_of_login(r->op, &r->op->record, r->op->arena, &e)) {
             kl__audit_post(r->e, &e);
         }
@@ -251,9 +252,9 @@ static enum kl_rc to_writer(struct op_run *r) {
 
 /* ---- on the hashing threads ---- */
 
-static enum kl_rc may_guess(
+static enum kl_rc check_throttle(
     struct kl_engine *e, const struct kl__attempt *a, unsigned *ret_wait_s, struct kl_err *err) {
-    *ret_wait_s = kl_guesses_wait(e->guesses, a->address, a->account, kl_clock_mono_ns());
+    *ret_wait_s = kl_throttle_delay(e->login_throttle, a->address, a->account, kl_clock_mono_ns());
     if (*ret_wait_s > 0) {
         return kl_fail(err, KL_E_RATE_LIMIT, "too many wrong passwords; try again in %u second%s", *ret_wait_s,
             *ret_wait_s == 1 ? "" : "s");
@@ -261,26 +262,26 @@ static enum kl_rc may_guess(
     return KL_OK;
 }
 
-enum kl_rc kl_engine_count_guess(
-    struct kl_engine *e, struct kl_slice address, struct kl_slice account, bool right, struct kl_err *err) {
+enum kl_rc kl_engine_record_login_attempt(
+    struct kl_engine *e, struct kl_slice address, struct kl_slice account, bool is_correct, struct kl_err *err) {
     unsigned wait_s;
-    KL_TRY(may_guess(e, &(struct kl__attempt){.address = address, .account = account}, &wait_s, err));
-    if (right) {
-        kl_guesses_right(e->guesses, address, account);
+    KL_TRY(check_throttle(e, &(struct kl__attempt){.address = address, .account = account}, &wait_s, err));
+    if (is_correct) {
+        kl_throttle_record_success(e->login_throttle, address, account);
     } else {
-        kl_guesses_wrong(e->guesses, address, account, kl_clock_mono_ns());
+        kl_throttle_record_failure(e->login_throttle, address, account, kl_clock_mono_ns());
     }
     return KL_OK;
 }
 
 enum kl_rc kl__password_verify(
     struct kl_engine *e, const struct kl__attempt *a, struct kl_slice hash, unsigned *ret_wait_s, struct kl_err *err) {
-    KL_TRY(may_guess(e, a, ret_wait_s, err));
+    KL_TRY(check_throttle(e, a, ret_wait_s, err));
     if (!kl_password_verify(hash, a->password, e->o.passwords.bcrypt_cost)) {
-        kl_guesses_wrong(e->guesses, a->address, a->account, kl_clock_mono_ns());
+        kl_throttle_record_failure(e->login_throttle, a->address, a->account, kl_clock_mono_ns());
         return kl_fail(err, KL_E_INVALID_CREDENTIALS, INVALID);
     }
-    kl_guesses_right(e->guesses, a->address, a->account);
+    kl_throttle_record_success(e->login_throttle, a->address, a->account);
     return KL_OK;
 }
 
@@ -297,9 +298,9 @@ static enum kl_rc check_login(struct op_run *r) {
     }
     bool exists = rc == KL_OK && u->deleted_us == 0;
     /* root has no password yet, so the initial setup is still possible */
-    bool open = exists && is_root && u->password_hash.len == 0;
-    if (open && op->password.len == 0) {
-        return refuse_login(op, KL_E_SETUP_REQUIRED, "setup_required", NOT_SET_UP);
+    bool needs_setup = exists && is_root && u->password_hash.len == 0;
+    if (needs_setup && op->password.len == 0) {
+        return reject_login(op, KL_E_SETUP_REQUIRED, "setup_required", NOT_SET_UP);
     }
     struct kl__attempt a = {.address = op->address, .account = op->user, .password = op->password};
     rc = kl__password_verify(r->e, &a, exists ? u->password_hash : KL_SLICE_NONE, &op->retry_s, &err);
@@ -307,11 +308,11 @@ static enum kl_rc check_login(struct op_run *r) {
         snprintf(r->hash, sizeof(r->hash), "%.*s", KL_FMT(u->password_hash));
         kl_scram_add(op->password, r->hash);
     }
-    if (rc != KL_OK && open && !op->loopback) {
-        return refuse_login(op, KL_E_REMOTE_ACCESS_DENIED, "forbidden", "remote access denied: root has no password");
+    if (rc != KL_OK && needs_setup && !op->loopback) {
+        return reject_login(op, KL_E_REMOTE_ACCESS_DENIED, "forbidden", "remote access denied: root has no password");
     }
     if (rc != KL_OK) {
-        return refuse_login(op, rc, rc == KL_E_RATE_LIMIT ? "rate_limited" : "unauthorized", "%s", err.msg);
+        return reject_login(op, rc, rc == KL_E_RATE_LIMIT ? "rate_limited" : "unauthorized", "%s", err.msg);
     }
     return KL_OK;
 }
@@ -322,20 +323,20 @@ static enum kl_rc hash_setup(struct op_run *r) {
     const struct kl_password_policy *p = &r->e->o.passwords;
     struct kl_err err;
     if (!kl_engine_needs_setup(r->e)) {
-        return refuse_login(op, KL_E_EXISTS, "already_configured", "the server is already set up");
+        return reject_login(op, KL_E_EXISTS, "already_configured", "the server is already set up");
     }
     if (kl_slice_eq_str(op->user, "root")) {
-        return refuse_login(op, KL_E_INVALID_INPUT, "invalid_user",
+        return reject_login(op, KL_E_INVALID_INPUT, "invalid_user",
             "the new user cannot be named \"root\", because that user already exists");
     }
     if (kl_user_id_check(op->user, &err) != KL_OK) {
-        return refuse_login(op, KL_E_INVALID_INPUT, "invalid_user", "%s", err.msg);
+        return reject_login(op, KL_E_INVALID_INPUT, "invalid_user", "%s", err.msg);
     }
     if (kl_password_check(p, op->password, &err) != KL_OK) {
-        return refuse_login(op, KL_E_INVALID_INPUT, "weak_password", "DBA user password: %s", err.msg);
+        return reject_login(op, KL_E_INVALID_INPUT, "weak_password", "DBA user password: %s", err.msg);
     }
     if (kl_password_check(p, op->root_password, &err) != KL_OK) {
-        return refuse_login(op, KL_E_INVALID_INPUT, "weak_password", "Root password: %s", err.msg);
+        return reject_login(op, KL_E_INVALID_INPUT, "weak_password", "Root password: %s", err.msg);
     }
     enum kl_rc rc = kl_password_hash(p->bcrypt_cost, op->password, r->hash, &op->err);
     if (rc == KL_OK) {
@@ -344,7 +345,7 @@ static enum kl_rc hash_setup(struct op_run *r) {
     return rc == KL_OK ? KL_OK : internal_error(op, rc);
 }
 
-static void on_turn(struct kl__hash_job *j) {
+static void run_hash_job(struct kl__hash_job *j) {
     struct op_run *r = KL_CONTAINER_OF(j, struct op_run, job);
     enum kl_rc rc;
     if (j->rc != KL_OK) {
@@ -354,8 +355,8 @@ static void on_turn(struct kl__hash_job *j) {
     } else {
         rc = hash_setup(r);
     }
-    if (rc != KL_OK || to_writer(r) != KL_OK) {
-        r->op->task_.run = answer_task;
+    if (rc != KL_OK || submit_to_writer(r) != KL_OK) {
+        r->op->task_.run = finish_task;
         kl_loop_post(r->l->loop, &r->op->task_);
     }
 }
@@ -377,23 +378,23 @@ static enum kl_rc find_by_email(struct op_run *r) {
     return op->user.ptr != NULL ? KL_OK : internal_error(op, KL_E_NOMEM);
 }
 
-static enum kl_rc wait_for_turn(struct op_run *r) {
+static enum kl_rc queue_hash_job(struct op_run *r) {
     struct kl_auth_op *op = r->op;
     if (op->kind == KL_AUTH_LOGIN && op->email.ptr != NULL) {
         KL_TRY(find_by_email(r));
     }
-    r->job = (struct kl__hash_job){.run = on_turn,
+    r->job = (struct kl__hash_job){.run = run_hash_job,
         .cancelled = op->cancelled,
-        .asker = kl_guesses_address(r->e->guesses, op->address),
-        .known = kl_guesses_known(r->e->guesses, op->address, op->user)};
+        .client = kl_throttle_address_key(r->e->login_throttle, op->address),
+        .known = kl_throttle_is_known(r->e->login_throttle, op->address, op->user)};
     enum kl_rc rc = kl__hashing_post(r->e->hashing, &r->job);
     return rc == KL_OK ? KL_OK : internal_error(op, rc);
 }
 
-static enum kl_rc start_proven(struct op_run *r) {
+static enum kl_rc start_preauthenticated(struct op_run *r) {
     struct kl_auth_op *op = r->op;
     enum kl_rc rc = kl_user_get(r->e->o.store, op->user, op->arena, &op->record, &op->err);
-    return rc == KL_OK ? to_writer(r) : internal_error(op, rc);
+    return rc == KL_OK ? submit_to_writer(r) : internal_error(op, rc);
 }
 
 /* ---- refresh and logout ---- */
@@ -406,11 +407,11 @@ static enum kl_rc start_refresh(struct op_run *r) {
         struct kl_token_claims other;
         bool access = kl_tokens_verify(r->e->o.tokens, op->token, op->arena, &other, NULL) == KL_OK &&
                       other.kind == KL_TOKEN_ACCESS;
-        return refuse_login(
+        return reject_login(
             op, rc, "unauthorized", "%s", access ? "Refresh endpoint requires a refresh token" : INVALID);
     }
     r->n_claims = 1;
-    return to_writer(r);
+    return submit_to_writer(r);
 }
 
 /* Starts revoking the sessions of the presented tokens. Invalid tokens need no revocation, so KL_E_END is returned if
@@ -430,7 +431,7 @@ static enum kl_rc start_logout(struct op_run *r) {
     if (r->n_claims == 0) {
         return KL_E_END;
     }
-    return to_writer(r);
+    return submit_to_writer(r);
 }
 
 void kl_engine_auth(struct kl_engine_loop *l, struct kl_auth_op *op) {
@@ -450,20 +451,20 @@ void kl_engine_auth(struct kl_engine_loop *l, struct kl_auth_op *op) {
     op->run_ = r;
     enum kl_rc rc;
     if (kl_agent_is_secret(op->token)) {
-        struct kl_err why;
-        rc = kl_agent_wrong_door(&why);
-        rc = refuse_login(op, rc, "forbidden", "%s", why.msg);
+        struct kl_err err;
+        rc = kl_agent_fail_endpoint(&err);
+        rc = reject_login(op, rc, "forbidden", "%s", err.msg);
     } else if (op->kind == KL_AUTH_REFRESH) {
         rc = start_refresh(r);
     } else if (op->kind == KL_AUTH_LOGOUT) {
         rc = start_logout(r);
     } else if (op->proof) {
-        rc = start_proven(r);
+        rc = start_preauthenticated(r);
     } else {
-        rc = wait_for_turn(r);
+        rc = queue_hash_job(r);
     }
     if (rc != KL_OK) {
-        answer_op(r);
+        finish_op(r);
     }
 }
 
@@ -477,7 +478,7 @@ struct swept {
 
 static enum kl_rc apply_swept(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     (void)w;
-    kl_logins_change(s->batch, KL_CONTAINER_OF(c, struct swept, awaited.cmd)->changes);
+    kl_logins_apply_changes(s->batch, KL_CONTAINER_OF(c, struct swept, awaited.cmd)->changes);
     return KL_OK;
 }
 
@@ -496,25 +497,25 @@ void kl__logins_sweep(struct kl_engine *e) {
     }
 }
 
-static enum kl_rc take_used(
-    void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
+static enum kl_rc handle_used_sessions(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
     struct kl_engine *e = ctx;
     if (e->follows) {
         KL_TRY(kl__fail_not_leader(e, err));
     }
-    kl_logins_take_used(e->o.tokens, question);
+    kl_logins_merge_used(e->o.tokens, request);
     return KL_OK;
 }
 
-const struct kl_peer_source kl__login_notes = {.kind = "logins", .answer = take_used};
+const struct kl_peer_source kl__login_peer_source = {.kind = "logins", .handle = handle_used_sessions};
 
-void kl__logins_tell(struct kl_engine *e) {
+void kl__logins_report_used(struct kl_engine *e) {
     struct kl_buf used = {0};
     if (e->follows) {
-        kl_logins_put_used(e->o.tokens, &used);
+        kl_logins_encode_used(e->o.tokens, &used);
     }
     if (used.len > 0) {
-        kl__note_leader(e, &kl__login_notes, kl_buf_view(&used), NULL);
+        kl__notify_leader(e, &kl__login_peer_source, kl_buf_view(&used), NULL);
     }
     kl_buf_deinit(&used);
 }

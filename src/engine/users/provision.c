@@ -4,7 +4,7 @@
  *
  * The same request may arrive twice, or from several nodes concurrently. The metadata writer thread serializes them. */
 #include "base/format.h"
-#include "engine/shard/ask.h"
+#include "engine/shard/peer_requests.h"
 #include "engine/users/audit.h"
 #include "engine/users/erasure.h"
 #include "engine/users/provision.h"
@@ -43,8 +43,8 @@ static enum kl_rc apply_provision(struct kl__cmd *c, struct kl__writer *w, struc
 }
 
 /* Decodes the request and waits for its commit. Runs on the leader. */
-static enum kl_rc answer_provision(
-    void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
+static enum kl_rc handle_provision(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
     struct kl_engine *e = ctx;
     int64_t now_us = kl_clock_wall_us();
     struct provision p = {
@@ -52,14 +52,14 @@ static enum kl_rc answer_provision(
     struct kl_reader r;
     /* as with a sign-up, anyone can cause such an account to be created */
     p.user.signed_up = kl_format() >= KL_FORMAT_LIMITS;
-    kl_reader_init(&r, question);
+    kl_reader_init(&r, request);
     p.user.id = kl_read_lstr(&r);
     p.user.email = kl_read_lstr(&r);
     p.user.auth_data = kl_read_lstr(&r);
     if (r.ptr != r.end) {
         p.issued_us = (int64_t)kl_read_le64(&r);
     }
-    r.failed = r.failed || question.len > KL_CLAIMS_MAX;
+    r.failed = r.failed || request.len > KL_CLAIMS_MAX;
     KL_TRY(kl__check_read(&r, err));
     KL_TRY(kl_user_id_check(p.user.id, err));
     if (e->follows) {
@@ -73,7 +73,7 @@ static enum kl_rc answer_provision(
     return KL_OK;
 }
 
-const struct kl_peer_source kl__provision_questions = {.kind = "accounts", .answer = answer_provision};
+const struct kl_peer_source kl__provision_peer_source = {.kind = "accounts", .handle = handle_provision};
 
 static bool has_account(struct kl_engine *e, struct kl_slice id) {
     struct kl_arena arena;
@@ -85,20 +85,21 @@ static bool has_account(struct kl_engine *e, struct kl_slice id) {
 }
 
 enum kl_rc kl_engine_provision(struct kl_engine *e, const struct kl_user *u, struct kl_err *err) {
-    struct kl_buf question = {0}, answer = {0};
+    struct kl_buf request = {0}, response = {0};
     if (kl__was_erased(e, u->id) && !has_account(e, u->id)) {
         /* an erased user may keep sending requests, so do not forward them to the leader */
         return KL_OK;
     }
-    kl_buf_lstr(&question, u->id);
-    kl_buf_lstr(&question, u->email);
-    kl_buf_lstr(&question, u->auth_data);
+    kl_buf_lstr(&request, u->id);
+    kl_buf_lstr(&request, u->email);
+    kl_buf_lstr(&request, u->auth_data);
     if (kl_format() >= KL_FORMAT_LIMITS) {
-        kl_buf_le64(&question, (uint64_t)u->updated_us);
+        kl_buf_le64(&request, (uint64_t)u->updated_us);
     }
-    enum kl_rc rc = e->cluster ? kl__ask_leader(e, &kl__provision_questions, kl_buf_view(&question), &answer, err)
-                               : answer_provision(e, 0, "", kl_buf_view(&question), &answer, err);
-    kl_buf_deinit(&question);
-    kl_buf_deinit(&answer);
+    enum kl_rc rc = e->cluster
+                        ? kl__request_from_leader(e, &kl__provision_peer_source, kl_buf_view(&request), &response, err)
+                        : handle_provision(e, 0, "", kl_buf_view(&request), &response, err);
+    kl_buf_deinit(&request);
+    kl_buf_deinit(&response);
     return rc;
 }

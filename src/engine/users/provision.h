@@ -9,6 +9,6 @@
  * time. The caller must have verified the issuer. In a cluster, the leader makes the change, and it becomes visible on
  * this node shortly afterward. Blocks. */
 enum kl_rc kl_engine_provision(struct kl_engine *e, const struct kl_user *u, struct kl_err *err);
-extern const struct kl_peer_source kl__provision_questions;
+extern const struct kl_peer_source kl__provision_peer_source;
 
 #endif

@@ -22,7 +22,8 @@ struct signup {
     struct kl__hash_job job;
     struct kl_signup_op *op;
     char hash[KL_PASSWORD_HASH_MAX]; /* hash of the new password */
-    struct kl_slice asked; /* for CONFIRM, the hash of the password that an anonymous user gave at sign-up, or empty */
+    struct kl_slice
+        signup_hash;       /* for CONFIRM, the hash of the password that an anonymous user gave at sign-up, or empty */
     bool repeats_password; /* for CONFIRM, true if the new password matches signup_hash */
     char new_id[37];       /* id for the account, if the operation creates one */
     struct kl_slice user;  /* id of the account that the operation has created or changed */
@@ -30,13 +31,13 @@ struct signup {
     int64_t now_us;
 };
 
-static enum kl_rc refuse_signup(struct signup *x, enum kl_rc rc, const char *code, const char *message) {
+static enum kl_rc reject_signup(struct signup *x, enum kl_rc rc, const char *code, const char *message) {
     x->op->code = code;
     return kl_fail(&x->cmd.err, rc, "%s", message);
 }
 
-static enum kl_rc refuse_token(struct signup *x) {
-    return refuse_signup(
+static enum kl_rc reject_token(struct signup *x) {
+    return reject_signup(
         x, KL_E_INVALID_INPUT, "invalid_token", "the token is invalid, already used or expired; request a new one");
 }
 
@@ -59,7 +60,7 @@ static enum kl_rc send_mail(
     struct kl_topic *topic = kl_cat_topic(w->cat, KL_S(KL__MAILS_NAMESPACE), KL_S(KL__MAILS_TOPIC));
     struct kl_buf token = {0}, mail = {0};
     if (topic == NULL) {
-        return refuse_signup(x, KL_E_PERMISSION_DENIED, "forbidden",
+        return reject_signup(x, KL_E_PERMISSION_DENIED, "forbidden",
             "this server does not send email; an administrator must run CREATE TOPIC auth.mails");
     }
     t->sent_us = x->now_us;
@@ -123,8 +124,8 @@ static enum kl_rc save_user(struct signup *x, struct kl__writer *w, struct kl__s
     if (x->user.ptr == NULL) {
         return kl_fail(&x->cmd.err, KL_E_NOMEM, "out of memory");
     }
-    enum kl_rc rc = kl_user_change(s->batch, u, KL_EMAIL_REFUSE, &w->scratch, &x->cmd.err);
-    return rc == KL_E_EXISTS ? refuse_signup(x, rc, "user_exists",
+    enum kl_rc rc = kl_user_change(s->batch, u, KL_EMAIL_REJECT, &w->scratch, &x->cmd.err);
+    return rc == KL_E_EXISTS ? reject_signup(x, rc, "user_exists",
                                    "an account with this email address already exists; log in instead")
                              : rc;
 }
@@ -152,7 +153,7 @@ static enum kl_rc apply_email(struct signup *x, struct kl__writer *w, struct kl_
         .password_hash = kl_slice_str(x->hash)};
     enum kl_rc rc = find_anonymous(x, w, s, &t, &u);
     if (rc == KL_E_NOT_FOUND) {
-        return refuse_signup(x, KL_E_EXISTS, "user_exists",
+        return reject_signup(x, KL_E_EXISTS, "user_exists",
             "the token belongs to an account that has already signed up; omit the token to create another account");
     }
     KL_TRY(rc);
@@ -204,7 +205,7 @@ static enum kl_rc apply_confirm(struct signup *x, struct kl__writer *w, struct k
         rc = find_anonymous(x, w, s, &t, &u);
     }
     if (rc == KL_E_NOT_FOUND) {
-        return refuse_token(x);
+        return reject_token(x);
     }
     KL_TRY(rc);
     return complete_user(x, w, s, &t, &u);
@@ -227,11 +228,11 @@ static enum kl_rc apply_reset(struct signup *x, struct kl__writer *w, struct kl_
     enum kl_rc rc = kl_mail_token_check(NULL, s->batch, x->op->token, &w->scratch, &t, &x->cmd.err);
     rc = rc == KL_OK ? kl_user_by_email(NULL, s->batch, t.email, &w->scratch, &u, &x->cmd.err) : rc;
     if (rc == KL_E_NOT_FOUND) {
-        return refuse_token(x);
+        return reject_token(x);
     }
     KL_TRY(rc);
     if (!kl_slice_eq(u.id, t.user) || u.token_epoch != t.token_epoch || !may_reset(&u)) {
-        return refuse_token(x);
+        return reject_token(x);
     }
     const char *target = kl_arena_printf(&w->scratch, "user:%.*s", KL_FMT(u.id));
     if (target == NULL) {
@@ -307,7 +308,7 @@ static void hash_password(struct kl__hash_job *j) {
     int cost = x->cmd.engine->o.passwords.bcrypt_cost;
     enum kl_rc rc = j->rc;
     if (rc == KL_OK) {
-        x->repeats_password = x->asked.len > 0 && kl_password_verify(x->asked, x->op->password, cost);
+        x->repeats_password = x->signup_hash.len > 0 && kl_password_verify(x->signup_hash, x->op->password, cost);
         rc = kl_password_hash(cost, x->op->password, x->hash, &x->cmd.err);
     }
     rc = rc == KL_OK ? kl__cmd_post(&x->cmd) : rc;
@@ -323,15 +324,15 @@ static enum kl_rc check_signup(struct signup *x) {
     struct kl_signup_op *op = x->op;
     struct kl_err err;
     if (op->kind == KL_SIGNUP_ANONYMOUS && !o->signup.allow_anonymous) {
-        return refuse_signup(
+        return reject_signup(
             x, KL_E_PERMISSION_DENIED, "forbidden", "anonymous users are disabled: auth.allow_anonymous is off");
     }
     if ((op->kind == KL_SIGNUP_EMAIL || op->kind == KL_SIGNUP_CONFIRM) && !o->signup.allow_signup) {
-        return refuse_signup(x, KL_E_PERMISSION_DENIED, "forbidden", "sign-up is disabled: auth.allow_signup is off");
+        return reject_signup(x, KL_E_PERMISSION_DENIED, "forbidden", "sign-up is disabled: auth.allow_signup is off");
     }
     if (op->kind == KL_SIGNUP_EMAIL || op->kind == KL_SIGNUP_RECOVER) {
         if (kl_email_check(op->email, &err) != KL_OK) {
-            return refuse_signup(x, KL_E_INVALID_INPUT, "invalid_email", err.msg);
+            return reject_signup(x, KL_E_INVALID_INPUT, "invalid_email", err.msg);
         }
         op->email = kl_email_lower(op->email, op->arena);
         if (op->email.ptr == NULL) {
@@ -343,10 +344,10 @@ static enum kl_rc check_signup(struct signup *x) {
         struct kl_mail_token t = {.purpose = op->kind == KL_SIGNUP_RESET ? KL_MAIL_RESET : KL_MAIL_CONFIRM};
         enum kl_rc rc = kl_mail_token_check(o->store, NULL, op->token, op->arena, &t, &x->cmd.err);
         if (rc == KL_E_NOT_FOUND) {
-            return refuse_token(x);
+            return reject_token(x);
         }
         KL_TRY(rc);
-        x->asked = t.user_exists ? t.password_hash : KL_SLICE_NONE;
+        x->signup_hash = t.user_exists ? t.password_hash : KL_SLICE_NONE;
     }
     return KL_OK;
 }
@@ -363,16 +364,17 @@ static enum kl_rc start_signup(struct signup *x) {
         return kl__cmd_post(&x->cmd);
     }
     if (kl_password_check(&e->o.passwords, op->password, &err) != KL_OK) {
-        return refuse_signup(x, KL_E_INVALID_INPUT, "weak_password", err.msg);
+        return reject_signup(x, KL_E_INVALID_INPUT, "weak_password", err.msg);
     }
-    x->job = (struct kl__hash_job){
-        .run = hash_password, .cancelled = op->cancelled, .asker = kl_guesses_address(e->guesses, op->address)};
+    x->job = (struct kl__hash_job){.run = hash_password,
+        .cancelled = op->cancelled,
+        .client = kl_throttle_address_key(e->login_throttle, op->address)};
     return kl__hashing_post(e->hashing, &x->job);
 }
 
 /* Generates a random (version 4) UUID as a user id, so that ids reveal nothing and cannot be guessed from each
  * other. */
-static void make_user_id(char ret[37]) {
+static void generate_user_id(char ret[37]) {
     uint8_t uuid[16];
     kl_random_bytes(uuid, sizeof(uuid));
     uuid[6] = 0x40 | (uuid[6] & 0x0f);
@@ -396,7 +398,7 @@ void kl_engine_signup(struct kl_engine_loop *l, struct kl_signup_op *op) {
         .apply = apply_signup,
         .finish = finish_signup,
         .reads_batch = true};
-    make_user_id(x->new_id);
+    generate_user_id(x->new_id);
     enum kl_rc rc = start_signup(x); /* after KL_OK, another thread owns `x` */
     if (rc != KL_OK) {
         fail_signup(x, rc);

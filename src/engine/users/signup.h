@@ -27,7 +27,7 @@ struct kl_signup_op {
     void *ctx;
     /* results */
     enum kl_rc rc;
-    const char *code; /* error code from docs/wire.md, such as "weak_password"; if NULL, `rc` determines the code */
+    const char *code; /* error code of the sign-up API, such as "weak_password"; if NULL, `rc` determines the code */
     struct kl_err err;
 };
 /* Starts a sign-up operation and calls op->done when it has finished. Call it on the event loop; `op` must stay valid

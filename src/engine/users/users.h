@@ -16,7 +16,7 @@ struct kl_auth_op {
     const char *proof;
     /* for LOGOUT, the verified claims of `token` if an identity provider signed it */
     const struct kl_token_claims *verified;
-    bool bare; /* for LOGIN, only check the password, without issuing tokens or creating a session */
+    bool verify_only; /* for LOGIN, only check the password, without issuing tokens or creating a session */
     bool loopback;
     struct kl_slice client_ip; /* client IP address for the audit log and system.sessions; empty if unknown */
     struct kl_slice agent;     /* the client's user agent string, for system.sessions; empty if unknown */
@@ -30,7 +30,7 @@ struct kl_auth_op {
     /* errors include KL_E_SETUP_REQUIRED, KL_E_RATE_LIMIT (too many wrong passwords), KL_E_EXISTS and
      * KL_E_INVALID_INPUT (weak password or reserved name) */
     enum kl_rc rc;
-    const char *code; /* the auth endpoint's error code from docs/wire.md, such as "weak_password"; NULL on success */
+    const char *code; /* the auth endpoint's error code, such as "weak_password"; NULL on success */
     unsigned retry_s; /* with KL_E_RATE_LIMIT, the seconds until another attempt is allowed */
     struct kl_err err;
     struct kl_user record; /* the user's record, after LOGIN, REFRESH or SETUP */
@@ -45,8 +45,8 @@ void kl_engine_auth(struct kl_engine_loop *l, struct kl_auth_op *op);
 /* Records the outcome of a password check that the caller has done itself. Returns KL_E_RATE_LIMIT after too many
  * failures, in which case the caller must not reveal whether the password was correct. May be called from any
  * thread. */
-enum kl_rc kl_engine_count_guess(
-    struct kl_engine *e, struct kl_slice address, struct kl_slice account, bool right, struct kl_err *err);
+enum kl_rc kl_engine_record_login_attempt(
+    struct kl_engine *e, struct kl_slice address, struct kl_slice account, bool is_correct, struct kl_err *err);
 /* Returns true if no administrator can log in with a password. Reads only a flag; any thread. */
 bool kl_engine_needs_setup(struct kl_engine *e);
 /* Returns true if the account is an administrator's and can log in with a password. */
@@ -70,8 +70,8 @@ enum kl_rc kl_engine_export_file(struct kl_engine *e, struct kl_slice user, stru
  * thread. */
 void kl__logins_sweep(struct kl_engine *e);
 /* Reports the sessions used on this follower to the leader. Runs on the background thread. */
-void kl__logins_tell(struct kl_engine *e);
-extern const struct kl_peer_source kl__login_notes;
+void kl__logins_report_used(struct kl_engine *e);
+extern const struct kl_peer_source kl__login_peer_source;
 
 /* Implements EXECUTE AS USER: switches `s` to the user `target`, if `s` may act as that user. The session borrows the
  * `target` string and gets the target's claims, allocated in the arena. A denial is recorded in the audit log. May be
@@ -80,8 +80,9 @@ enum kl_rc kl_engine_act_as(
     struct kl_engine *e, struct kl_session *s, struct kl_slice target, struct kl_arena *arena, struct kl_err *err);
 /* Returns KL_E_NOT_LEADER on a follower. Operations that must be audited run on the leader, because only the leader
  * writes the audit log. */
-enum kl_rc kl_engine_may_record(const struct kl_engine *e, struct kl_err *err);
+enum kl_rc kl_engine_check_can_audit(const struct kl_engine *e, struct kl_err *err);
 /* Records in the audit log, asynchronously, that the session has run a statement of this kind under EXECUTE AS USER. */
-void kl_engine_acted(struct kl_engine *e, const struct kl_session *s, enum kl_plan_kind kind, struct kl_arena *arena);
+void kl_engine_audit_act_as(
+    struct kl_engine *e, const struct kl_session *s, enum kl_plan_kind kind, struct kl_arena *arena);
 
 #endif

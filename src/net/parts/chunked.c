@@ -6,7 +6,7 @@
 
 /* Processes one byte of the framing around the chunk data. Returns false if the byte is not valid in the current
  * state. */
-static bool take_mark(struct kl_chunked *d, char c) {
+static bool parse_framing(struct kl_chunked *d, char c) {
     int digit = kl_hex_value(c);
     switch (d->state) {
     case KL_CHUNKED_SIZE:
@@ -51,7 +51,7 @@ bool kl_chunked_decode(struct kl_chunked *d, char *bytes, size_t len, size_t *re
     size_t at = 0, to = 0;
     while (at < len && d->state != KL_CHUNKED_ENDED) {
         if (d->state != KL_CHUNKED_DATA) {
-            if (!take_mark(d, bytes[at++])) {
+            if (!parse_framing(d, bytes[at++])) {
                 return false;
             }
             continue;

@@ -101,7 +101,7 @@ bool kl_cidr_match(const struct kl_cidr *c, const struct kl_ip *ip) {
     return rest == 0 || ((c->net.bytes[whole] ^ ip->bytes[whole]) & mask) == 0;
 }
 
-struct kl_slice kl_ip_site(const struct kl_ip *ip) {
+struct kl_slice kl_ip_limit_key(const struct kl_ip *ip) {
     return kl_slice(ip->bytes, is_v4(ip) ? 16 : 8);
 }
 

@@ -10,7 +10,7 @@
 #include <stdlib.h>
 #include <xxhash.h>
 
-#define WAYS 4
+#define SET_SIZE 4
 #define STRIPES 16
 #define SECOND_NS 1000000000LL
 
@@ -36,11 +36,11 @@ struct kl_limiter *kl_limiter_new(const struct kl_limiter_options *o) {
         pthread_mutex_init(&l->locks[i], NULL);
     }
     size_t want = o->keys ? o->keys : 4096;
-    for (l->sets = 1; l->sets * WAYS < want;) {
+    for (l->sets = 1; l->sets * SET_SIZE < want;) {
         l->sets *= 2;
     }
     if (o->per_sec) {
-        l->entries = kl_xcalloc(l->sets * WAYS, sizeof *l->entries);
+        l->entries = kl_xcalloc(l->sets * SET_SIZE, sizeof *l->entries);
     }
     return l;
 }
@@ -58,7 +58,7 @@ void kl_limiter_free(struct kl_limiter *l) {
 
 static struct entry *find(struct entry *set, uint64_t key, int64_t now_ns) {
     struct entry *oldest = set;
-    for (int i = 0; i < WAYS; i++) {
+    for (int i = 0; i < SET_SIZE; i++) {
         if (set[i].key == key) {
             return &set[i];
         }
@@ -72,13 +72,13 @@ static struct entry *find(struct entry *set, uint64_t key, int64_t now_ns) {
 
 static bool take(const struct kl_limiter *l, struct entry *e, int64_t now_ns) {
     int64_t gained = KL_MIN(KL_MAX(now_ns - e->last_ns, (int64_t)0), SECOND_NS);
-    int64_t price = SECOND_NS / l->o.per_sec;
+    int64_t cost = SECOND_NS / l->o.per_sec;
     e->tokens_ns = KL_MIN(e->tokens_ns + gained, SECOND_NS);
     e->last_ns = now_ns;
-    if (e->tokens_ns < price) {
+    if (e->tokens_ns < cost) {
         return false;
     }
-    e->tokens_ns -= price;
+    e->tokens_ns -= cost;
     return true;
 }
 
@@ -90,7 +90,7 @@ bool kl_limiter_take(struct kl_limiter *l, struct kl_slice key, int64_t now_ns) 
     size_t set = hash & (l->sets - 1);
     pthread_mutex_t *lock = &l->locks[set % STRIPES];
     pthread_mutex_lock(lock);
-    bool ok = take(l, find(l->entries + set * WAYS, hash ? hash : 1, now_ns), now_ns);
+    bool ok = take(l, find(l->entries + set * SET_SIZE, hash ? hash : 1, now_ns), now_ns);
     pthread_mutex_unlock(lock);
     return ok;
 }

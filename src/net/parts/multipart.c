@@ -7,12 +7,12 @@
 #define LINE_MAX_BYTES 1000
 #define REST_MAX ((size_t)256 << 20) /* larger than any single input to kl_multipart_feed */
 
-static enum kl_rc bad(struct kl_err *err, const char *what) {
-    return kl_fail(err, KL_E_INVALID_INPUT, "invalid multipart payload: %s", what);
+static enum kl_rc bad(struct kl_err *err, const char *reason) {
+    return kl_fail(err, KL_E_INVALID_INPUT, "invalid multipart payload: %s", reason);
 }
 
-static const char *find(struct kl_slice in, struct kl_slice what) {
-    return in.len ? memmem(in.ptr, in.len, what.ptr, what.len) : NULL;
+static const char *find(struct kl_slice in, struct kl_slice needle) {
+    return in.len ? memmem(in.ptr, in.len, needle.ptr, needle.len) : NULL;
 }
 
 static struct kl_slice up_to(struct kl_slice s, const char *end) { return kl_slice(s.ptr, (size_t)(end - s.ptr)); }
@@ -140,7 +140,7 @@ static enum kl_rc begin_part(struct kl_multipart *m, struct kl_slice head, struc
 
 /* ---- parser steps: each consumes input from the front, and sets *more if another step can follow ---- */
 
-static enum kl_rc take_content(struct kl_multipart *m, struct kl_slice *in, bool *more, struct kl_err *err) {
+static enum kl_rc parse_content(struct kl_multipart *m, struct kl_slice *in, bool *more, struct kl_err *err) {
     struct kl_slice mark = kl_slice(m->mark, m->mark_len);
     const char *found = find(*in, mark);
     struct kl_slice content = found ? up_to(*in, found) : kl_slice(in->ptr, in->len - KL_MIN(in->len, mark.len - 1));
@@ -157,7 +157,7 @@ static enum kl_rc take_content(struct kl_multipart *m, struct kl_slice *in, bool
 }
 
 /* Parses the rest of a boundary line, which is either "--" for the end of the body, or optional whitespace and CRLF. */
-static enum kl_rc take_line(struct kl_multipart *m, struct kl_slice *in, bool *more, struct kl_err *err) {
+static enum kl_rc parse_boundary_line(struct kl_multipart *m, struct kl_slice *in, bool *more, struct kl_err *err) {
     *more = in->len >= 2;
     if (kl_slice_starts_with(*in, KL_S("--"))) {
         m->state = KL_MULTIPART_ENDED;
@@ -174,7 +174,7 @@ static enum kl_rc take_line(struct kl_multipart *m, struct kl_slice *in, bool *m
     return KL_OK;
 }
 
-static enum kl_rc take_head(struct kl_multipart *m, struct kl_slice *in, bool *more, struct kl_err *err) {
+static enum kl_rc parse_head(struct kl_multipart *m, struct kl_slice *in, bool *more, struct kl_err *err) {
     const char *end = kl_slice_starts_with(*in, KL_S("\r\n")) ? in->ptr - 2 : find(*in, KL_S("\r\n\r\n"));
     *more = end != NULL;
     if ((end ? (size_t)(end + 2 - in->ptr) : in->len) > HEAD_MAX) {
@@ -190,18 +190,18 @@ static enum kl_rc take_head(struct kl_multipart *m, struct kl_slice *in, bool *m
 }
 
 /* Runs parser steps until more input is needed or the body has ended. */
-static enum kl_rc take_all(struct kl_multipart *m, struct kl_slice *in, struct kl_err *err) {
+static enum kl_rc parse_input(struct kl_multipart *m, struct kl_slice *in, struct kl_err *err) {
     bool more = true;
     while (more && m->state != KL_MULTIPART_ENDED) {
         switch (m->state) {
         case KL_MULTIPART_LINE:
-            KL_TRY(take_line(m, in, &more, err));
+            KL_TRY(parse_boundary_line(m, in, &more, err));
             break;
         case KL_MULTIPART_HEAD:
-            KL_TRY(take_head(m, in, &more, err));
+            KL_TRY(parse_head(m, in, &more, err));
             break;
         default:
-            KL_TRY(take_content(m, in, &more, err));
+            KL_TRY(parse_content(m, in, &more, err));
         }
     }
     return KL_OK;
@@ -236,7 +236,7 @@ enum kl_rc kl_multipart_feed(struct kl_multipart *m, struct kl_slice bytes, stru
     if (m->rest.failed) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
-    KL_TRY(take_all(m, &in, err));
+    KL_TRY(parse_input(m, &in, err));
     memmove(m->rest.data, in.ptr, in.len);
     m->rest.len = in.len;
     return KL_OK;

@@ -64,7 +64,7 @@ enum kl_rc kl_redirect_parse(struct kl_slice uri, struct kl_redirect *ret, struc
     }
     bool secure = kl_slice_eq_str(scheme, "https"), web = secure || kl_slice_eq_str(scheme, "http");
     if (!web && !is_among(scheme, browsers)) {
-        *ret = (struct kl_redirect){.kind = KL_REDIRECT_APP, .place = scheme};
+        *ret = (struct kl_redirect){.kind = KL_REDIRECT_APP, .destination = scheme};
         return KL_OK;
     }
     if (!web || !split_authority(kl_slice_from(uri, scheme.len + 1), &host, &port) ||
@@ -73,7 +73,7 @@ enum kl_rc kl_redirect_parse(struct kl_slice uri, struct kl_redirect *ret, struc
             "redirect_uri must use https, http with localhost, 127.0.0.1 or [::1], or the custom scheme of an app");
     }
     *ret = (struct kl_redirect){.kind = secure ? KL_REDIRECT_WEB : KL_REDIRECT_LOOPBACK,
-        .place = kl_slice(host.ptr, host.len + port.len),
+        .destination = kl_slice(host.ptr, host.len + port.len),
         .port = port};
     return KL_OK;
 }
@@ -86,8 +86,8 @@ void kl_oauth_digest(struct kl_slice text, uint8_t ret[KL_OAUTH_DIGEST_BYTES]) {
 /* Validates a redirect URI and computes its digest. The port of a loopback URI is left out, because a local program
  * listens on any free port (RFC 8252). */
 static enum kl_rc digest_uri(struct kl_slice uri, uint8_t ret[KL_OAUTH_DIGEST_BYTES], struct kl_err *err) {
-    char room[KL_OAUTH_URI_MAX + 1];
-    struct kl_buf text = kl_buf_on(room, sizeof(room));
+    char buffer[KL_OAUTH_URI_MAX + 1];
+    struct kl_buf text = kl_buf_on(buffer, sizeof(buffer));
     struct kl_redirect to;
     KL_TRY(kl_redirect_parse(uri, &to, err));
     if (to.kind == KL_REDIRECT_LOOPBACK) {
@@ -119,17 +119,17 @@ static void seal_fields(const struct kl_oauth_keys *k, struct kl_buf *fields, st
 /* Decodes a signed value into `buffer` and verifies its kind and signature. On success, returns true and positions *ret
  * after the kind byte. */
 static bool open_fields(
-    const struct kl_oauth_keys *k, char kind, struct kl_slice text, char room[SEALED_MAX], struct kl_reader *ret) {
-    struct kl_buf bytes = kl_buf_on(room, SEALED_MAX);
+    const struct kl_oauth_keys *k, char kind, struct kl_slice text, char buffer[SEALED_MAX], struct kl_reader *ret) {
+    struct kl_buf bytes = kl_buf_on(buffer, SEALED_MAX);
     uint8_t mac[MAC_BYTES];
     bool good = false;
-    if (text.len > SEALED_MAX || !kl_base64_decode(&bytes, text, true) || bytes.len <= MAC_BYTES || room[0] != kind) {
+    if (text.len > SEALED_MAX || !kl_base64_decode(&bytes, text, true) || bytes.len <= MAC_BYTES || buffer[0] != kind) {
         return false;
     }
-    struct kl_slice fields = kl_slice(room, bytes.len - MAC_BYTES);
+    struct kl_slice fields = kl_slice(buffer, bytes.len - MAC_BYTES);
     for (size_t i = 0; i < KL_LEN(k->key); i++) {
         sign_bytes(k->key[i], fields, mac);
-        good = good || CRYPTO_memcmp(mac, room + fields.len, MAC_BYTES) == 0;
+        good = good || CRYPTO_memcmp(mac, buffer + fields.len, MAC_BYTES) == 0;
     }
     kl_reader_init(ret, kl_slice_from(fields, 1));
     return good;
@@ -146,18 +146,18 @@ static void read_into(struct kl_reader *r, void *to, size_t n) {
 
 /* Copies a client's name without control, invisible or bidirectional characters, which could disguise it. The name is
  * shown to the user and becomes part of the token's name. */
-static void clean_name(struct kl_slice given, char ret[KL_OAUTH_NAME_MAX + 1]) {
+static void clean_name(struct kl_slice input, char ret[KL_OAUTH_NAME_MAX + 1]) {
     struct kl_buf name = kl_buf_on(ret, KL_OAUTH_NAME_MAX + 1);
-    given = kl_utf8_valid(given) ? given : KL_SLICE_NONE;
-    for (size_t n; given.len > 0; given = kl_slice_from(given, n)) {
+    input = kl_utf8_valid(input) ? input : KL_SLICE_NONE;
+    for (size_t n; input.len > 0; input = kl_slice_from(input, n)) {
         uint32_t c;
-        n = kl_utf8_char(given, &c);
+        n = kl_utf8_char(input, &c);
         bool hidden = c < ' ' || (c >= 0x7f && c <= 0xa0) || c == 0x61c || (c >= 0x2000 && c <= 0x200f) ||
                       (c >= 0x2028 && c <= 0x202f) || (c >= 0x205f && c <= 0x206f) || c == 0xfeff;
         if (name.len + n > KL_OAUTH_NAME_MAX) {
             break;
         }
-        kl_buf_append(&name, given.ptr, hidden || (c == ' ' && name.len == 0) ? 0 : n);
+        kl_buf_append(&name, input.ptr, hidden || (c == ' ' && name.len == 0) ? 0 : n);
     }
     ret[kl_slice_trim(kl_buf_view(&name)).len] = '\0';
     if (ret[0] == '\0') {
@@ -202,10 +202,10 @@ void kl_oauth_client_seal(const struct kl_oauth_keys *k, const struct kl_oauth_c
 }
 
 bool kl_oauth_client_open(const struct kl_oauth_keys *k, struct kl_slice id, struct kl_oauth_client *ret) {
-    char room[SEALED_MAX];
+    char buffer[SEALED_MAX];
     struct kl_reader r;
     *ret = (struct kl_oauth_client){0};
-    if (!open_fields(k, 'C', id, room, &r)) {
+    if (!open_fields(k, 'C', id, buffer, &r)) {
         return false;
     }
     struct kl_slice name = kl_read_lstr(&r);
@@ -248,10 +248,10 @@ void kl_oauth_code_seal(const struct kl_oauth_keys *k, const struct kl_oauth_cod
 bool kl_oauth_code_open(
     const struct kl_oauth_keys *k, struct kl_slice text, struct kl_arena *arena, struct kl_oauth_code *ret) {
     struct kl_slice *texts[] = {&ret->user, &ret->issuer, &ret->challenge};
-    char room[SEALED_MAX];
+    char buffer[SEALED_MAX];
     struct kl_reader r;
     *ret = (struct kl_oauth_code){0};
-    if (!open_fields(k, 'G', text, room, &r)) {
+    if (!open_fields(k, 'G', text, buffer, &r)) {
         return false;
     }
     read_into(&r, ret->id, sizeof(ret->id) - 1);
@@ -274,14 +274,14 @@ bool kl_oauth_is_challenge(struct kl_slice text) {
     return text.len == 43 && span_of(text, LETTERS CAPITALS DIGITS "-_") == text.len;
 }
 
-bool kl_oauth_verifies(struct kl_slice verifier, struct kl_slice challenge) {
+bool kl_oauth_check_verifier(struct kl_slice verifier, struct kl_slice challenge) {
     uint8_t digest[SHA256_DIGEST_LENGTH];
-    char room[64];
-    struct kl_buf made = kl_buf_on(room, sizeof(room));
+    char buffer[64];
+    struct kl_buf computed = kl_buf_on(buffer, sizeof(buffer));
     if (verifier.len < 43 || verifier.len > 128 || span_of(verifier, LETTERS CAPITALS DIGITS "-._~") < verifier.len) {
         return false;
     }
     kl_base64_encode(
-        &made, kl_slice(SHA256((const uint8_t *)verifier.ptr, verifier.len, digest), sizeof(digest)), true);
-    return made.len == challenge.len && CRYPTO_memcmp(made.data, challenge.ptr, made.len) == 0;
+        &computed, kl_slice(SHA256((const uint8_t *)verifier.ptr, verifier.len, digest), sizeof(digest)), true);
+    return computed.len == challenge.len && CRYPTO_memcmp(computed.data, challenge.ptr, computed.len) == 0;
 }

@@ -11,8 +11,8 @@
 enum kl_redirect_kind { KL_REDIRECT_WEB, KL_REDIRECT_LOOPBACK, KL_REDIRECT_APP };
 struct kl_redirect {
     enum kl_redirect_kind kind;
-    struct kl_slice place; /* shown to the user: the host and port, or the scheme of an app */
-    struct kl_slice port;  /* for LOOPBACK, the port with its leading ':'; may be empty */
+    struct kl_slice destination; /* shown to the user: the host and port, or the scheme of an app */
+    struct kl_slice port;        /* for LOOPBACK, the port with its leading ':'; may be empty */
 };
 /* Parses a redirect URI, which must use https, http on a loopback host, or an app's own scheme. *ret borrows from
  * `uri`. Returns KL_E_INVALID_INPUT for any other URI. */
@@ -67,6 +67,6 @@ bool kl_oauth_code_open(
 /* Returns true if `text` is a well-formed code challenge: 43 base64url characters. */
 bool kl_oauth_is_challenge(struct kl_slice text);
 /* Returns true if `verifier` is well-formed and its SHA-256 digest matches `challenge`. */
-bool kl_oauth_verifies(struct kl_slice verifier, struct kl_slice challenge);
+bool kl_oauth_check_verifier(struct kl_slice verifier, struct kl_slice challenge);
 
 #endif

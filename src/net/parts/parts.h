@@ -31,7 +31,7 @@ bool kl_cidr_parse(struct kl_slice s, struct kl_cidr *ret);
 bool kl_cidr_match(const struct kl_cidr *c, const struct kl_ip *ip);
 /* Returns the key under which an address is rate-limited: the whole IPv4 address, or the /64 prefix of an IPv6 address,
  * which is what one customer of an ISP gets. The result borrows from `ip`. */
-struct kl_slice kl_ip_site(const struct kl_ip *ip);
+struct kl_slice kl_ip_limit_key(const struct kl_ip *ip);
 /* Finds the client behind trusted proxies in an X-Forwarded-For value. Each proxy appends the address of its peer, so
  * the list is read from its end, and *client is set to each address that a trusted proxy reports. Returns false if the
  * search has ended at an untrusted or invalid entry. Returns true if all entries are trusted; the search then continues
@@ -164,7 +164,7 @@ struct kl_cached_session {
     struct kl_grant grant; /* for Basic credentials, only the role and acts_for_all are set */
     int64_t expires_s;     /* expiry in seconds since 1970; the entry is not used from then on */
     uint64_t generation;   /* token generation at the time of verification; the entry is stale under any other */
-    bool minute;           /* set by kl_session_cache_get on the entry's first hit in each minute */
+    bool first_in_minute;  /* set by kl_session_cache_get on the entry's first hit in each minute */
 };
 /* Creates an empty session cache. The caller frees it with kl_session_cache_free. */
 struct kl_session_cache *kl_session_cache_new(void);
@@ -180,6 +180,6 @@ void kl_session_cache_put(struct kl_session_cache *c, struct kl_slice key, const
 /* ==== tcp_acked.c: progress of a TCP peer ==== */
 /* Returns the number of bytes that the peer has acknowledged since the connection was opened, or 0 if the kernel does
  * not report it. */
-uint64_t kl_net__taken(int fd);
+uint64_t kl_net__tcp_bytes_acked(int fd);
 
 #endif

@@ -10,7 +10,7 @@
 
 #include <stdlib.h>
 
-#define PLACES 64
+#define SLOTS 64
 #define ENTRY_MAX ((size_t)16 << 10)
 
 struct entry {
@@ -20,7 +20,7 @@ struct entry {
 };
 
 struct kl_schema_cache {
-    struct entry *places[PLACES];
+    struct entry *slots[SLOTS];
 };
 
 struct kl_schema_cache *kl_schema_cache_new(void) {
@@ -31,8 +31,8 @@ void kl_schema_cache_free(struct kl_schema_cache *c) {
     if (!c) {
         return;
     }
-    for (size_t i = 0; i < PLACES; i++) {
-        free(c->places[i]);
+    for (size_t i = 0; i < SLOTS; i++) {
+        free(c->slots[i]);
     }
     free(c);
 }
@@ -52,7 +52,7 @@ static bool same(const struct entry *e, const struct kl_sink_col *cols, size_t n
 }
 
 /* Allocates an entry with copies of the columns and their JSON. Returns NULL if it would exceed ENTRY_MAX bytes. */
-static struct entry *make(const struct kl_sink_col *cols, size_t n, struct kl_slice json) {
+static struct entry *entry_new(const struct kl_sink_col *cols, size_t n, struct kl_slice json) {
     size_t names_len = 0;
     for (size_t i = 0; i < n; i++) {
         names_len += cols[i].name.len;
@@ -83,9 +83,9 @@ static struct kl_slice json_of(const struct entry *e) {
 
 void kl_schema_cache_write(struct kl_schema_cache *c, struct kl_buf *out, const struct kl_sink_col *cols, size_t n) {
     uint64_t mixed = ((uint64_t)(uintptr_t)cols >> 4) * 0x9E3779B97F4A7C15u;
-    struct entry **place = &c->places[mixed >> 58];
-    if (*place && same(*place, cols, n)) {
-        kl_buf_slice(out, json_of(*place));
+    struct entry **slot = &c->slots[mixed >> 58];
+    if (*slot && same(*slot, cols, n)) {
+        kl_buf_slice(out, json_of(*slot));
         return;
     }
     size_t before = out->len;
@@ -93,9 +93,9 @@ void kl_schema_cache_write(struct kl_schema_cache *c, struct kl_buf *out, const 
     if (out->failed) {
         return;
     }
-    struct entry *e = make(cols, n, kl_slice(out->data + before, out->len - before));
+    struct entry *e = entry_new(cols, n, kl_slice(out->data + before, out->len - before));
     if (e) {
-        free(*place);
-        *place = e;
+        free(*slot);
+        *slot = e;
     }
 }

@@ -7,7 +7,7 @@
 #include <openssl/crypto.h>
 #include <stdlib.h>
 
-#define PLACES 1024
+#define SLOTS 1024
 #define KEY_MAX 4096
 
 struct entry {
@@ -19,7 +19,7 @@ struct entry {
 };
 
 struct kl_session_cache {
-    struct entry *places[PLACES];
+    struct entry *slots[SLOTS];
 };
 
 struct kl_session_cache *kl_session_cache_new(void) {
@@ -52,8 +52,8 @@ void kl_session_cache_free(struct kl_session_cache *c) {
     if (!c) {
         return;
     }
-    for (size_t i = 0; i < PLACES; i++) {
-        drop(c->places[i]);
+    for (size_t i = 0; i < SLOTS; i++) {
+        drop(c->slots[i]);
     }
     free(c);
 }
@@ -61,7 +61,7 @@ void kl_session_cache_free(struct kl_session_cache *c) {
 bool kl_session_cache_get(struct kl_session_cache *c, struct kl_slice key, uint64_t generation, int64_t now_s,
     struct kl_cached_session *ret) {
     uint64_t hash = kl_slice_hash(key);
-    struct entry *e = c->places[hash % PLACES];
+    struct entry *e = c->slots[hash % SLOTS];
     if (!e || e->hash != hash || e->generation != generation || now_s >= e->expires_s || e->key_len != key.len ||
         !same(e->bytes, key.ptr, key.len)) {
         return false;
@@ -71,8 +71,8 @@ bool kl_session_cache_get(struct kl_session_cache *c, struct kl_slice key, uint6
         .grant = e->grant,
         .expires_s = e->expires_s,
         .generation = e->generation,
-        .minute = now_s - e->minute_s >= 60};
-    e->minute_s = ret->minute ? now_s : e->minute_s;
+        .first_in_minute = now_s - e->minute_s >= 60};
+    e->minute_s = ret->first_in_minute ? now_s : e->minute_s;
     return true;
 }
 
@@ -94,6 +94,6 @@ void kl_session_cache_put(struct kl_session_cache *c, struct kl_slice key, const
     if (s->claims.len > 0) {
         memcpy(e->bytes + key.len + s->user.len, s->claims.ptr, s->claims.len);
     }
-    drop(c->places[hash % PLACES]);
-    c->places[hash % PLACES] = e;
+    drop(c->slots[hash % SLOTS]);
+    c->slots[hash % SLOTS] = e;
 }

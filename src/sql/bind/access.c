@@ -1,5 +1,5 @@
 /* Chooses the access path for one table of a statement: a primary key lookup, ranges of the primary key or of indexes,
- * a range of _seq, or a scan of the partition (docs/adr/067).
+ * a range of _seq, or a scan of the partition (ADR 067).
  *
  * Each key and index is matched against the conditions, both alone and combined with each OR, and gets a score for its
  * selectivity. From best to worst:
@@ -149,7 +149,7 @@ static bool take_column(struct box *b, const struct kl_key_cols *key, int col) {
 static void take_columns(const struct kl_chooser *c, const struct kl_key_cols *key, const struct kl_conds *arm,
     const struct kl_expr *any, struct box *b) {
     static struct kl_cond nothing;
-    static const struct kl_conds none = {.list = &nothing, .whole = true};
+    static const struct kl_conds none = {.list = &nothing, .is_complete = true};
     *b = (struct box){.conds = {arm ? arm : &none, &c->top}, .n_fixed = any != NULL};
     b->path = (struct kl_access_path){
         .index_id = key->index_id, .by_key = key->index_id == 0, .eq = b->eq, .in_set = any, .bounds = b->bounds};
@@ -176,13 +176,13 @@ static void fill_box(
 }
 
 /* Copies the path of a box to *to, and its arrays to the plan's arena. */
-static enum kl_rc keep_box(const struct kl_chooser *c, const struct box *b, struct kl_access_path *to) {
+static enum kl_rc copy_box_path(const struct kl_chooser *c, const struct box *b, struct kl_access_path *to) {
     const struct kl_access_path *p = &b->path;
     size_t n_eq = p->n_eq + p->n_eq_after;
     const struct kl_expr **eq = KL_ARENA_ARRAY(c->in->arena, const struct kl_expr *, n_eq + 1);
     struct kl_access_bound *bounds = KL_ARENA_ARRAY(c->in->arena, struct kl_access_bound, p->n_bounds + 1);
     if (!eq || !bounds) {
-        return kl_sql__no_room(c->err);
+        return kl_sql__no_memory(c->err);
     }
     *to = *p;
     to->eq = memcpy(eq, b->eq, n_eq * sizeof(*eq));
@@ -210,7 +210,7 @@ struct candidates {
 };
 
 static bool uses_all(const struct kl_conds *conds, uint64_t used) {
-    bool all = conds->whole;
+    bool all = conds->is_complete;
     for (size_t i = 0; all && i < conds->n; i++) {
         all = conds->list[i].only_range || (used >> i & 1);
     }
@@ -240,7 +240,7 @@ static void add_candidate(
     struct box b;
     uint32_t first_index = 0;
     bool differ = false, narrows = false, optional = false;
-    x.exact = key && !c->in->guard && arms == c->all_ors;
+    x.exact = key && !c->in->policy_filter && arms == c->all_ors;
     for (size_t i = 0; i < (arms ? arms->n : 1); i++) {
         fill_arm(c, all, &x, i, &b);
         if (arms && b.path.score == 0 && !b.path.when) {
@@ -276,7 +276,7 @@ static enum kl_rc find_candidates(struct kl_chooser *c, struct candidates *all) 
     all->keys = KL_ARENA_ARRAY(&c->arena, struct kl_key_cols, t->n_indexes + 1);
     all->list = KL_ARENA_ARRAY(&c->arena, struct candidate, (t->n_indexes + 2) * (c->n_ors + 1));
     if (!all->keys || !all->list) {
-        return kl_sql__no_room(c->err);
+        return kl_sql__no_memory(c->err);
     }
     if (t->n_pk > 0) {
         all->keys[all->n_keys++] = (struct kl_key_cols){.cols = t->pk, .n = t->n_pk, .unique = true};
@@ -300,20 +300,20 @@ static enum kl_rc find_candidates(struct kl_chooser *c, struct candidates *all) 
 }
 
 /* Builds the ranges of a candidate in the plan's arena. The ordering fields of *ret are not set. */
-static enum kl_rc keep_candidate(
+static enum kl_rc build_candidate_path(
     const struct kl_chooser *c, const struct candidates *all, const struct candidate *x, struct kl_access_path *ret) {
     struct box b;
     if (!x->arms) {
         fill_arm(c, all, x, 0, &b);
-        return keep_box(c, &b, ret);
+        return copy_box_path(c, &b, ret);
     }
     struct kl_access_path *arms = KL_ARENA_ARRAY(c->in->arena, struct kl_access_path, x->arms->n);
     if (!arms) {
-        return kl_sql__no_room(c->err);
+        return kl_sql__no_memory(c->err);
     }
     for (size_t i = 0; i < x->arms->n; i++) {
         fill_arm(c, all, x, i, &b);
-        KL_TRY(keep_box(c, &b, &arms[i]));
+        KL_TRY(copy_box_path(c, &b, &arms[i]));
     }
     *ret = (struct kl_access_path){.index_id = x->key ? x->key->index_id : 0,
         .by_key = x->key && x->key->index_id == 0,
@@ -328,7 +328,7 @@ static enum kl_rc keep_candidate(
 static bool has_order(const struct kl_access_path *p) { return p->ordered || p->n_ordered > 0; }
 
 /* Returns true if candidate x uses a condition that candidate y does not. */
-static bool adds_to(const struct kl_chooser *c, const struct candidate *x, const struct candidate *y) {
+static bool uses_other_condition(const struct kl_chooser *c, const struct candidate *x, const struct candidate *y) {
     return (x->used & ~y->used) != 0 || (x->arms && x->arms != y->arms && y->arms != c->all_ors);
 }
 
@@ -357,37 +357,37 @@ static const struct candidate *find_best(const struct kl_chooser *c, const struc
 
 /* Attaches up to MAX_OTHERS alternative paths to *p. Each uses a condition that the paths before it do not, or is an OR
  * with a higher score. An exact or unique path gets no alternatives. */
-static enum kl_rc keep_others(
+static enum kl_rc add_alternatives(
     const struct kl_chooser *c, const struct candidates *all, const struct candidate *taken, struct kl_access_path *p) {
-    const struct candidate *kept[MAX_OTHERS + 1] = {taken};
+    const struct candidate *chosen[MAX_OTHERS + 1] = {taken};
     size_t n = 1;
     for (; n <= MAX_OTHERS && !taken->exact && taken->score < SCORE_UNIQUE; n++) {
         for (const struct candidate *x = all->list; x < all->list + all->n; x++) {
-            bool adds = x->score > (kept[n] ? kept[n]->score : 0);
+            bool adds = x->score > (chosen[n] ? chosen[n]->score : 0);
             for (size_t i = 0; adds && i < n; i++) {
-                adds = adds_to(c, x, kept[i]) || (x->arms && x->score > kept[i]->score);
+                adds = uses_other_condition(c, x, chosen[i]) || (x->arms && x->score > chosen[i]->score);
             }
-            kept[n] = adds ? x : kept[n];
+            chosen[n] = adds ? x : chosen[n];
         }
-        if (!kept[n]) {
+        if (!chosen[n]) {
             break;
         }
     }
     struct kl_access_path *others = n > 1 ? KL_ARENA_ARRAY(c->in->arena, struct kl_access_path, n - 1) : NULL;
     if (!others && n != 1) {
-        return kl_sql__no_room(c->err);
+        return kl_sql__no_memory(c->err);
     }
     for (size_t i = 1; i < n; i++) {
-        KL_TRY(keep_candidate(c, all, kept[i], &others[i - 1]));
+        KL_TRY(build_candidate_path(c, all, chosen[i], &others[i - 1]));
     }
-    p->others = others;
-    p->n_others = n - 1;
+    p->alternatives = others;
+    p->n_alternatives = n - 1;
     return KL_OK;
 }
 
 /* Attaches the most selective skip scan that uses a condition that no candidate uses. A path with an equality needs
  * none, because it already reads few rows. */
-static enum kl_rc keep_skip_scan(const struct kl_chooser *c, const struct candidates *all, struct kl_access_path *p) {
+static enum kl_rc add_skip_scan(const struct kl_chooser *c, const struct candidates *all, struct kl_access_path *p) {
     static const struct kl_expr any = {.kind = KL_EXPR_KIND_CONST};
     const struct kl_key_cols *best = NULL;
     uint64_t used = 0;
@@ -407,16 +407,16 @@ static enum kl_rc keep_skip_scan(const struct kl_chooser *c, const struct candid
     if (!best) {
         return KL_OK;
     }
-    struct kl_access_path *others = KL_ARENA_ARRAY(c->in->arena, struct kl_access_path, p->n_others + 1);
+    struct kl_access_path *others = KL_ARENA_ARRAY(c->in->arena, struct kl_access_path, p->n_alternatives + 1);
     if (!others) {
-        return kl_sql__no_room(c->err);
+        return kl_sql__no_memory(c->err);
     }
-    for (size_t i = 0; i < p->n_others; i++) {
-        others[i] = p->others[i];
+    for (size_t i = 0; i < p->n_alternatives; i++) {
+        others[i] = p->alternatives[i];
     }
-    p->others = others;
+    p->alternatives = others;
     take_columns(c, best, NULL, &any, &b);
-    return keep_box(c, &b, &others[p->n_others++]);
+    return copy_box_path(c, &b, &others[p->n_alternatives++]);
 }
 
 /* ---- the residual filter ---- */
@@ -446,7 +446,7 @@ static bool add_tests(const struct kl_access_input *in, const struct kl_expr *e,
 }
 
 /* Builds the path's residual filter from the parts of the filter that can be evaluated during the scan. */
-static enum kl_rc keep_sieve(struct kl_chooser *c, struct kl_access_path *p) {
+static enum kl_rc add_residual_filter(struct kl_chooser *c, struct kl_access_path *p) {
     const struct kl_access_input *in = c->in;
     struct kl_expr_builder b = {.arena = in->arena};
     struct kl_expr *test = (struct kl_expr *)in->filter;
@@ -454,7 +454,7 @@ static enum kl_rc keep_sieve(struct kl_chooser *c, struct kl_access_path *p) {
     if (!add_tests(in, in->filter, &tests)) {
         tests = (struct tests){.list = KL_ARENA_ARRAY(&c->arena, struct kl_expr *, tests.n + 1)};
         if (!tests.list) {
-            return kl_sql__no_room(c->err);
+            return kl_sql__no_memory(c->err);
         }
         add_tests(in, in->filter, &tests);
         test = tests.list[0];
@@ -463,16 +463,16 @@ static enum kl_rc keep_sieve(struct kl_chooser *c, struct kl_access_path *p) {
         }
     }
     size_t n_slots = tests.n > 0 ? kl_expr_slots_read(test) : 0;
-    struct kl_access_sieve *s = KL_ARENA_NEW(in->arena, struct kl_access_sieve);
+    struct kl_residual_filter *s = KL_ARENA_NEW(in->arena, struct kl_residual_filter);
     int16_t *slots = KL_ARENA_ARRAY(in->arena, int16_t, n_slots + 1);
     if (!s || !slots) {
-        return kl_sql__no_room(c->err);
+        return kl_sql__no_memory(c->err);
     }
     for (size_t i = 0; i < n_slots; i++) {
         slots[i] = in->slots[i];
     }
-    *s = (struct kl_access_sieve){.test = tests.n > 0 ? test : NULL, .slots = slots, .n_slots = n_slots};
-    p->sieve = s;
+    *s = (struct kl_residual_filter){.test = tests.n > 0 ? test : NULL, .slots = slots, .n_slots = n_slots};
+    p->residual = s;
     return KL_OK;
 }
 
@@ -484,13 +484,13 @@ static const struct kl_expr *find_value(const struct kl_chooser *c, int col, uns
 }
 
 /* Returns true if e reads only columns of the primary key. */
-static bool sees_key_alone(const struct kl_chooser *c, const struct kl_expr *e) {
+static bool reads_only_key(const struct kl_chooser *c, const struct kl_expr *e) {
     if (e->kind == KL_EXPR_KIND_SLOT) {
         int col = kl_chooser__column(c, e);
         return col >= 0 && c->in->table->cols[col].pk_pos > 0;
     }
     for (uint32_t i = 0; i < e->n_args; i++) {
-        if (!sees_key_alone(c, e->args[i])) {
+        if (!reads_only_key(c, e->args[i])) {
             return false;
         }
     }
@@ -510,17 +510,17 @@ static enum kl_rc try_point(const struct kl_chooser *c, struct kl_access_path *p
     }
     const struct kl_expr **pk = KL_ARENA_ARRAY(c->in->arena, const struct kl_expr *, t->n_pk);
     if (!pk) {
-        return kl_sql__no_room(c->err);
+        return kl_sql__no_memory(c->err);
     }
     *p = (struct kl_access_path){.pk = memcpy(pk, found, t->n_pk * sizeof(*pk)),
-        .key_alone = !c->in->guard && sees_key_alone(c, c->in->filter),
+        .key_only = !c->in->policy_filter && reads_only_key(c, c->in->filter),
         .ordered = true,
         .score = SCORE_POINT};
     return KL_OK;
 }
 
 /* Returns a scored path that scans the partition in _seq order, restricted by any conditions on _seq. */
-static struct kl_access_path by_seq(const struct kl_chooser *c) {
+static struct kl_access_path seq_scan_path(const struct kl_chooser *c) {
     struct kl_access_path p = {0};
     const struct kl_expr *at = find_value(c, KL_COL_SEQ, KL_OP_EQ);
     const struct kl_expr *above = find_value(c, KL_COL_SEQ, KL_OP_GT), *below = find_value(c, KL_COL_SEQ, KL_OP_LT);
@@ -546,22 +546,22 @@ static bool only_counts(const struct kl_access_input *in) {
     for (size_t i = 0; does && i < in->n_aggs; i++) {
         does = kl_agg_counts_rows(&in->aggs[i]);
     }
-    return does || in->counts;
+    return does || in->count_only;
 }
 
 /* Returns the candidate to use, or NULL if the scan in _seq order, passed as `rows`, is better. */
-static const struct candidate *take_candidate(
+static const struct candidate *pick_candidate(
     const struct kl_chooser *c, const struct candidates *all, const struct kl_access_path *rows) {
     const struct kl_access_input *in = c->in;
     const struct candidate *best = find_best(c, all, false), *ordered = in->limit ? find_best(c, all, true) : NULL;
-    int of_rows = rows->score + (rows->ordered ? SCORE_ORDERED * (1 + (in->limit != NULL)) : 0);
-    if (best ? of_rows >= rank_of(c, best) : rows->score > 0 || (rows->ordered && in->limit)) {
+    int rows_rank = rows->score + (rows->ordered ? SCORE_ORDERED * (1 + (in->limit != NULL)) : 0);
+    if (best ? rows_rank >= rank_of(c, best) : rows->score > 0 || (rows->ordered && in->limit)) {
         return NULL;
     }
     if (ordered && (!best || best->score < SCORE_UNIQUE)) {
         return ordered;
     }
-    if (!best && !in->filter && !in->guard && all->n > 0 && only_counts(in)) {
+    if (!best && !in->filter && !in->policy_filter && all->n > 0 && only_counts(in)) {
         return &all->list[0]; /* key entries are smaller than rows, and counting them needs no row lookups */
     }
     return best;
@@ -572,7 +572,7 @@ static const struct candidate *take_candidate(
 static enum kl_rc choose_path(struct kl_chooser *c, struct kl_access_path *p) {
     const struct kl_table *t = c->in->table;
     struct candidates all = {0};
-    *p = by_seq(c);
+    *p = seq_scan_path(c);
     if (t->type != KL_TABLE_STREAM && t->n_pk > 0) {
         KL_TRY(try_point(c, p));
     }
@@ -580,11 +580,11 @@ static enum kl_rc choose_path(struct kl_chooser *c, struct kl_access_path *p) {
         return KL_OK;
     }
     KL_TRY(find_candidates(c, &all));
-    const struct candidate *x = take_candidate(c, &all, p), *best = find_best(c, &all, false);
+    const struct candidate *x = pick_candidate(c, &all, p), *best = find_best(c, &all, false);
     if (!x) {
-        return kl_access_reads_all(p) && !p->ordered ? keep_skip_scan(c, &all, p) : KL_OK;
+        return kl_access_reads_all(p) && !p->ordered ? add_skip_scan(c, &all, p) : KL_OK;
     }
-    KL_TRY(keep_candidate(c, &all, x, p));
+    KL_TRY(build_candidate_path(c, &all, x, p));
     p->exact = x->exact;
     p->is_weak = best && best->is_weak;
     p->score = best ? best->score : 0;
@@ -597,15 +597,15 @@ static enum kl_rc choose_path(struct kl_chooser *c, struct kl_access_path *p) {
     p->limit = c->in->limit;
     p->offset = c->in->offset;
     if (has_order(p) && !p->exact) {
-        KL_TRY(keep_sieve(c, p));
+        KL_TRY(add_residual_filter(c, p));
     }
-    KL_TRY(keep_others(c, &all, x, p));
-    return keep_skip_scan(c, &all, p);
+    KL_TRY(add_alternatives(c, &all, x, p));
+    return add_skip_scan(c, &all, p);
 }
 
 /* Replaces *p with one single-row path per aggregate, if all aggregates are MIN or MAX and have an ordered path. For
  * example, MIN(x) needs only the first row of ORDER BY x NULLS LAST. Otherwise *p is unchanged. */
-static enum kl_rc try_ends(struct kl_chooser *c, struct kl_access_path *p) {
+static enum kl_rc try_min_max(struct kl_chooser *c, struct kl_access_path *p) {
     const struct kl_access_input *in = c->in;
     struct kl_expr_builder b = {.arena = in->arena};
     struct kl_expr *one;
@@ -619,7 +619,7 @@ static enum kl_rc try_ends(struct kl_chooser *c, struct kl_access_path *p) {
     }
     struct kl_access_path *ends = KL_ARENA_ARRAY(in->arena, struct kl_access_path, in->n_aggs);
     if (!ends) {
-        return kl_sql__no_room(c->err);
+        return kl_sql__no_memory(c->err);
     }
     KL_TRY(kl_expr_const(&b, kl_val_i64(1), &one, c->err));
     for (size_t i = 0; i < in->n_aggs; i++) {
@@ -635,8 +635,8 @@ static enum kl_rc try_ends(struct kl_chooser *c, struct kl_access_path *p) {
         if (rc != KL_OK || !ends[i].ordered) {
             return rc;
         }
-        if (!ends[i].sieve) {
-            KL_TRY(keep_sieve(c, &ends[i]));
+        if (!ends[i].residual) {
+            KL_TRY(add_residual_filter(c, &ends[i]));
         }
     }
     *p = (struct kl_access_path){.ends = ends, .n_ends = in->n_aggs, .score = p->score};
@@ -658,10 +658,10 @@ static enum kl_rc choose_access(struct kl_chooser *c, struct kl_access_path *p) 
     if (search) {
         *p = (struct kl_access_path){.search = search, .score = SCORE_PREFIX - 1};
     } else if (stored && in->n_aggs > 0 && p->score < SCORE_UNIQUE) {
-        KL_TRY(try_ends(c, p));
+        KL_TRY(try_min_max(c, p));
     }
     if (!p->pk) {
-        KL_TRY(kl_chooser__agreement(c, &p->when));
+        KL_TRY(kl_chooser__consistency_test(c, &p->when));
     }
     KL_TRY(kl_chooser__ranges(c, &ranges, &n_ranges));
     p->filter_ranges = ranges;
@@ -696,14 +696,14 @@ enum kl_rc kl_sql__choose_access(const struct kl_access_input *in, struct kl_acc
     if (in->table->type == KL_TABLE_SYSTEM || in->table->type == KL_TABLE_VIEW) {
         return KL_OK;
     }
-    struct kl_access_input asked = *in;
+    struct kl_access_input input = *in;
     if (in->as_of) {
         /* With AS OF, the path finds only the unchanged rows, and earlier versions of changed rows follow them. */
-        asked.n_order = asked.n_aggs = 0;
-        asked.limit = asked.offset = NULL;
-        asked.counts = false;
+        input.n_order = input.n_aggs = 0;
+        input.limit = input.offset = NULL;
+        input.count_only = false;
     }
-    enum kl_rc rc = kl_chooser__init(&c, &asked, err);
+    enum kl_rc rc = kl_chooser__init(&c, &input, err);
     rc = rc == KL_OK ? choose_access(&c, ret) : rc;
     kl_chooser__deinit(&c);
     if (rc == KL_OK && in->as_of) {

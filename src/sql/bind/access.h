@@ -36,7 +36,7 @@ struct kl_cond {
 struct kl_conds {
     struct kl_cond *list;
     size_t n;
-    bool whole; /* true if the conditions are equivalent to the source expression, with nothing omitted */
+    bool is_complete; /* true if the conditions are equivalent to the source expression, with nothing omitted */
 };
 /* A disjunction (OR) whose arms are conjunctions. */
 struct kl_arms {
@@ -55,7 +55,7 @@ struct kl_chooser {
     size_t n_ors;
     /* the entry of `ors` that combines all ORs of the filter, or NULL if there is no OR */
     const struct kl_arms *all_ors;
-    bool in_guard; /* true while a policy filter is being decomposed; its slot numbers are column indexes */
+    bool in_policy_filter; /* true while a policy filter is being decomposed; its slot numbers are column indexes */
 };
 
 /* ---- access_conds.c ---- */
@@ -70,7 +70,7 @@ int kl_chooser__column(const struct kl_chooser *c, const struct kl_expr *e);
 bool kl_chooser__is_known(const struct kl_chooser *c, const struct kl_expr *e);
 /* Looks for two equalities on the same column, such as `a = $1 AND a = $2`, which result from combining filters. Such a
  * filter matches no rows unless $1 = $2, so *ret is set to that test. *ret is unchanged if there is no such pair. */
-enum kl_rc kl_chooser__agreement(const struct kl_chooser *c, const struct kl_expr **ret);
+enum kl_rc kl_chooser__consistency_test(const struct kl_chooser *c, const struct kl_expr **ret);
 /* Returns the first condition with the given column and operator that an access path may use, or NULL. */
 const struct kl_cond *kl_conds__find(const struct kl_conds *conds, int col, unsigned op);
 

@@ -56,7 +56,7 @@ int kl_chooser__column(const struct kl_chooser *c, const struct kl_expr *e) {
     if (e->kind != KL_EXPR_KIND_SLOT) {
         return KL_COL_NONE;
     }
-    if (c->in_guard) {
+    if (c->in_policy_filter) {
         return (int)e->index;
     }
     bool own = e->index >= c->in->first && e->index - c->in->first < c->in->n_slots;
@@ -69,7 +69,7 @@ bool kl_chooser__is_known(const struct kl_chooser *c, const struct kl_expr *e) {
         return !(e->flags & KL_EXPR_VOLATILE);
     }
     if (e->kind == KL_EXPR_KIND_SLOT) {
-        return !c->in_guard && e->index < c->in->first;
+        return !c->in_policy_filter && e->index < c->in->first;
     }
     bool known = e->n_args > 0;
     for (uint32_t i = 0; known && i < e->n_args; i++) {
@@ -111,7 +111,7 @@ static void add_cond(struct kl_conds *to, struct kl_cond cond) {
     if (to->n < KL_CONDS_MAX) {
         to->list[to->n++] = cond;
     } else {
-        to->whole = false;
+        to->is_complete = false;
     }
 }
 
@@ -121,10 +121,11 @@ static struct kl_cond cond_of(int col, unsigned op, struct kl_expr *const *value
 
 /* Appends a condition with the single value e, and allocates its value array. This is needed if e is not already in the
  * argument array of some node. */
-static enum kl_rc add_kept(struct kl_chooser *c, struct kl_conds *to, struct kl_cond cond, const struct kl_expr *e) {
+static enum kl_rc add_with_value(
+    struct kl_chooser *c, struct kl_conds *to, struct kl_cond cond, const struct kl_expr *e) {
     cond.values = KL_ARENA_NEW(c->in->arena, const struct kl_expr *);
     if (!cond.values) {
-        return kl_sql__no_room(c->err);
+        return kl_sql__no_memory(c->err);
     }
     cond.values[0] = e;
     cond.n = 1;
@@ -154,7 +155,7 @@ static void add_comparison(
     int col = column_of(c, *l, *r);
     struct kl_cond cond = col != KL_COL_NONE ? cond_of(col, op, r) : cond_of(column_of(c, *r, *l), mirrored(op), l);
     if (cond.col == KL_COL_NONE || op == KL_OP_NE) {
-        to->whole = false;
+        to->is_complete = false;
         return;
     }
     cond.only_path = is_rounded(c, cond.col, cond.values[0]);
@@ -172,23 +173,23 @@ static enum kl_rc add_flag(struct kl_chooser *c, struct kl_conds *to, const stru
     struct kl_expr *constant;
     int col = kl_chooser__column(c, flag);
     if (col < 0 || flag->type.id != KL_T_BOOLEAN) {
-        to->whole = false;
+        to->is_complete = false;
         return KL_OK;
     }
     KL_TRY(kl_expr_const(&b, kl_val_bool(value), &constant, c->err));
-    return add_kept(c, to, (struct kl_cond){.col = col, .op = KL_OP_EQ, .is_weak = true}, constant);
+    return add_with_value(c, to, (struct kl_cond){.col = col, .op = KL_OP_EQ, .is_weak = true}, constant);
 }
 
 static enum kl_rc add_test(struct kl_chooser *c, struct kl_conds *to, const struct kl_expr *e, bool negate) {
     int col = kl_chooser__column(c, e->args[0]);
     if (col != KL_COL_NONE && (e->op == KL_EXPR_IS_NULL || e->op == KL_EXPR_IS_NOT_NULL)) {
         unsigned op = (e->op == KL_EXPR_IS_NULL) != negate ? KL_COND_IS_NULL : KL_COND_NOT_NULL;
-        return add_kept(c, to, (struct kl_cond){.col = col, .op = op, .is_weak = true}, e);
+        return add_with_value(c, to, (struct kl_cond){.col = col, .op = op, .is_weak = true}, e);
     }
     if (!negate && (e->op == KL_EXPR_IS_TRUE || e->op == KL_EXPR_IS_FALSE)) {
         return add_flag(c, to, e->args[0], e->op == KL_EXPR_IS_TRUE);
     }
-    to->whole = false;
+    to->is_complete = false;
     return KL_OK;
 }
 
@@ -200,17 +201,17 @@ static void add_pattern(const struct kl_chooser *c, struct kl_conds *to, const s
     if (cond.col >= 0 && col_type(c, cond.col).id == KL_T_TEXT && !e->negate && !e->fold && e->n_args == 2) {
         add_cond(to, cond);
     }
-    to->whole = false;
+    to->is_complete = false;
 }
 
 static enum kl_rc add_membership(struct kl_chooser *c, struct kl_conds *to, const struct kl_expr *e) {
     const struct kl_subquery *q = c->in->plan->subqueries[e->index];
     bool keyed = q->kind == KL_SUBQUERY_EXISTS && q->key && q->key->kind == KL_EXPR_KIND_PARAM;
     int col = keyed ? kl_chooser__column(c, e->args[q->key->index]) : KL_COL_NONE;
-    to->whole = false;
+    to->is_complete = false;
     /* a subquery without fixed conditions covers its whole table and is not selective */
     bool narrows = col >= 0 && q->fixed;
-    return narrows ? add_kept(c, to, (struct kl_cond){.col = col, .op = KL_COND_IN_SET}, e) : KL_OK;
+    return narrows ? add_with_value(c, to, (struct kl_cond){.col = col, .op = KL_COND_IN_SET}, e) : KL_OK;
 }
 
 /* Adds a condition for `column IN (subquery)` if the subquery is uncorrelated. */
@@ -218,17 +219,17 @@ static enum kl_rc add_query(struct kl_chooser *c, struct kl_conds *to, const str
     const struct kl_expr_query *q = e->query;
     int col = q->is_set && q->kind == KL_QUERY_ANY && q->n_left == 1 ? kl_chooser__column(c, e->args[0]) : KL_COL_NONE;
     struct kl_cond cond = {.col = col, .op = KL_COND_IN_SET, .only_path = true};
-    to->whole = false;
+    to->is_complete = false;
     const struct kl_expr *value = col >= 0 ? q->select->output[0] : NULL;
     bool narrows = value && comparable(col_type(c, col), value->type) && !is_rounded(c, col, value);
-    return narrows ? add_kept(c, to, cond, e) : KL_OK;
+    return narrows ? add_with_value(c, to, cond, e) : KL_OK;
 }
 
 /* Adds a condition for `column = ANY($1)`. */
 static enum kl_rc add_array(struct kl_chooser *c, struct kl_conds *to, const struct kl_expr *e) {
     struct kl_cond cond = {.col = kl_chooser__column(c, e->args[0]), .op = KL_COND_IN_SET, .only_path = true};
-    to->whole &= cond.col >= 0;
-    return cond.col >= 0 ? add_kept(c, to, cond, e) : KL_OK;
+    to->is_complete &= cond.col >= 0;
+    return cond.col >= 0 ? add_with_value(c, to, cond, e) : KL_OK;
 }
 
 /* ---- lists: IN, and equalities of one column under OR ---- */
@@ -268,13 +269,13 @@ static bool collect_list(const struct kl_chooser *c, const struct kl_expr *e, st
 static enum kl_rc add_list(struct kl_chooser *c, struct kl_conds *to, const struct kl_expr *e) {
     struct kl_cond counted = {0};
     if (!collect_list(c, e, &counted)) {
-        to->whole = false;
+        to->is_complete = false;
         return KL_OK;
     }
     struct kl_cond list = {.op = counted.n == 1 ? KL_OP_EQ : KL_COND_IN,
         .values = KL_ARENA_ARRAY(c->in->arena, const struct kl_expr *, counted.n)};
     if (!list.values) {
-        return kl_sql__no_room(c->err);
+        return kl_sql__no_memory(c->err);
     }
     collect_list(c, e, &list);
     add_cond(to, list);
@@ -287,7 +288,7 @@ static enum kl_rc add_list(struct kl_chooser *c, struct kl_conds *to, const stru
  * expression is not recognized. */
 static enum kl_rc add_leaf(struct kl_chooser *c, struct kl_conds *to, const struct kl_expr *e) {
     if (kl_chooser__is_known(c, e) && !(e->flags & (KL_EXPR_SUBQUERY | KL_EXPR_QUERY))) {
-        return add_kept(c, to, (struct kl_cond){.col = KL_COL_NONE, .op = KL_COND_WHEN, .only_path = true}, e);
+        return add_with_value(c, to, (struct kl_cond){.col = KL_COL_NONE, .op = KL_COND_WHEN, .only_path = true}, e);
     }
     switch (e->kind) {
     case KL_EXPR_KIND_SUBQUERY:
@@ -321,27 +322,27 @@ static enum kl_rc add_leaf(struct kl_chooser *c, struct kl_conds *to, const stru
 
 /* ---- arms ---- */
 
-static enum kl_rc new_conds(struct kl_chooser *c, size_t room, struct kl_conds *ret) {
-    room = KL_MIN(room + 1, (size_t)KL_CONDS_MAX);
-    *ret = (struct kl_conds){.list = KL_ARENA_ARRAY(&c->arena, struct kl_cond, room), .whole = true};
-    return ret->list ? KL_OK : kl_sql__no_room(c->err);
+static enum kl_rc new_conds(struct kl_chooser *c, size_t capacity, struct kl_conds *ret) {
+    capacity = KL_MIN(capacity + 1, (size_t)KL_CONDS_MAX);
+    *ret = (struct kl_conds){.list = KL_ARENA_ARRAY(&c->arena, struct kl_cond, capacity), .is_complete = true};
+    return ret->list ? KL_OK : kl_sql__no_memory(c->err);
 }
 
 static enum kl_rc new_arms(struct kl_chooser *c, size_t n, struct kl_arms *ret) {
     *ret = (struct kl_arms){.list = KL_ARENA_ARRAY(&c->arena, struct kl_conds, n), .n = n};
-    return ret->list ? KL_OK : kl_sql__no_room(c->err);
+    return ret->list ? KL_OK : kl_sql__no_memory(c->err);
 }
 
 static void add_all(struct kl_conds *to, const struct kl_conds *from) {
     for (size_t i = 0; i < from->n; i++) {
         add_cond(to, from->list[i]);
     }
-    to->whole &= from->whole;
+    to->is_complete &= from->is_complete;
 }
 
 /* Replaces *a with the arms of `a AND b`. If that would produce too many arms, b is omitted. */
 static enum kl_rc multiply(struct kl_chooser *c, struct kl_arms *a, const struct kl_arms *b) {
-    static const struct kl_conds unknown = {.whole = false};
+    static const struct kl_conds unknown = {.is_complete = false};
     bool fits = a->n * b->n <= MAX_PRODUCT;
     struct kl_arms product;
     KL_TRY(new_arms(c, fits ? a->n * b->n : a->n, &product));
@@ -391,7 +392,7 @@ static enum kl_rc arms_of_or(struct kl_chooser *c, const struct kl_expr *e, stru
     struct kl_arms *each = KL_ARENA_ARRAY(&c->arena, struct kl_arms, e->n_args);
     size_t n = 0;
     if (!each) {
-        return kl_sql__no_room(c->err);
+        return kl_sql__no_memory(c->err);
     }
     ret->n = 0;
     for (uint32_t i = 0; i < e->n_args; i++) {
@@ -471,7 +472,7 @@ static enum kl_rc collect(struct kl_chooser *c, const struct kl_expr *e) {
     } else if (c->n_ors < KL_ORS_MAX) {
         c->ors[c->n_ors++] = arms;
     } else {
-        c->top.whole = false;
+        c->top.is_complete = false;
     }
     return KL_OK;
 }
@@ -485,11 +486,11 @@ enum kl_rc kl_chooser__init(struct kl_chooser *c, const struct kl_access_input *
     if (in->filter) {
         KL_TRY(collect(c, in->filter));
     }
-    c->in_guard = true;
-    for (const struct kl_guard *g = in->guard; g; g = g->next) {
+    c->in_policy_filter = true;
+    for (const struct kl_policy_filter *g = in->policy_filter; g; g = g->next) {
         KL_TRY(collect(c, g->test));
     }
-    c->in_guard = false;
+    c->in_policy_filter = false;
     if (c->n_ors > 1) {
         c->ors[c->n_ors] = c->ors[0];
         for (size_t i = 1; i < c->n_ors; i++) {
@@ -506,7 +507,7 @@ static bool is_plain_equality(const struct kl_cond *x) {
            (x->values[0]->kind == KL_EXPR_KIND_PARAM || x->values[0]->kind == KL_EXPR_KIND_CONST);
 }
 
-enum kl_rc kl_chooser__agreement(const struct kl_chooser *c, const struct kl_expr **ret) {
+enum kl_rc kl_chooser__consistency_test(const struct kl_chooser *c, const struct kl_expr **ret) {
     struct kl_expr_builder b = {.arena = c->in->arena};
     for (const struct kl_cond *x = c->top.list; x < c->top.list + c->top.n; x++) {
         const struct kl_cond *first = is_plain_equality(x) ? kl_conds__find(&c->top, x->col, KL_OP_EQ) : NULL;

@@ -46,7 +46,7 @@ enum kl_rc kl_sql__choose_nearest(const struct kl_access_input *in, const struct
         if (x != NULL) {
             struct kl_access_nearest *s = KL_ARENA_NEW(in->arena, struct kl_access_nearest);
             if (s == NULL) {
-                return kl_sql__no_room(err);
+                return kl_sql__no_memory(err);
             }
             *s = (struct kl_access_nearest){.index_id = x->id,
                 .query = query,

@@ -22,12 +22,12 @@ static bool may_be_null(const struct kl_chooser *c, int col) {
 }
 
 /* Returns true if ORDER BY key i cannot affect the order, because it is constant or repeats an earlier key. */
-static bool orders_nothing(const struct kl_chooser *c, size_t i) {
+static bool is_redundant_key(const struct kl_chooser *c, size_t i) {
     int col = kl_chooser__column(c, c->in->order[i].expr);
     if (col == KL_COL_NONE) {
         const struct kl_expr *e = c->in->order[i].expr;
         return !(e->flags & (KL_EXPR_ROW | KL_EXPR_VOLATILE)) && e->n_args == 0 &&
-               (e->kind == KL_EXPR_KIND_CONST || e->kind == KL_EXPR_KIND_PARAM || e->kind == KL_EXPR_KIND_GIVEN);
+               (e->kind == KL_EXPR_KIND_CONST || e->kind == KL_EXPR_KIND_PARAM || e->kind == KL_EXPR_KIND_OUTER_PARAM);
     }
     bool repeated = false;
     for (size_t k = 0; k < i && !repeated; k++) {
@@ -44,7 +44,7 @@ static size_t skip_constants(const struct kl_chooser *c, const struct kl_key_col
 }
 
 /* Returns true if no two matching rows have the same key, that is, if the key is unique and cannot contain NULLs. */
-static bool tells_rows_apart(const struct kl_chooser *c, const struct kl_key_cols *key) {
+static bool identifies_rows(const struct kl_chooser *c, const struct kl_key_cols *key) {
     bool does = key->unique;
     for (size_t i = 0; does && i < key->n; i++) {
         does = !may_be_null(c, key->cols[i]);
@@ -54,16 +54,16 @@ static bool tells_rows_apart(const struct kl_chooser *c, const struct kl_key_col
 
 /* Returns the number of leading ORDER BY keys that the key's columns provide, starting at column `from`. Sets the
  * direction and the NULL ordering in *p. */
-static size_t count_served(
+static size_t count_provided_keys(
     const struct kl_chooser *c, const struct kl_key_cols *key, size_t from, bool merged, struct kl_access_path *p) {
     size_t at = from, i = 0;
     for (; i < c->in->n_order; i++) {
         const struct kl_order_key *k = &c->in->order[i];
         int col = kl_chooser__column(c, k->expr);
-        if (at == key->n && !merged && tells_rows_apart(c, key)) {
+        if (at == key->n && !merged && identifies_rows(c, key)) {
             return c->in->n_order;
         }
-        if (orders_nothing(c, i)) {
+        if (is_redundant_key(c, i)) {
             continue;
         }
         bool first = at == from, moved = may_be_null(c, col) && k->nulls_first != k->descending;
@@ -91,7 +91,7 @@ void kl_chooser__order(
     for (size_t from = first; from == first || (limited && from <= n_fixed); from++) {
         struct kl_access_path tried = {0};
         bool matters = from == skip_constants(c, key, from);
-        size_t n = matters ? count_served(c, key, from, from > first, &tried) : 0;
+        size_t n = matters ? count_provided_keys(c, key, from, from > first, &tried) : 0;
         if (n > most && (limited || n == c->in->n_order)) {
             most = n;
             p->ordered = n == c->in->n_order;
@@ -110,7 +110,7 @@ bool kl_chooser__seq_order(const struct kl_chooser *c, bool *ret_backward) {
             *ret_backward = c->in->order[i].descending;
             return true; /* later keys do not matter, because _seq is unique */
         }
-        if (!orders_nothing(c, i)) {
+        if (!is_redundant_key(c, i)) {
             return false;
         }
     }

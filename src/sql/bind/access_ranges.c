@@ -41,7 +41,7 @@ enum kl_rc kl_chooser__ranges(const struct kl_chooser *c, struct kl_predicate_ra
     struct kl_predicate_range *list = KL_ARENA_ARRAY(c->in->arena, struct kl_predicate_range, c->top.n + 1);
     size_t n = 0;
     if (!list) {
-        return kl_sql__no_room(c->err);
+        return kl_sql__no_memory(c->err);
     }
     for (const struct kl_cond *x = c->top.list; x < c->top.list + c->top.n; x++) {
         bool is_new = x->col >= 0 && !x->only_path;
@@ -60,12 +60,12 @@ enum kl_rc kl_chooser__ranges(const struct kl_chooser *c, struct kl_predicate_ra
 /* ---- choosing the range by which a subscription is indexed ---- */
 
 enum {
-    DEMAND_KEY = 6, /* equality on a column with unique values */
-    DEMAND_EQ = 5,
-    DEMAND_IN = 4,
-    DEMAND_RANGE = 3, /* a range with both bounds */
-    DEMAND_FLAG = 2,  /* equality on a boolean column, which is assumed to match half of the rows */
-    DEMAND_HALF = 1,
+    RANGE_SCORE_KEY = 6, /* equality on a column with unique values */
+    RANGE_SCORE_EQ = 5,
+    RANGE_SCORE_IN = 4,
+    RANGE_SCORE_CLOSED = 3, /* a range with both bounds */
+    RANGE_SCORE_FLAG = 2,   /* equality on a boolean column, which is assumed to match half of the rows */
+    RANGE_SCORE_HALF_OPEN = 1,
 };
 
 static bool is_unique(const struct kl_table *t, int col) {
@@ -82,17 +82,17 @@ static int score_range(const struct kl_table *t, const struct kl_predicate_range
     if (d->n_in == 1) {
         bool flag = t->cols[d->col].type.id == KL_T_BOOLEAN;
         if (flag) {
-            return DEMAND_FLAG;
+            return RANGE_SCORE_FLAG;
         }
-        return is_unique(t, d->col) ? DEMAND_KEY : DEMAND_EQ;
+        return is_unique(t, d->col) ? RANGE_SCORE_KEY : RANGE_SCORE_EQ;
     }
     if (d->n_in > 0 || d->in_set) {
-        return DEMAND_IN;
+        return RANGE_SCORE_IN;
     }
     if (d->lo && d->hi) {
-        return DEMAND_RANGE;
+        return RANGE_SCORE_CLOSED;
     }
-    return d->lo || d->hi ? DEMAND_HALF : 0;
+    return d->lo || d->hi ? RANGE_SCORE_HALF_OPEN : 0;
 }
 
 enum kl_rc kl_sql__choose_range(const struct kl_access_input *in, struct kl_predicate_range *ret, struct kl_err *err) {

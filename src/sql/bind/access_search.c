@@ -30,7 +30,7 @@ static bool has_column(const struct cover *c, const struct kl_expr *e) {
 
 /* Returns true if e is a string constant without any words. If `separates` is set, it must also contain a space, so
  * that it separates the adjacent strings. */
-static bool is_blank(const struct kl_expr *e, bool apart) {
+static bool is_blank(const struct kl_expr *e, bool separates) {
     struct kl_text_reader r;
     struct kl_text_word w;
     if (!kl_expr__is_const(e) || e->value.null || e->value.type != KL_T_TEXT) {
@@ -38,7 +38,7 @@ static bool is_blank(const struct kl_expr *e, bool apart) {
     }
     struct kl_slice text = kl_val_slice(&e->value);
     kl_text_read(&r, KL_TEXT_SIMPLE, text);
-    return !kl_text_next(&r, &w) && (!apart || (text.len && memchr(text.ptr, ' ', text.len)));
+    return !kl_text_next(&r, &w) && (!separates || (text.len && memchr(text.ptr, ' ', text.len)));
 }
 
 static bool covers(const struct cover *c, const struct kl_expr *e);
@@ -49,9 +49,9 @@ static bool covers_joined(const struct cover *c, const struct kl_expr *e, const 
     if (e->kind == KL_EXPR_KIND_OP && e->op == KL_OP_CONCAT) {
         return covers_joined(c, e->args[0], last) && covers_joined(c, e->args[1], last);
     }
-    bool apart = !*last || is_blank(*last, true) || is_blank(e, true);
+    bool separates = !*last || is_blank(*last, true) || is_blank(e, true);
     *last = e;
-    return apart && covers(c, e);
+    return separates && covers(c, e);
 }
 
 /* Returns true if the index contains every word that e can produce. e may be an indexed column, a blank constant, or a
@@ -135,16 +135,16 @@ static bool find(const struct kl_access_input *in, const struct kl_expr *e, stru
 
 enum kl_rc kl_sql__find_search(
     const struct kl_access_input *in, const struct kl_access_search **ret, struct kl_err *err) {
-    struct kl_access_search found = {0}, *kept;
+    struct kl_access_search found = {0}, *copy;
     *ret = NULL;
     if (!find(in, in->filter, &found)) {
         return KL_OK;
     }
-    kept = KL_ARENA_NEW(in->arena, struct kl_access_search);
-    if (!kept) {
-        return kl_sql__no_room(err);
+    copy = KL_ARENA_NEW(in->arena, struct kl_access_search);
+    if (!copy) {
+        return kl_sql__no_memory(err);
     }
-    *kept = found;
-    *ret = kept;
+    *copy = found;
+    *ret = copy;
     return KL_OK;
 }

@@ -4,7 +4,7 @@
 #include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_group.h"
 
-static enum kl_rc other_form(struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_err *err) {
+static enum kl_rc unsupported_call(struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_err *err) {
     return kl_fail_at(
         err, KL_E_UNSUPPORTED, kl_sql__at(b, f->location), "this form of function call is not supported here");
 }
@@ -19,7 +19,7 @@ static bool same_node(const struct kl_expr *a, const struct kl_expr *b) {
     case KL_EXPR_KIND_PARAM:
     case KL_EXPR_KIND_SLOT:
     case KL_EXPR_KIND_RESULT:
-    case KL_EXPR_KIND_GIVEN:
+    case KL_EXPR_KIND_OUTER_PARAM:
     case KL_EXPR_KIND_SUBQUERY:
         return a->index == b->index;
     case KL_EXPR_KIND_CALL:
@@ -94,13 +94,13 @@ static enum kl_rc bind_sort_key(struct kl_binder *b, const PgQuery__FuncCall *f,
     const PgQuery__Node *n = sort->node;
     struct kl_expr *e;
     if (sort->sortby_dir == PG_QUERY__SORT_BY_DIR__SORTBY_USING) {
-        return other_form(b, f, err);
+        return unsupported_call(b, f, err);
     }
     KL_TRY(kl_sql__enum_sort_key(&enums, NULL, &n, err));
     KL_TRY(kl_sql__bind_expr(b, n, &e, err));
     ret->expr = e;
     kl_sql__order_direction(sort, &ret->descending, &ret->nulls_first);
-    return is_comparable(e) ? KL_OK : other_form(b, f, err);
+    return is_comparable(e) ? KL_OK : unsupported_call(b, f, err);
 }
 
 /* Binds the ORDER BY inside an aggregate call. With DISTINCT and no ORDER BY, string, array and JSON aggregates sort by
@@ -109,13 +109,13 @@ static enum kl_rc bind_inner_order(
     struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_agg *agg, struct kl_err *err) {
     struct kl_order_key *keys = KL_ARENA_ARRAY(b->eb.arena, struct kl_order_key, f->n_agg_order + 1);
     if (keys == NULL) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     keys[0].expr = agg->arg;
     for (size_t i = 0; i < f->n_agg_order; i++) {
         KL_TRY(bind_sort_key(b, f, f->agg_order[i]->sort_by, &keys[i], err));
         if (agg->distinct && !kl_sql__same_expr(keys[i].expr, agg->arg)) {
-            return other_form(b, f, err);
+            return unsupported_call(b, f, err);
         }
     }
     agg->order = keys;
@@ -131,7 +131,7 @@ static enum kl_rc bind_arguments(
     struct kl_expr *args[2] = {NULL, NULL};
     if (f->n_args != n) {
         if (agg->kind > KL_AGG_AVG || f->over) {
-            return other_form(b, f, err);
+            return unsupported_call(b, f, err);
         }
         return kl_fail_at(err, KL_E_INVALID_SQL, at, "aggregate %.*s takes one argument", KL_FMT(kl_sql__func_name(f)));
     }
@@ -150,11 +150,11 @@ static enum kl_rc bind_arguments(
         }
         bool needs_order = agg->distinct || (!as_json && agg->kind > KL_AGG_AVG) || kl_expr__is_array(args[i]);
         if (needs_order && !is_comparable(args[i])) {
-            return other_form(b, f, err);
+            return unsupported_call(b, f, err);
         }
         if (agg->kind >= KL_AGG_STRING && kl_expr__is_unknown(args[i])) {
             if (kl_pg_is_array(args[i]->type)) {
-                return other_form(b, f, err);
+                return unsupported_call(b, f, err);
             }
             KL_TRY(kl_expr__coerce(&b->eb, args[i], KL_TYPE(TEXT), at, &args[i], err));
         }
@@ -165,7 +165,8 @@ static enum kl_rc bind_arguments(
     agg->arg = args[0];
     agg->second = args[1];
     bool separates = agg->kind != KL_AGG_STRING || args[1]->type.id == KL_T_TEXT;
-    return separates && !(agg->distinct && n == 2 && args[1]->flags & KL_EXPR_ROW) ? KL_OK : other_form(b, f, err);
+    return separates && !(agg->distinct && n == 2 && args[1]->flags & KL_EXPR_ROW) ? KL_OK
+                                                                                   : unsupported_call(b, f, err);
 }
 
 /* Determines the result type of an aggregate from its kind and the type of its argument. */
@@ -173,7 +174,7 @@ static enum kl_rc bind_type(struct kl_binder *b, const PgQuery__FuncCall *f, str
     enum kl_rc rc = kl_agg_type(agg->kind, agg->arg ? agg->arg->type : KL_TYPE(NULL), &agg->type, err);
     if (rc != KL_OK && agg->kind > KL_AGG_AVG) {
         kl_err_clear(err);
-        return other_form(b, f, err);
+        return unsupported_call(b, f, err);
     }
     if (rc != KL_OK && err) {
         err->position = kl_sql__at(b, f->location);
@@ -198,10 +199,10 @@ static enum kl_rc bind_percentile(
     struct kl_order_key *key = KL_ARENA_NEW(b->eb.arena, struct kl_order_key);
     struct kl_expr *fraction, *value;
     if (key == NULL) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     if (f->n_args != 1 || f->n_agg_order != 1 || f->over) {
-        return other_form(b, f, err);
+        return unsupported_call(b, f, err);
     }
     KL_TRY(kl_sql__bind_expr(b, f->args[0], &fraction, err));
     KL_TRY(bind_sort_key(b, f, f->agg_order[0]->sort_by, key, err));
@@ -212,7 +213,7 @@ static enum kl_rc bind_percentile(
                 kl_sql__enum_of(&enums, f->agg_order[0]->sort_by->node) == NULL &&
                 (!is_cont || kl_type_is_number(value->type.id));
     if (!fits) {
-        return other_form(b, f, err);
+        return unsupported_call(b, f, err);
     }
     kl_expr_expect(&b->eb, fraction, KL_TYPE(DOUBLE));
     KL_TRY(kl_expr_cast(&b->eb, fraction, KL_TYPE(DOUBLE), 0, &fraction, err));
@@ -231,7 +232,7 @@ static enum kl_rc bind_percentile(
 static enum kl_rc bind_parts(struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_agg *agg, struct kl_err *err) {
     agg->distinct = f->agg_distinct && !b->column_type;
     if ((f->agg_within_group != 0) != is_percentile(agg->kind)) {
-        return other_form(b, f, err);
+        return unsupported_call(b, f, err);
     }
     if (f->agg_within_group) {
         KL_TRY(bind_percentile(b, f, agg, err));
@@ -258,7 +259,7 @@ static bool same_aggregate(const struct kl_agg *a, const struct kl_agg *b) {
 
 /* Returns the list with space for one more item, or NULL if out of memory. The capacity doubles whenever the length is
  * a power of two. */
-static void *with_room(struct kl_arena *arena, void *list, size_t n, size_t size) {
+static void *grow_list(struct kl_arena *arena, void *list, size_t n, size_t size) {
     void *grown = n & (n - 1) ? list : kl_arena_calloc(arena, 2 * n + 1, size);
     return grown != NULL && grown != list && n > 0 ? memcpy(grown, list, n * size) : grown;
 }
@@ -271,7 +272,7 @@ enum kl_rc kl_sql__bind_aggregate(
     int at = kl_sql__at(b, f->location);
     if (stages != NULL ? stages->no_aggregates : !collects) {
         if (stages != NULL) {
-            return other_form(b, f, err);
+            return unsupported_call(b, f, err);
         }
         return kl_fail_at(err, KL_E_INVALID_SQL, at, "aggregate functions are not allowed in %s",
             b->no_columns ? b->no_columns : "WHERE");
@@ -290,9 +291,9 @@ enum kl_rc kl_sql__bind_aggregate(
         return kl_fail_at(err, KL_E_UNSUPPORTED, at, "too many aggregate functions in one query");
     }
     if (i == b->n_aggs) {
-        b->aggs = with_room(b->eb.arena, b->aggs, b->n_aggs, sizeof(agg));
+        b->aggs = grow_list(b->eb.arena, b->aggs, b->n_aggs, sizeof(agg));
         if (b->aggs == NULL) {
-            return kl_sql__no_room(err);
+            return kl_sql__no_memory(err);
         }
         b->aggs[b->n_aggs++] = agg;
     }
@@ -342,13 +343,13 @@ static enum kl_rc bind_over(struct kl_binder *b, const PgQuery__FuncCall *f, str
     bool named = kl_pg__slice(f->over->name).len > 0;
     const PgQuery__WindowDef *def = named ? named_window(b->stages->select, f->over->name) : f->over;
     if (def == NULL || kl_pg__slice(def->refname).len > 0 || !bind_frame(def, w)) {
-        return other_form(b, f, err);
+        return unsupported_call(b, f, err);
     }
     w->n_partition = def->n_partition_clause;
     w->n_keys = w->n_partition + def->n_order_clause;
     struct kl_order_key *keys = KL_ARENA_ARRAY(b->eb.arena, struct kl_order_key, w->n_keys + 1);
     if (keys == NULL) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     for (size_t i = 0; i < w->n_keys; i++) {
         PgQuery__SortBy ascending = PG_QUERY__SORT_BY__INIT;
@@ -369,7 +370,7 @@ static enum kl_rc bind_distance(
     bool may_vary = w->kind == KL_WINDOW_LAG || w->kind == KL_WINDOW_LEAD;
     bool fits = (kl_expr__is_unknown(e) || kl_type_is_integer(e->type.id)) && (may_vary || !(e->flags & KL_EXPR_ROW));
     if (!fits) {
-        return other_form(b, f, err);
+        return unsupported_call(b, f, err);
     }
     kl_expr_expect(&b->eb, e, KL_TYPE(INT));
     KL_TRY(kl_expr__coerce(&b->eb, e, KL_TYPE(BIGINT), kl_sql__at(b, f->location), &e, err));
@@ -383,7 +384,7 @@ static enum kl_rc bind_value(struct kl_binder *b, const PgQuery__FuncCall *f, st
     int at = kl_sql__at(b, f->location);
     KL_TRY(kl_sql__bind_expr(b, f->args[0], &both[0], err));
     if (!is_comparable(both[0]) || kl_expr__is_unknown(both[0])) {
-        return other_form(b, f, err);
+        return unsupported_call(b, f, err);
     }
     w->call.type = both[0]->type;
     if (f->n_args > 1) {
@@ -392,7 +393,7 @@ static enum kl_rc bind_value(struct kl_binder *b, const PgQuery__FuncCall *f, st
     if (f->n_args > 2) {
         KL_TRY(kl_sql__bind_expr(b, f->args[2], &both[1], err));
         if (kl_expr__unify(&b->eb, both, 2, "COALESCE", at, &w->call.type, NULL) != KL_OK) {
-            return other_form(b, f, err);
+            return unsupported_call(b, f, err);
         }
     }
     w->call.arg = both[0];
@@ -422,7 +423,7 @@ static enum kl_rc bind_function(
         {"nth_value", KL_WINDOW_NTH_VALUE, 2, 2, KL_T_NULL},
     };
     if (kl_sql__aggregate_kind(f, &w->call.kind)) {
-        return w->call.kind < KL_AGG_STRING ? bind_parts(b, f, &w->call, err) : other_form(b, f, err);
+        return w->call.kind < KL_AGG_STRING ? bind_parts(b, f, &w->call, err) : unsupported_call(b, f, err);
     }
     for (size_t i = 0; i < KL_LEN(known) && !f->agg_filter && !f->agg_star; i++) {
         if (kl_slice_eq_str(kl_sql__func_name(f), known[i].name) && f->n_args <= known[i].most_args &&
@@ -435,7 +436,7 @@ static enum kl_rc bind_function(
             return f->n_args > 0 ? bind_distance(b, f, f->args[0], w, err) : KL_OK;
         }
     }
-    return other_form(b, f, err);
+    return unsupported_call(b, f, err);
 }
 
 enum kl_rc kl_sql__bind_window(
@@ -443,15 +444,15 @@ enum kl_rc kl_sql__bind_window(
     struct kl_stage_binder *s = b->stages;
     struct kl_window w = {.kind = KL_WINDOW_AGGREGATE};
     if (s == NULL || s->no_windows || s->n_windows == KL_RESULTS_MAX || f->agg_distinct || f->n_agg_order > 0) {
-        return other_form(b, f, err);
+        return unsupported_call(b, f, err);
     }
     s->no_windows = true;
     KL_TRY(bind_function(b, f, &w, err));
     KL_TRY(bind_over(b, f, &w, err));
     s->no_windows = false;
-    s->windows = with_room(b->eb.arena, s->windows, s->n_windows, sizeof(w));
+    s->windows = grow_list(b->eb.arena, s->windows, s->n_windows, sizeof(w));
     if (s->windows == NULL) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     s->windows[s->n_windows] = w;
     return kl_expr_result(&b->eb, (unsigned)(2 * KL_RESULTS_MAX + s->n_windows++), w.call.type, true, ret, err);

@@ -24,7 +24,7 @@ static bool equals(const PgQuery__AExpr *e, bool value) {
 }
 
 /* Returns true if n is `_deleted = true`, `_deleted` or `_deleted IS TRUE`, either alone or as an operand of AND. */
-static bool says_deleted(const PgQuery__Node *n) {
+static bool requires_deleted(const PgQuery__Node *n) {
     switch (n ? n->node_case : PG_QUERY__NODE__NODE__NOT_SET) {
     case PG_QUERY__NODE__NODE_COLUMN_REF:
         return is_deleted(n);
@@ -35,7 +35,7 @@ static bool says_deleted(const PgQuery__Node *n) {
     case PG_QUERY__NODE__NODE_BOOL_EXPR:
         for (size_t i = 0; n->bool_expr->boolop == PG_QUERY__BOOL_EXPR_TYPE__AND_EXPR && i < n->bool_expr->n_args;
              i++) {
-            if (says_deleted(n->bool_expr->args[i])) {
+            if (requires_deleted(n->bool_expr->args[i])) {
                 return true;
             }
         }
@@ -45,12 +45,12 @@ static bool says_deleted(const PgQuery__Node *n) {
     }
 }
 
-bool kl_sql__asks_deleted(const PgQuery__SelectStmt *s) {
-    return s->n_from_clause == 1 && says_deleted(s->where_clause);
+bool kl_sql__selects_deleted(const PgQuery__SelectStmt *s) {
+    return s->n_from_clause == 1 && requires_deleted(s->where_clause);
 }
 
 /* Returns true if n is `_deleted = false`, `NOT _deleted`, `_deleted IS FALSE` or `_deleted IS NOT TRUE`. */
-static bool says_live(const PgQuery__Node *n) {
+static bool requires_live(const PgQuery__Node *n) {
     switch (n->node_case) {
     case PG_QUERY__NODE__NODE_A_EXPR:
         return equals(n->a_expr, false);
@@ -67,7 +67,7 @@ static bool says_live(const PgQuery__Node *n) {
 }
 
 enum kl_rc kl_sql__check_deleted(struct kl_binder *b, const PgQuery__Node *where, struct kl_err *err) {
-    if (!where || !kl_pg__any(where, is_deleted) || says_live(where) ||
+    if (!where || !kl_pg__any(where, is_deleted) || requires_live(where) ||
         (b->table && b->table->type == KL_TABLE_SYSTEM)) {
         return KL_OK;
     }

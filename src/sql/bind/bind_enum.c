@@ -49,7 +49,7 @@ const struct kl_enum *kl_sql__enum_of_type(const struct kl_enum_scope *s, const 
     return e && !ns && is_lower && kl_type_parse(kl_slice_str(name), &built_in, NULL) == KL_OK ? NULL : e;
 }
 
-static bool is_extreme(const PgQuery__FuncCall *f) {
+static bool is_min_or_max(const PgQuery__FuncCall *f) {
     struct kl_slice name = kl_sql__func_name(f);
     return f->n_args == 1 && (kl_slice_eq_str(name, "min") || kl_slice_eq_str(name, "max"));
 }
@@ -75,7 +75,7 @@ static const struct kl_enum *enum_of_any(
             e = enum_of_any(s, x->min_max_expr->args, x->min_max_expr->n_args, depth + 1);
             break;
         case PG_QUERY__NODE__NODE_FUNC_CALL:
-            e = is_extreme(x->func_call) ? enum_of_any(s, x->func_call->args, 1, depth + 1) : NULL;
+            e = is_min_or_max(x->func_call) ? enum_of_any(s, x->func_call->args, 1, depth + 1) : NULL;
             break;
         case PG_QUERY__NODE__NODE_CASE_EXPR:
             e = enum_of_any(s, x->case_expr->args, x->case_expr->n_args, depth + 1);
@@ -111,7 +111,7 @@ static void *copy_of(struct rewriting *w, const void *from, size_t bytes) {
 
 /* Creates a node that wraps a copy of the message. Any member of the node's union can be assigned, because all of them
  * are pointers. */
-static PgQuery__Node *node_around(struct rewriting *w, PgQuery__Node__NodeCase kind, const ProtobufCMessage *m) {
+static PgQuery__Node *wrap_message(struct rewriting *w, PgQuery__Node__NodeCase kind, const ProtobufCMessage *m) {
     PgQuery__Node n = PG_QUERY__NODE__INIT;
     n.node_case = kind;
     n.alias = copy_of(w, m, m->descriptor->sizeof_message);
@@ -121,7 +121,7 @@ static PgQuery__Node *node_around(struct rewriting *w, PgQuery__Node__NodeCase k
 static PgQuery__Node *string_node(struct rewriting *w, const char *text) {
     PgQuery__String s = PG_QUERY__STRING__INIT;
     s.sval = (char *)text;
-    return node_around(w, PG_QUERY__NODE__NODE_STRING, &s.base);
+    return wrap_message(w, PG_QUERY__NODE__NODE_STRING, &s.base);
 }
 
 static void put_word(struct kl_buf *out, const char *word) {
@@ -145,7 +145,7 @@ static PgQuery__Node *type_constant(struct rewriting *w, const struct kl_enum *e
     c.val_case = PG_QUERY__A__CONST__VAL_SVAL;
     c.sval = COPY(w, &s);
     c.location = -1;
-    return node_around(w, PG_QUERY__NODE__NODE_A_CONST, &c.base);
+    return wrap_message(w, PG_QUERY__NODE__NODE_A_CONST, &c.base);
 }
 
 static PgQuery__Node *call(struct rewriting *w, const char *name, const PgQuery__Node *arg, const struct kl_enum *e) {
@@ -156,7 +156,7 @@ static PgQuery__Node *call(struct rewriting *w, const char *name, const PgQuery_
     f.args = copy_of(w, args, sizeof(args));
     f.n_args = KL_LEN(args);
     f.location = -1;
-    return node_around(w, PG_QUERY__NODE__NODE_FUNC_CALL, &f.base);
+    return wrap_message(w, PG_QUERY__NODE__NODE_FUNC_CALL, &f.base);
 }
 
 static PgQuery__Node **call_each(
@@ -170,27 +170,27 @@ static PgQuery__Node **call_each(
 
 /* ---- expressions ---- */
 
-static bool is_given(const PgQuery__Node *n) {
+static bool is_param_or_string(const PgQuery__Node *n) {
     return n->node_case == PG_QUERY__NODE__NODE_PARAM_REF || kl_pg__text_const(n) != NULL;
 }
 
 /* Rewrites one side of an enum comparison, or each item if that side is a list. Only ordered comparisons are converted
  * to label positions, so an equality can still use an index. */
-static PgQuery__Node *compared(struct rewriting *w, PgQuery__Node *n, const struct kl_enum *e, bool ordered) {
+static PgQuery__Node *rewrite_operand(struct rewriting *w, PgQuery__Node *n, const struct kl_enum *e, bool ordered) {
     if (n->node_case != PG_QUERY__NODE__NODE_LIST) {
         if (ordered) {
             return call(w, "_enum_position", n, e);
         }
-        return is_given(n) ? call(w, "_enum_value", n, e) : n;
+        return is_param_or_string(n) ? call(w, "_enum_value", n, e) : n;
     }
     PgQuery__List list = *n->list;
     bool changed = false;
     list.items = copy_of(w, list.items, list.n_items * sizeof(*list.items));
     for (size_t i = 0; list.items && i < list.n_items; i++) {
-        list.items[i] = compared(w, list.items[i], e, ordered);
+        list.items[i] = rewrite_operand(w, list.items[i], e, ordered);
         changed |= list.items[i] != n->list->items[i];
     }
-    return changed ? node_around(w, n->node_case, &list.base) : n;
+    return changed ? wrap_message(w, n->node_case, &list.base) : n;
 }
 
 /* Rewrites the enum fields of an ordered row comparison such as (m, id) > (x, y). */
@@ -203,11 +203,11 @@ static void compare_rows(struct rewriting *w, PgQuery__AExpr *x) {
     r.args = copy_of(w, r.args, r.n_args * sizeof(*r.args));
     for (size_t i = 0; !w->failed && i < l.n_args; i++) {
         const struct kl_enum *e = enum_of_any(w->s, (PgQuery__Node *[]){l.args[i], r.args[i]}, 2, 0);
-        l.args[i] = e ? compared(w, l.args[i], e, true) : l.args[i];
-        r.args[i] = e ? compared(w, r.args[i], e, true) : r.args[i];
+        l.args[i] = e ? rewrite_operand(w, l.args[i], e, true) : l.args[i];
+        r.args[i] = e ? rewrite_operand(w, r.args[i], e, true) : r.args[i];
     }
-    x->lexpr = node_around(w, PG_QUERY__NODE__NODE_ROW_EXPR, &l.base);
-    x->rexpr = node_around(w, PG_QUERY__NODE__NODE_ROW_EXPR, &r.base);
+    x->lexpr = wrap_message(w, PG_QUERY__NODE__NODE_ROW_EXPR, &l.base);
+    x->rexpr = wrap_message(w, PG_QUERY__NODE__NODE_ROW_EXPR, &r.base);
 }
 
 /* Rewrites an equality, IN, BETWEEN or ordered comparison that has an enum operand. Returns n itself if nothing
@@ -225,13 +225,13 @@ static const PgQuery__Node *rewrite_comparison(struct rewriting *w, const PgQuer
     }
     const struct kl_enum *e = enum_of_any(w->s, (PgQuery__Node *[]){x.lexpr, x.rexpr}, 2, 0);
     if (e) {
-        x.lexpr = compared(w, x.lexpr, e, ordered);
-        x.rexpr = compared(w, x.rexpr, e, ordered);
+        x.lexpr = rewrite_operand(w, x.lexpr, e, ordered);
+        x.rexpr = rewrite_operand(w, x.rexpr, e, ordered);
     } else if (ordered && x.lexpr != NULL && x.lexpr->node_case == PG_QUERY__NODE__NODE_ROW_EXPR &&
                x.rexpr->node_case == PG_QUERY__NODE__NODE_ROW_EXPR) {
         compare_rows(w, &x);
     }
-    return x.lexpr == n->a_expr->lexpr && x.rexpr == n->a_expr->rexpr ? n : node_around(w, n->node_case, &x.base);
+    return x.lexpr == n->a_expr->lexpr && x.rexpr == n->a_expr->rexpr ? n : wrap_message(w, n->node_case, &x.base);
 }
 
 static const PgQuery__Node *rewrite_cast(struct rewriting *w, const PgQuery__TypeCast *c, const struct kl_enum *e) {
@@ -242,7 +242,7 @@ static const PgQuery__Node *rewrite_cast(struct rewriting *w, const PgQuery__Typ
     text.n_names = 1;
     text.location = -1;
     to_text.type_name = COPY(w, &text);
-    return call(w, "_enum_value", node_around(w, PG_QUERY__NODE__NODE_TYPE_CAST, &to_text.base), e);
+    return call(w, "_enum_value", wrap_message(w, PG_QUERY__NODE__NODE_TYPE_CAST, &to_text.base), e);
 }
 
 /* Applies the enum rewrite rules to one node, without descending into its children. Returns n itself if no rule
@@ -257,20 +257,20 @@ static const PgQuery__Node *rewrite(struct rewriting *w, const PgQuery__Node *n)
     if (kind == PG_QUERY__NODE__NODE_FUNC_CALL) {
         PgQuery__FuncCall f = *n->func_call;
         f.args = call_each(w, "_enum_position", f.args, f.n_args, e);
-        return call(w, "_enum_label", node_around(w, kind, &f.base), e);
+        return call(w, "_enum_label", wrap_message(w, kind, &f.base), e);
     }
     if (kind == PG_QUERY__NODE__NODE_MIN_MAX_EXPR) {
         PgQuery__MinMaxExpr m = *n->min_max_expr;
         m.args = call_each(w, "_enum_position", m.args, m.n_args, e);
-        return call(w, "_enum_label", node_around(w, kind, &m.base), e);
+        return call(w, "_enum_label", wrap_message(w, kind, &m.base), e);
     }
     return rewrite_cast(w, n->type_cast, e);
 }
 
-enum kl_rc kl_sql__with_enums(const struct kl_enum_scope *s, const PgQuery__Node **n, struct kl_err *err) {
+enum kl_rc kl_sql__rewrite_enums(const struct kl_enum_scope *s, const PgQuery__Node **n, struct kl_err *err) {
     struct rewriting w = {.s = s};
     *n = rewrite(&w, *n);
-    return w.failed ? kl_sql__no_room(err) : KL_OK;
+    return w.failed ? kl_sql__no_memory(err) : KL_OK;
 }
 
 /* ---- ORDER BY ---- */
@@ -299,7 +299,7 @@ enum kl_rc kl_sql__enum_sort_key(
     const PgQuery__Node *n = sorted_expression(select, *key);
     const struct kl_enum *e = kl_sql__enum_of(s, n);
     *key = e ? call(&w, "_enum_position", n, e) : *key;
-    return w.failed ? kl_sql__no_room(err) : KL_OK;
+    return w.failed ? kl_sql__no_memory(err) : KL_OK;
 }
 
 /* ---- column lookup for the native binder ---- */

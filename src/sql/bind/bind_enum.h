@@ -25,7 +25,7 @@ const struct kl_enum *kl_sql__enum_of_type(const struct kl_enum_scope *s, const 
 const struct kl_enum *kl_sql__enum_of(const struct kl_enum_scope *s, const PgQuery__Node *n);
 /* Replaces *n with a rewritten node if it casts to an enum, compares enums, or takes their minimum or maximum. New
  * nodes are allocated in s->arena. */
-enum kl_rc kl_sql__with_enums(const struct kl_enum_scope *s, const PgQuery__Node **n, struct kl_err *err);
+enum kl_rc kl_sql__rewrite_enums(const struct kl_enum_scope *s, const PgQuery__Node **n, struct kl_err *err);
 /* Replaces an ORDER BY key of an enum type with the position of its label, so that rows sort in declaration order.
  * `select` is the query whose output columns the key may refer to, or NULL. */
 enum kl_rc kl_sql__enum_sort_key(

@@ -1,6 +1,6 @@
 /* Converts scalar expressions of PostgreSQL's parse tree to native expressions. An expression without a native
  * implementation fails with KL_E_UNSUPPORTED, and the caller then falls back to DuckDB or rejects the statement. The
- * recursion depth is bounded by the check that runs before the parser (scan_guard.c). */
+ * recursion depth is bounded by the check that runs before the parser (check_depth.c). */
 #include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_group.h"
 #include "sql/bind/scope.h"
@@ -34,7 +34,7 @@ static enum kl_rc bit_const(
     if (rc == KL_E_INVALID_SQL) {
         return kl_fail_at(err, rc, kl_sql__at(b, location), "\"%s\" is not a valid hexadecimal byte string", text + 1);
     }
-    return rc == KL_OK ? kl_expr_const(&b->eb, v, ret, err) : kl_sql__no_room(err);
+    return rc == KL_OK ? kl_expr_const(&b->eb, v, ret, err) : kl_sql__no_memory(err);
 }
 
 /* Returns the flags of a string literal. */
@@ -57,7 +57,7 @@ static enum kl_rc bind_const(struct kl_binder *b, const PgQuery__AConst *c, stru
     case PG_QUERY__A__CONST__VAL_SVAL: {
         struct kl_slice s = kl_arena_dup(b->eb.arena, kl_pg__slice(c->sval->sval));
         if (!s.ptr) {
-            return kl_sql__no_room(err);
+            return kl_sql__no_memory(err);
         }
         struct kl_val v = kl_val_text(s);
         v.flags = string_flags(b);
@@ -93,24 +93,24 @@ enum kl_rc kl_sql__bind_slot(struct kl_binder *b, int col, struct kl_expr **ret,
     if (col == KL_COL_DELETED && b->deleted_is_false) {
         return kl_expr_const(&b->eb, kl_val_bool(false), ret, err);
     }
-    size_t place;
+    size_t index;
     struct kl_type type;
     if (col >= 0) {
-        place = (size_t)col;
+        index = (size_t)col;
         type = t->cols[col].type;
     } else if (col == KL_COL_SEQ) {
-        place = t->n_cols;
+        index = t->n_cols;
         type = KL_TYPE(BIGINT);
     } else {
-        place = t->n_cols + 1;
+        index = t->n_cols + 1;
         type = KL_TYPE(BOOLEAN);
     }
-    if (b->slot_of[place] == 0) {
+    if (b->slot_of[index] == 0) {
         b->slots[b->n_slots++] = (int16_t)col;
-        b->slot_of[place] = (uint16_t)b->n_slots;
+        b->slot_of[index] = (uint16_t)b->n_slots;
     }
     bool nullable = col >= 0 && t->cols[col].nullable;
-    return kl_expr_slot(&b->eb, b->slot_of[place] - 1u, type, nullable, ret, err);
+    return kl_expr_slot(&b->eb, b->slot_of[index] - 1u, type, nullable, ret, err);
 }
 
 /* Returns true if the qualifier q, which consists of n names, refers to the relation in scope. */
@@ -222,7 +222,7 @@ static enum kl_rc bind_list(
     struct kl_binder *b, PgQuery__Node *const *nodes, size_t n, struct kl_expr ***ret, struct kl_err *err) {
     struct kl_expr **list = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, n + 1);
     if (!list) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     for (size_t i = 0; i < n; i++) {
         KL_TRY(kl_sql__bind_expr(b, nodes[i], &list[i], err));
@@ -250,7 +250,7 @@ static enum kl_rc bind_keys(
         return unsupported(b, e->location, err, "an array");
     }
     if (!args) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     args[0] = json;
     for (size_t i = 0; i < keys->n_elements; i++) {
@@ -283,7 +283,7 @@ static enum kl_rc bind_removed_keys(
         size_t n = keys->a_array_expr->n_elements;
         struct kl_expr **elements = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, n + 1);
         if (!elements) {
-            return kl_sql__no_room(err);
+            return kl_sql__no_memory(err);
         }
         if (n > KL_FUNC_MAX_ARGS) {
             return unsupported(b, e->location, err, "an array of this length");
@@ -360,7 +360,7 @@ static enum kl_rc bind_in(struct kl_binder *b, const PgQuery__AExpr *e, PgQuery_
     return kl_expr_in(&b->eb, negate, arg, list, n, kl_sql__at(b, e->location), ret, err);
 }
 
-PgQuery__AExprKind kl_sql__kind_of(const char *op) {
+PgQuery__AExprKind kl_sql__operator_kind(const char *op) {
     const char *like = op ? strstr(op, "~~") : NULL;
     if (!like) {
         return PG_QUERY__A__EXPR__KIND__AEXPR_OP;
@@ -377,9 +377,9 @@ static enum kl_rc bind_each(
     const PgQuery__AArrayExpr *a = e->rexpr->a_array_expr;
     struct kl_expr **list = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, a->n_elements);
     PgQuery__AExpr one = *e;
-    one.kind = kl_sql__kind_of(op_name(e).ptr);
+    one.kind = kl_sql__operator_kind(op_name(e).ptr);
     if (!list) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     for (size_t i = 0; i < a->n_elements; i++) {
         one.rexpr = a->elements[i];
@@ -404,11 +404,11 @@ static enum kl_rc bind_array_param(struct kl_binder *b, const PgQuery__AExpr *e,
         element = kl_pg_is_array(array->type) ? kl_pg_element_of(array->type) : value->type;
     }
     bool is_text = kl_expr__is_unknown(array) || array->type.id == KL_T_JSON;
-    if (!is_text || !kl_in_array_fits(value->type, element) || (b->ctx->live && !b->eb.given_params)) {
+    if (!is_text || !kl_in_array_fits(value->type, element) || (b->ctx->live && !b->eb.client_params)) {
         return unsupported(b, e->location, err, "this array");
     }
     if (b->eb.inferred) {
-        kl_expr_note_type(b->eb.inferred, array->index, kl_pg_array_of(element));
+        kl_expr_infer_type(b->eb.inferred, array->index, kl_pg_array_of(element));
     }
     KL_TRY(kl_expr_in_array(&b->eb, value, array, ret, err));
     return kl_slice_eq_str(op_name(e), "=") ? KL_OK : kl_expr_logic(&b->eb, KL_EXPR_NOT, ret, 1, 0, ret, err);
@@ -438,7 +438,7 @@ static enum kl_rc bind_array_text(
     }
     struct kl_expr *arg, **list = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, a.n);
     if (!list) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     int at = kl_sql__at(b, e->location);
     for (size_t i = 0; i < a.n; i++) {
@@ -650,7 +650,7 @@ static enum kl_rc interval_text(
         if (mod->a_const->ival->ival == units[i].mask) {
             char *full = kl_arena_printf(b->eb.arena, "%.*s %s", KL_FMT(s), units[i].unit);
             if (!full) {
-                return kl_sql__no_room(err);
+                return kl_sql__no_memory(err);
             }
             struct kl_val v = kl_val_text(kl_slice_str(full));
             v.flags = KL_VAL_UNKNOWN;
@@ -698,7 +698,7 @@ static enum kl_rc bind_case(struct kl_binder *b, const PgQuery__CaseExpr *c, str
     struct kl_expr *operand = NULL, *otherwise = NULL;
     struct kl_expr_when *whens = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr_when, c->n_args + 1);
     if (!whens) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     if (c->arg) {
         KL_TRY(kl_sql__bind_expr(b, c->arg, &operand, err));
@@ -764,7 +764,7 @@ enum kl_rc kl_sql__bind_expr(struct kl_binder *b, const PgQuery__Node *n, struct
         return kl_expr_const(&b->eb, kl_val_null(KL_T_BOOLEAN), ret, err);
     }
     const struct kl_enum_scope enums = kl_sql__enum_scope(b);
-    KL_TRY(kl_sql__with_enums(&enums, &n, err));
+    KL_TRY(kl_sql__rewrite_enums(&enums, &n, err));
     struct kl_type other = b->other_type ? b->other_type(b->column_ctx, n) : KL_TYPE(NULL);
     if (other.id != KL_T_NULL) {
         return kl_expr_slot(&b->eb, 0, other, true, ret, err);

@@ -28,7 +28,7 @@ static enum kl_rc open_scope(struct kl_planner *p, const struct kl_select_scope 
     struct kl_select_scope *s = KL_ARENA_NEW(&p->scratch, struct kl_select_scope);
     const struct kl_binder *b = parent != NULL ? &parent->b : p->top;
     if (s == NULL) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     if (query->node_case != PG_QUERY__NODE__NODE_SELECT_STMT) {
         return kl_planner__decline(p, "this query");
@@ -63,7 +63,7 @@ static bool is_window(const PgQuery__Node *n) {
 }
 
 /* Returns true if the SELECT combines rows, by using GROUP BY, HAVING, DISTINCT, aggregates or window functions. */
-static bool gathers_rows(const PgQuery__SelectStmt *s) {
+static bool combines_rows(const PgQuery__SelectStmt *s) {
     bool does = s->n_group_clause > 0 || s->n_distinct_clause > 0 || s->having_clause != NULL;
     for (size_t i = 0; !does && i < s->n_target_list; i++) {
         const PgQuery__Node *val = s->target_list[i]->res_target->val;
@@ -73,15 +73,17 @@ static bool gathers_rows(const PgQuery__SelectStmt *s) {
 }
 
 static bool can_flatten(const struct kl_from_side *to, const struct kl_query_block *inner) {
-    const PgQuery__SelectStmt *around = to->s->stmt;
-    bool is_alone = around->n_from_clause == 1 && around->from_clause[0]->node_case != PG_QUERY__NODE__NODE_JOIN_EXPR;
+    const PgQuery__SelectStmt *enclosing = to->s->stmt;
+    bool is_alone =
+        enclosing->n_from_clause == 1 && enclosing->from_clause[0]->node_case != PG_QUERY__NODE__NODE_JOIN_EXPR;
     bool can = kl_query__is_plain(inner) && !inner->is_volatile && !to->is_optional;
     for (size_t i = 0; can && i < inner->select.n_output; i++) {
         can = inner->select.output[i]->depth <= FLAT_DEPTH_MAX;
     }
     /* The inner ORDER BY must still apply to the outer query's aggregates, and to its result unless that has its own
      * order. */
-    return can && (inner->select.n_order == 0 || ((is_alone || around->n_sort_clause > 0) && !gathers_rows(around)));
+    return can &&
+           (inner->select.n_order == 0 || ((is_alone || enclosing->n_sort_clause > 0) && !combines_rows(enclosing)));
 }
 
 /* Adds a bound subquery to FROM. It is flattened into the enclosing query if possible, and otherwise becomes a
@@ -142,7 +144,7 @@ static enum kl_rc bind_view(const struct kl_from_side *to, const struct kl_from_
 
 /* Binds the self-reference of a recursive WITH item, which represents one row of the item at a time (see
  * exec/step_queries.c). */
-static enum kl_rc bind_itself(
+static enum kl_rc bind_self_reference(
     const struct kl_from_side *to, struct kl_scope_recursion *self, const struct kl_from_naming *n) {
     struct kl_planner *p = to->s->p;
     struct kl_scope_item item = self->row;
@@ -152,7 +154,7 @@ static enum kl_rc bind_itself(
     self->is_read = true;
     item.columns = KL_ARENA_ARRAY(&p->scratch, struct kl_scope_column, item.n_columns);
     if (item.columns == NULL) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     for (size_t i = 0; i < item.n_columns; i++) {
         item.columns[i] = self->row.columns[i];
@@ -163,7 +165,7 @@ static enum kl_rc bind_itself(
 
 /* Returns true if a WITH item should be materialized. An item that only joins and filters is better inlined, so that
  * each reference can use its own conditions and indexes. */
-static bool wants_sharing(const struct kl_query_block *q, const struct kl_scope_with *w, bool is_recursive) {
+static bool should_materialize(const struct kl_query_block *q, const struct kl_scope_with *w, bool is_recursive) {
     bool may = w->item->ctematerialized != PG_QUERY__CTEMATERIALIZE__CTEMaterializeNever;
     bool must = q->is_volatile || w->item->ctematerialized == PG_QUERY__CTEMATERIALIZE__CTEMaterializeAlways;
     return must || (may && (is_recursive || !kl_query__is_plain(q)) && w->use->n_named > 1u + is_recursive);
@@ -179,7 +181,7 @@ static enum kl_rc bind_with_item(
     kl_relation_set needs;
     struct kl_select_scope *inner;
     if (w->self != NULL) {
-        return bind_itself(to, w->self, n);
+        return bind_self_reference(to, w->self, n);
     }
     if (w->use->shared != NULL) {
         return kl_from__add_shared(to, w->use, n);
@@ -191,7 +193,7 @@ static enum kl_rc bind_with_item(
     KL_TRY(bind_scope(inner));
     const struct kl_query_block *q = inner->query;
     KL_TRY(kl_query__needs(p, q, &needs));
-    if (needs != 0 || p->n_shared == SHARED_MAX || !wants_sharing(q, w, self.is_read)) {
+    if (needs != 0 || p->n_shared == SHARED_MAX || !should_materialize(q, w, self.is_read)) {
         return q->is_volatile ? kl_planner__decline(p, "this volatile WITH query") : add_query_item(to, inner, n);
     }
     p->n_shared++;
@@ -320,7 +322,7 @@ static enum kl_rc type_nulls(struct kl_planner *p, struct arms *a, size_t c) {
         if (is_bare_null(a, i, c)) {
             KL_TRY(kl_expr_const(p->eb, kl_val_null(like->expr->type.id), &own->expr, p->err));
             own->expr->type = like->expr->type;
-            own->shown.type = like->shown.type;
+            own->result_col.type = like->result_col.type;
             a->queries[i]->select.output[c] = own->expr;
         }
     }
@@ -336,10 +338,10 @@ static enum kl_rc unify_arms(struct kl_planner *p, struct arms *a, size_t c, boo
     bool is_alike = true, is_varchar = true, has_varchar = false;
     for (size_t i = 0; i < a->n; i++) {
         const struct kl_scope_column *own = &a->items[i].columns[c];
-        struct kl_type x = first->shown.type, y = own->shown.type;
-        bool meets = x.id == y.id || (kl_type_is_number(x.id) && kl_type_is_number(y.id));
-        meets &= y.id != KL_T_EMBEDDING || compares_nothing;
-        if (!meets || own->enum_type != NULL || kl_pg_is_array(y)) {
+        struct kl_type x = first->result_col.type, y = own->result_col.type;
+        bool is_compatible = x.id == y.id || (kl_type_is_number(x.id) && kl_type_is_number(y.id));
+        is_compatible &= y.id != KL_T_EMBEDDING || compares_nothing;
+        if (!is_compatible || own->enum_type != NULL || kl_pg_is_array(y)) {
             return kl_planner__decline(p, "this UNION");
         }
         is_alike &= x.id == y.id && x.pg == y.pg && x.dim == y.dim && x.precision == y.precision && x.scale == y.scale;
@@ -353,7 +355,7 @@ static enum kl_rc unify_arms(struct kl_planner *p, struct arms *a, size_t c, boo
     type = is_varchar && has_varchar ? kl_pg_type(KL_PG_VARCHAR) : type;
     for (size_t i = 0; !is_alike && i < a->n; i++) {
         a->queries[i]->select.output[c] = first->expr = list[i];
-        first->shown.type = type;
+        first->result_col.type = type;
     }
     return KL_OK;
 }
@@ -367,7 +369,7 @@ static enum kl_rc bind_set_operation(const struct kl_from_side *to) {
     bool may_recur = w != NULL && w->self != NULL && w->item->ctequery->select_stmt == u && is_union(u);
     struct kl_relation *r = NULL;
     if (a == NULL) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     if (may_recur) {
         KL_TRY(bind_recursion(to->s, w->self, a, &r));
@@ -484,7 +486,7 @@ static enum kl_rc add_withs(struct kl_select_scope *s, struct kl_scope_with_use 
         return kl_planner__decline(s->p, "this WITH");
     }
     if (list == NULL || uses == NULL) {
-        return kl_sql__no_room(s->p->err);
+        return kl_sql__no_memory(s->p->err);
     }
     if (s->depth == 0) {
         kl_pg__count_with_names(s->stmt, n_named);
@@ -546,7 +548,7 @@ static enum kl_rc bind_as_relation(struct kl_select_scope *s) {
     PgQuery__SelectStmt *all = KL_ARENA_NEW(&s->p->scratch, PgQuery__SelectStmt);
     struct kl_list list = {0};
     if (all == NULL) {
-        return kl_sql__no_room(s->p->err);
+        return kl_sql__no_memory(s->p->err);
     }
     for (size_t i = 0; i < stmt->n_sort_clause; i++) {
         const PgQuery__Node *key = stmt->sort_clause[i]->sort_by->node;
@@ -614,7 +616,7 @@ static enum kl_rc bind_scope(struct kl_select_scope *s) {
         }
     }
     p->uses |= s->b.uses;
-    q->is_volatile |= (s->b.uses & KL_USES_CHANCE) != 0;
+    q->is_volatile |= (s->b.uses & KL_USES_RANDOM) != 0;
     return check_levels(s);
 }
 
@@ -625,7 +627,7 @@ enum kl_rc kl_sql__bind_nested(
     KL_TRY(open_scope(p, outer, outer, &n, &s));
     KL_TRY(bind_scope(s));
     if (outer != NULL && s->query->is_volatile) {
-        outer->b.uses |= KL_USES_CHANCE;
+        outer->b.uses |= KL_USES_RANDOM;
     }
     *ret = s->query;
     return KL_OK;

@@ -40,7 +40,7 @@ enum kl_rc kl_sql__bind_coalesce(
     struct kl_expr **args = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, c->n_args);
     int at = kl_sql__at(b, c->location);
     if (args == NULL) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     KL_TRY(kl_sql__bind_expr(b, c->args[0], &args[0], err));
     if (c->n_args == 2 && kl_expr__is_array(args[0]) && is_empty_array(c->args[1])) {
@@ -68,7 +68,7 @@ static enum kl_rc object_of(
         return kl_expr_cast(&b->eb, *ret, kl_pg_type(KL_PG_JSON), 0, ret, err);
     }
     for (size_t i = 0; i < n; i++) {
-        KL_TRY(kl_expr_const(&b->eb, kl_val_text(columns[i].shown.name), &args[2 * i], err));
+        KL_TRY(kl_expr_const(&b->eb, kl_val_text(columns[i].result_col.name), &args[2 * i], err));
         args[2 * i + 1] = columns[i].expr;
         if (kl_expr__is_array(columns[i].expr)) {
             KL_TRY(array_as_json(b, &args[2 * i + 1], err));
@@ -124,17 +124,17 @@ enum kl_rc kl_sql__bind_as_json(struct kl_binder *b, const PgQuery__Node *n, str
 uint8_t kl_sql__func_uses(struct kl_slice name, size_t n_args) {
     uint8_t uses = kl_slice_eq_str(name, "kdb_current_user") ? KL_USES_SESSION : 0;
     if (kl_slice_eq_str(name, "nextval") || kl_slice_eq_str(name, "setval")) {
-        return KL_USES_CHANCE | KL_USES_SEQUENCE;
+        return KL_USES_RANDOM | KL_USES_SEQUENCE;
     }
     for (size_t i = 0; i < kl_func__count; i++) {
         const struct kl_func *f = &kl_func__table[i];
-        bool fits = f->flags & KL_FUNC_SESSION || n_args == kl_func__least_args(f->args);
+        bool fits = f->flags & KL_FUNC_SESSION || n_args == kl_func__min_args(f->args);
         if (!fits || !kl_slice_eq_str(name, f->name)) {
             continue;
         }
         uses |= f->flags & KL_FUNC_CLAIMS ? KL_USES_CLAIMS : 0;
         if (f->flags & KL_FUNC_VOLATILE) {
-            uses |= KL_USES_CHANCE;
+            uses |= KL_USES_RANDOM;
         } else if (f->flags & KL_FUNC_STABLE) {
             uses |= f->flags & KL_FUNC_SESSION ? KL_USES_SESSION : KL_USES_CLOCK;
         }
@@ -163,7 +163,7 @@ enum kl_rc kl_sql__named_args(const PgQuery__FuncCall *f, struct kl_arena *arena
     *ret_n = f->n_args;
     if (names_sequence(f)) {
         if (!(*ret = KL_ARENA_ARRAY(arena, PgQuery__Node *, f->n_args))) {
-            return kl_sql__no_room(err);
+            return kl_sql__no_memory(err);
         }
         memcpy(*ret, f->args, f->n_args * sizeof(**ret));
         (*ret)[0] = f->args[0]->type_cast->arg;
@@ -176,7 +176,7 @@ enum kl_rc kl_sql__named_args(const PgQuery__FuncCall *f, struct kl_arena *arena
     PgQuery__AConst *number = KL_ARENA_NEW(arena, PgQuery__AConst);
     PgQuery__Integer *value = KL_ARENA_NEW(arena, PgQuery__Integer);
     if (!args || !zero || !number || !value) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     pg_query__node__init(zero);
     pg_query__a__const__init(number);
@@ -210,7 +210,8 @@ enum kl_rc kl_sql__named_args(const PgQuery__FuncCall *f, struct kl_arena *arena
 
 /* Infers the result type of an aggregate or window function for DuckDB, and returns false if it is unknown. In the
  * table, KL_T_NULL means the type of the first argument, or of the WITHIN GROUP sort key. */
-static bool duck_only(struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_slice name, struct kl_type *ret) {
+static bool infer_duckdb_type(
+    struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_slice name, struct kl_type *ret) {
     static const struct {
         const char *name;
         uint8_t type;
@@ -273,7 +274,7 @@ enum kl_rc kl_sql__bind_call(
     bool aggregate = kl_sql__aggregate_kind(f, &kind) && (!b->column_type || kind <= KL_AGG_AVG);
     struct kl_type known;
     if (b->column_type && !aggregate && !(f->n_args == 2 && kl_slice_eq_str(name, "rank")) &&
-        duck_only(b, f, name, &known)) {
+        infer_duckdb_type(b, f, name, &known)) {
         return kl_expr_slot(&b->eb, 0, known, true, ret, err);
     }
     bool plain = !f->over && !f->agg_filter && f->n_agg_order == 0 && !f->agg_distinct;
@@ -301,18 +302,18 @@ enum kl_rc kl_sql__bind_call(
         return KL_E_UNSUPPORTED;
     }
     b->uses |= kl_sql__func_uses(name, f->n_args);
-    PgQuery__Node **given;
+    PgQuery__Node **arg_nodes;
     size_t n;
-    KL_TRY(kl_sql__named_args(f, b->eb.arena, at, &given, &n, err));
+    KL_TRY(kl_sql__named_args(f, b->eb.arena, at, &arg_nodes, &n, err));
     struct kl_expr **args = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, n + 1);
     if (!args) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     for (size_t i = 0; i < n; i++) {
         if (takes_json(name, i) && !b->column_type) {
-            KL_TRY(kl_sql__bind_as_json(b, given[i], &args[i], err));
+            KL_TRY(kl_sql__bind_as_json(b, arg_nodes[i], &args[i], err));
         } else {
-            KL_TRY(kl_sql__bind_expr(b, given[i], &args[i], err));
+            KL_TRY(kl_sql__bind_expr(b, arg_nodes[i], &args[i], err));
         }
     }
     if (n == 2 && (kl_slice_eq_str(name, "rank") || kl_slice_eq_str(name, "highlight"))) {

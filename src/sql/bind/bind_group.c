@@ -16,9 +16,9 @@ static enum kl_rc not_native(struct kl_err *err, const char *what) {
 static bool groups_by_column(const struct kl_binder *b, const struct kl_grouping *g, unsigned relation, int col) {
     for (size_t i = 0; i < g->n_keys; i++) {
         const struct kl_expr *key = g->keys[i];
-        int its;
+        int key_col;
         if (key->kind == KL_EXPR_KIND_SLOT && kl_variable_relation(key->index) == relation &&
-            kl_sql__slot_column(b, key->index, &its) != NULL && its == col) {
+            kl_sql__slot_column(b, key->index, &key_col) != NULL && key_col == col) {
             return true;
         }
     }
@@ -158,7 +158,7 @@ static enum kl_rc bind_keys(
         return g->n_order == sel->n_order ? check_keys(g, false, err) : not_native(err, "this ORDER BY with DISTINCT");
     }
     if (n > 0 && (g->keys = KL_ARENA_ARRAY(b->eb.arena, const struct kl_expr *, n)) == NULL) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     for (; g->n_keys < n; g->n_keys++) {
         KL_TRY(bind_key(b, sel, items[g->n_keys], in_group_by, &g->keys[g->n_keys], err));
@@ -170,12 +170,12 @@ static enum kl_rc bind_keys(
 
 /* Assigns the final indexes to the window function results in e. They follow the aggregate results, whose number is
  * known only after all clauses are bound. */
-static void place_results(const struct kl_expr *e, size_t n_aggs) {
+static void assign_result_indexes(const struct kl_expr *e, size_t n_aggs) {
     if (e->kind == KL_EXPR_KIND_RESULT && e->index >= 2 * KL_RESULTS_MAX) {
         ((struct kl_expr *)e)->index += (unsigned)n_aggs - 2 * KL_RESULTS_MAX;
     }
     for (uint32_t i = 0; i < e->n_args; i++) {
-        place_results(e->args[i], n_aggs);
+        assign_result_indexes(e->args[i], n_aggs);
     }
 }
 
@@ -201,17 +201,17 @@ static enum kl_rc finish_windows(
             return not_native(err, "a volatile function in a window");
         }
         w->same_keys = i > 0 && w[-1].n_keys == w->n_keys && kl_sql__same_order(w[-1].keys, w->keys, w->n_keys);
-        w->leads_order = w->n_keys <= sel->n_order && kl_sql__same_order(w->keys, sel->order, w->n_keys);
+        w->is_order_prefix = w->n_keys <= sel->n_order && kl_sql__same_order(w->keys, sel->order, w->n_keys);
         w->result = (unsigned)(sel->n_aggs + i);
     }
     for (size_t i = 0; i < sel->n_output; i++) {
-        place_results(sel->output[i], sel->n_aggs);
+        assign_result_indexes(sel->output[i], sel->n_aggs);
     }
     for (size_t i = 0; i < sel->n_order; i++) {
-        place_results(sel->order[i].expr, sel->n_aggs);
+        assign_result_indexes(sel->order[i].expr, sel->n_aggs);
     }
     for (size_t i = 0; i < s->distinct.n_keys; i++) {
-        place_results(s->distinct.keys[i], sel->n_aggs);
+        assign_result_indexes(s->distinct.keys[i], sel->n_aggs);
     }
     return KL_OK;
 }
@@ -229,7 +229,7 @@ static enum kl_rc default_order(
     }
     size_t n = w != NULL ? w->n_keys : s->groups.n_keys;
     if (n > 0 && (sel->order = KL_ARENA_ARRAY(b->eb.arena, struct kl_order_key, n)) == NULL) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     for (; sel->n_order < n; sel->n_order++) {
         sel->order[sel->n_order] =
@@ -241,7 +241,7 @@ static enum kl_rc default_order(
 enum kl_rc kl_sql__begin_stages(struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_err *err) {
     b->stages = KL_ARENA_NEW(b->eb.arena, struct kl_stage_binder);
     if (b->stages == NULL) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     b->stages->select = s;
     for (size_t i = 0; s->n_group_clause == 0 && i < s->n_target_list; i++) {
@@ -250,7 +250,7 @@ enum kl_rc kl_sql__begin_stages(struct kl_binder *b, const PgQuery__SelectStmt *
     if ((s->n_group_clause > 0 || s->n_distinct_clause > 0) && !b->in->declared) { /* make `*` omit _seq and _deleted */
         struct kl_query_input *in = KL_ARENA_NEW(b->eb.arena, struct kl_query_input);
         if (in == NULL) {
-            return kl_sql__no_room(err);
+            return kl_sql__no_memory(err);
         }
         *in = *b->in;
         in->declared = true;
@@ -301,15 +301,15 @@ enum kl_rc kl_sql__bind_stages(struct kl_binder *b, struct kl_select *sel, struc
     if (s.grouped && s.groups.n_keys == 0) { /* a single result row needs no sort or DISTINCT */
         sel->n_order = s.distinct.n_keys = s.distinct.n_order = 0;
     }
-    sel->n_order_asked = sel->n_order;
+    sel->n_order_requested = sel->n_order;
     if (s.groups.n_keys == 0 && s.having == NULL && s.n_windows == 0 && s.distinct.n_keys == 0) {
         return KL_OK;
     }
-    struct kl_stages *kept = KL_ARENA_NEW(b->eb.arena, struct kl_stages);
-    if (kept == NULL) {
-        return kl_sql__no_room(err);
+    struct kl_stages *copy = KL_ARENA_NEW(b->eb.arena, struct kl_stages);
+    if (copy == NULL) {
+        return kl_sql__no_memory(err);
     }
-    *kept = s;
-    sel->stages = kept;
+    *copy = s;
+    sel->stages = copy;
     return KL_OK;
 }

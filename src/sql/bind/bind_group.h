@@ -30,7 +30,7 @@ enum kl_rc kl_sql__begin_stages(struct kl_binder *b, const PgQuery__SelectStmt *
  * `sel` must already be bound. If the query has no ORDER BY, a default order may be added. */
 enum kl_rc kl_sql__bind_stages(struct kl_binder *b, struct kl_select *sel, struct kl_err *err);
 /* Returns true if every result row corresponds to one row of FROM, that is, if there is no aggregation or DISTINCT. */
-static inline bool kl_sql__keeps_rows(const struct kl_select *sel) {
+static inline bool kl_sql__preserves_rows(const struct kl_select *sel) {
     return sel->n_aggs == 0 && (sel->stages == NULL || (!sel->stages->grouped && sel->stages->distinct.n_keys == 0));
 }
 

@@ -11,7 +11,7 @@ static enum kl_rc rename_columns(struct kl_planner *p, struct kl_scope_item *ite
         if (i >= item->n_columns || item->columns[i].is_system) {
             return kl_planner__decline(p, "this alias");
         }
-        item->columns[i].shown.name = kl_pg__slice(kl_pg__string(names[i]));
+        item->columns[i].result_col.name = kl_pg__slice(kl_pg__string(names[i]));
     }
     return KL_OK;
 }
@@ -43,15 +43,16 @@ static enum kl_rc add_relation(const struct kl_from_side *to, struct kl_relation
 /* ---- tables ---- */
 
 /* Binds the policy filter of a table relation, or reuses that of an earlier relation for the same table. */
-static enum kl_rc bind_guard(struct kl_planner *p, const struct kl_relation *r) {
+static enum kl_rc bind_policy_filter(struct kl_planner *p, const struct kl_relation *r) {
     for (unsigned i = 0; i < r->number; i++) {
         if (p->relations[i]->table == r->table) {
-            p->guards[r->number] = p->guards[i];
+            p->policy_filters[r->number] = p->policy_filters[i];
             return KL_OK;
         }
     }
-    KL_TRY(kl_sql__bind_guard(p->top->ctx, p->top->plan, r->table, KL_GUARD_READS, &p->guards[r->number], p->err));
-    p->uses |= p->guards[r->number] != NULL ? p->guards[r->number]->uses : 0;
+    KL_TRY(kl_sql__bind_policy_filter(
+        p->top->ctx, p->top->plan, r->table, KL_POLICY_USE_READ, &p->policy_filters[r->number], p->err));
+    p->uses |= p->policy_filters[r->number] != NULL ? p->policy_filters[r->number]->uses : 0;
     return KL_OK;
 }
 
@@ -66,16 +67,16 @@ enum kl_rc kl_from__add_table(const struct kl_from_side *to, struct kl_table *t,
     KL_TRY(kl_planner__new_relation(p, t, NULL, &r));
     item.columns = KL_ARENA_ARRAY(&p->scratch, struct kl_scope_column, item.n_columns);
     if (item.columns == NULL) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
-    KL_TRY(bind_guard(p, r));
+    KL_TRY(bind_policy_filter(p, r));
     for (size_t i = 0; i < item.n_columns; i++) {
         struct kl_scope_column *c = &item.columns[i];
         c->is_system = i >= t->n_cols;
-        c->shown = kl_sql__sink_col(t, kl_sql__nth_column(t, i));
+        c->result_col = kl_sql__sink_col(t, kl_sql__nth_column(t, i));
         c->enum_type = c->is_system ? NULL : t->cols[i].declared.enum_type;
         bool nullable = to->is_optional || (!c->is_system && t->cols[i].nullable);
-        KL_TRY(kl_planner__variable(p, r, i, c->is_system ? c->shown.type : t->cols[i].type, nullable, &c->expr));
+        KL_TRY(kl_planner__variable(p, r, i, c->is_system ? c->result_col.type : t->cols[i].type, nullable, &c->expr));
     }
     item.marker = to->is_optional ? item.columns[t->n_cols].expr : NULL;
     KL_TRY(add_relation(to, r, n));
@@ -89,7 +90,7 @@ enum kl_rc kl_from__describe(struct kl_select_scope *inner, struct kl_scope_item
     const struct kl_enum_scope enums = kl_sql__enum_scope(&inner->b);
     item->columns = KL_ARENA_ARRAY(&inner->p->scratch, struct kl_scope_column, sel->n_output + 1);
     if (item->columns == NULL) {
-        return kl_sql__no_room(inner->p->err);
+        return kl_sql__no_memory(inner->p->err);
     }
     for (size_t i = 0; i < inner->stmt->n_target_list; i++) {
         const PgQuery__Node *val = inner->stmt->target_list[i]->res_target->val;
@@ -101,7 +102,7 @@ enum kl_rc kl_from__describe(struct kl_select_scope *inner, struct kl_scope_item
         }
         for (size_t k = 0; k < n; k++, item->n_columns++) {
             item->columns[item->n_columns] = (struct kl_scope_column){
-                .shown = {.name = sel->cols[item->n_columns].name, .type = sel->cols[item->n_columns].type},
+                .result_col = {.name = sel->cols[item->n_columns].name, .type = sel->cols[item->n_columns].type},
                 .expr = (struct kl_expr *)sel->output[item->n_columns],
                 .enum_type = star != NULL ? star[k]->enum_type : kl_sql__enum_of(&enums, val)};
         }
@@ -116,7 +117,7 @@ enum kl_rc kl_from__name_as_view(
         has_star |= kl_pg__is_star(inner->stmt->target_list[i]->res_target->val, NULL);
     }
     for (size_t i = 0; fits && i < view->n_cols; i++) {
-        struct kl_sink_col *shown = &item->columns[i].shown;
+        struct kl_sink_col *shown = &item->columns[i].result_col;
         fits =
             shown->type.id == view->cols[i].type.id && (!has_star || kl_slice_ieq_str(shown->name, view->cols[i].name));
         shown->name = kl_slice_str(view->cols[i].name);
@@ -131,7 +132,7 @@ enum kl_rc kl_from__add_query(
     struct kl_planner *p = to->s->p;
     for (size_t i = 0; i < item->n_columns; i++) {
         struct kl_expr **e = &item->columns[i].expr;
-        KL_TRY(kl_planner__variable(p, r, i, *e != NULL ? (*e)->type : item->columns[i].shown.type, true, e));
+        KL_TRY(kl_planner__variable(p, r, i, *e != NULL ? (*e)->type : item->columns[i].result_col.type, true, e));
     }
     if (to->is_optional) {
         struct kl_type type = r->list != NULL ? KL_TYPE(BIGINT) : KL_TYPE(BOOLEAN);
@@ -149,7 +150,7 @@ enum kl_rc kl_from__add_shared(
     struct kl_relation *r;
     item.columns = KL_ARENA_ARRAY(&p->scratch, struct kl_scope_column, item.n_columns + 1);
     if (item.columns == NULL) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     KL_TRY(kl_planner__new_relation(p, NULL, use->query, &r));
     memcpy(item.columns, use->row.columns, item.n_columns * sizeof(*item.columns));
@@ -167,17 +168,17 @@ enum kl_rc kl_from__add_list(const struct kl_from_side *to, const struct kl_list
     struct kl_relation *r;
     item.columns = KL_ARENA_ARRAY(&p->scratch, struct kl_scope_column, l->width + 1);
     if (list == NULL || item.columns == NULL) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     for (size_t i = 0; i < l->width; i++) {
         const char *own =
             names != NULL ? names[i > 0 && names[1] != NULL] : kl_arena_printf(&p->scratch, "column%zu", i + 1);
         if (own == NULL) {
-            return kl_sql__no_room(p->err);
+            return kl_sql__no_memory(p->err);
         }
-        item.columns[i].shown = (struct kl_sink_col){.name = kl_slice_str(own), .type = l->types[i]};
+        item.columns[i].result_col = (struct kl_sink_col){.name = kl_slice_str(own), .type = l->types[i]};
     }
-    item.columns[l->width].shown = (struct kl_sink_col){.name = KL_S("ordinality"), .type = KL_TYPE(BIGINT)};
+    item.columns[l->width].result_col = (struct kl_sink_col){.name = KL_S("ordinality"), .type = KL_TYPE(BIGINT)};
     *list = (struct kl_step_list){l->kind, l->width, l->types, l->next};
     KL_TRY(kl_planner__new_relation(p, NULL, l->query, &r));
     r->list = list;
@@ -202,7 +203,7 @@ enum kl_rc kl_from__add_function(const struct kl_from_side *to, const PgQuery__R
     }
     struct kl_scope_item *item = &to->s->items[to->s->n_items - 1];
     item->columns[1] = item->columns[0]; /* reuses the unused entry for the ordinality column */
-    item->columns[1].shown.name = kl_slice_str(name);
+    item->columns[1].result_col.name = kl_slice_str(name);
     item->value = &item->columns[1];
     return KL_OK;
 }

@@ -56,7 +56,7 @@ static enum kl_rc bind_left(struct kl_select_scope *s, const PgQuery__Node *n, s
 }
 
 /* Binds the left operands and the query of an ANY, ALL, EXISTS or scalar subquery into *l. */
-static enum kl_rc take_apart(struct kl_select_scope *s, const PgQuery__SubLink *from, struct link *l) {
+static enum kl_rc bind_parts(struct kl_select_scope *s, const PgQuery__SubLink *from, struct link *l) {
     PgQuery__SubLinkType type = from->sub_link_type;
     bool is_any = type == PG_QUERY__SUB_LINK_TYPE__ANY_SUBLINK, is_all = type == PG_QUERY__SUB_LINK_TYPE__ALL_SUBLINK;
     bool is_exists = type == PG_QUERY__SUB_LINK_TYPE__EXISTS_SUBLINK;
@@ -88,17 +88,17 @@ static enum kl_rc take_apart(struct kl_select_scope *s, const PgQuery__SubLink *
 /* Lays out the subquery's steps and creates the expression node that runs it. A plain EXISTS gets LIMIT 1. */
 static enum kl_rc make_node(struct kl_planner *p, const struct link *l, struct kl_expr **ret) {
     struct kl_query_block q = *l->query;
-    struct kl_laid_out made;
+    struct kl_laid_out laid_out;
     if (l->kind == KL_QUERY_EXISTS && kl_query__is_plain(&q)) {
         struct kl_expr *one;
         KL_TRY(kl_expr_const(p->eb, kl_val_int(KL_T_BIGINT, 1), &one, p->err));
         q.select = (struct kl_select){.limit = one};
     }
-    KL_TRY(kl_sql__lay_out(p, &q, &made));
+    KL_TRY(kl_sql__lay_out(p, &q, &laid_out));
     struct kl_subquery_input in = {.kind = l->kind,
-        .select = made.select,
-        .given = made.given,
-        .n_given = made.n_given,
+        .select = laid_out.select,
+        .outer_params = laid_out.outer_params,
+        .n_outer_params = laid_out.n_outer_params,
         .left = l->left,
         .n_left = l->n_left,
         .op = l->op,
@@ -113,7 +113,7 @@ static enum kl_rc bind_row_comparison(struct kl_select_scope *s, const PgQuery__
     PgQuery__SubLink as_any = *from;
     struct link l;
     as_any.sub_link_type = PG_QUERY__SUB_LINK_TYPE__ANY_SUBLINK;
-    KL_TRY(take_apart(s, &as_any, &l));
+    KL_TRY(bind_parts(s, &as_any, &l));
     if (l.query->is_volatile || l.query->select.limit != NULL || l.query->select.offset != NULL) {
         /* The query runs once per column, and each run might select a different row among ties. */
         return kl_planner__decline(p, "a row of a subquery with LIMIT");
@@ -139,7 +139,7 @@ static enum kl_rc bind_array(struct kl_select_scope *s, const PgQuery__SubLink *
     struct kl_relation *r;
     struct link l;
     as_value.sub_link_type = PG_QUERY__SUB_LINK_TYPE__EXPR_SUBLINK;
-    KL_TRY(take_apart(s, &as_value, &l));
+    KL_TRY(bind_parts(s, &as_value, &l));
     KL_TRY(kl_planner__new_relation(p, NULL, l.query, &r));
     KL_TRY(kl_query__add(p, &all, r, false));
     KL_TRY(kl_planner__variable(p, r, 0, l.query->select.output[0]->type, true, &element));
@@ -170,7 +170,7 @@ static enum kl_rc bind_link(
     if (from->sub_link_type == PG_QUERY__SUB_LINK_TYPE__ARRAY_SUBLINK) {
         return bind_array(b->scope, from, ret);
     }
-    KL_TRY(take_apart(b->scope, from, &l));
+    KL_TRY(bind_parts(b->scope, from, &l));
     return make_node(b->scope->p, &l, ret);
 }
 
@@ -178,7 +178,7 @@ static enum kl_rc bind_link(
 
 /* Builds the query of an EXISTS that is equivalent to an IN, by adding an equality between each left operand and its
  * output column. */
-static enum kl_rc tie_to_left(struct kl_planner *p, const struct link *l, struct kl_query_block **ret) {
+static enum kl_rc in_to_exists(struct kl_planner *p, const struct link *l, struct kl_query_block **ret) {
     const struct kl_query_block *inner = l->query;
     struct kl_relation *r = NULL;
     KL_TRY(kl_planner__new_query(p, NULL, ret));
@@ -204,7 +204,7 @@ static enum kl_rc tie_to_left(struct kl_planner *p, const struct link *l, struct
 static int inner_side(struct kl_planner *p, const struct kl_expr *e, kl_relation_set inner, kl_relation_set outer) {
     for (int i = 0; e->kind == KL_EXPR_KIND_CMP && e->op == KL_OP_EQ && i < 2; i++) {
         if (!(kl_sql__reads(p, e->args[i]) & outer) && !(kl_sql__reads(p, e->args[!i]) & inner) &&
-            kl_sql__is_same_order(e->args[i]->type, e->args[!i]->type)) {
+            kl_sql__compares_exactly(e->args[i]->type, e->args[!i]->type)) {
             return i;
         }
     }
@@ -213,12 +213,12 @@ static int inner_side(struct kl_planner *p, const struct kl_expr *e, kl_relation
 
 /* Completes a semi-join: turns `keys` into a relation of distinct rows, and adds an equality between each of its
  * columns and the matching outer value. */
-static enum kl_rc add_ties(
+static enum kl_rc add_join_conditions(
     struct kl_planner *p, struct kl_query_block *keys, struct kl_expr **outer, struct kl_semi_join *j) {
     struct kl_relation *r;
     struct kl_stages *distinct = KL_ARENA_NEW(&p->scratch, struct kl_stages);
     if (distinct == NULL) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     distinct->distinct = (struct kl_grouping){.keys = keys->select.output, .n_keys = keys->select.n_output};
     keys->select.stages = distinct;
@@ -227,7 +227,7 @@ static enum kl_rc add_ties(
         struct kl_expr *key, *equal;
         KL_TRY(kl_planner__variable(p, r, i, keys->select.output[i]->type, true, &key));
         KL_TRY(kl_expr__compare(p->eb, KL_OP_EQ, outer[i], key, 0, &equal, p->err));
-        KL_TRY(kl_conditions__add(p, &j->ties, equal));
+        KL_TRY(kl_conditions__add(p, &j->join_conditions, equal));
     }
     j->keys = r;
     return KL_OK;
@@ -235,7 +235,7 @@ static enum kl_rc add_ties(
 
 /* Builds the semi-join that reads the query of an EXISTS before the relations in `outer`. *ret is unchanged unless the
  * query refers to those relations through equalities only. */
-static enum kl_rc turn_round(
+static enum kl_rc reverse_semi_join(
     struct kl_planner *p, const struct kl_query_block *exists, kl_relation_set outer, const struct kl_semi_join **ret) {
     struct kl_semi_join *j = KL_ARENA_NEW(&p->scratch, struct kl_semi_join);
     const struct kl_expr **output = KL_ARENA_ARRAY(&p->scratch, const struct kl_expr *, KEYS_MAX);
@@ -245,7 +245,7 @@ static enum kl_rc turn_round(
     kl_relation_set needs;
     size_t n = 0;
     if (j == NULL || output == NULL || cols == NULL) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     KL_TRY(kl_planner__new_query(p, exists, &keys));
     keys->where.n = 0;
@@ -266,18 +266,18 @@ static enum kl_rc turn_round(
         return KL_OK;
     }
     *ret = j;
-    return add_ties(p, keys, values, j);
+    return add_join_conditions(p, keys, values, j);
 }
 
 /* Returns true if the last n_equalities conditions of the query, which compare it with the outer row, allow an index
  * lookup on one of its tables, either alone or together with the other conditions. */
-static bool has_index_for(struct kl_planner *p, const struct kl_query_block *exists, size_t n_ties) {
-    struct kl_conditions ties = {exists->where.list + exists->where.n - n_ties, n_ties};
-    struct kl_conditions others = {exists->where.list, exists->where.n - n_ties};
+static bool has_index_for(struct kl_planner *p, const struct kl_query_block *exists, size_t n_equalities) {
+    struct kl_conditions equalities = {exists->where.list + exists->where.n - n_equalities, n_equalities};
+    struct kl_conditions others = {exists->where.list, exists->where.n - n_equalities};
     bool has = false;
     for (size_t i = 0; i < exists->n_relations && !has; i++) {
         const struct kl_relation *r = exists->relations[i];
-        has = r->table != NULL && (kl_sql__reach(p, r, ties, exists->provides) <= KL_REACH_FEW ||
+        has = r->table != NULL && (kl_sql__reach(p, r, equalities, exists->provides) <= KL_REACH_FEW ||
                                       kl_sql__reach(p, r, exists->where, exists->provides) <
                                           KL_MIN(kl_sql__reach(p, r, others, exists->provides), KL_REACH_RANGE));
     }
@@ -301,18 +301,18 @@ static enum kl_rc bind_semi_join(struct kl_select_scope *s, const PgQuery__SubLi
     struct kl_condition c = {0};
     kl_relation_set needs;
     struct link l;
-    KL_TRY(take_apart(s, from, &l));
+    KL_TRY(bind_parts(s, from, &l));
     if (can_join(&l)) {
         struct kl_query_block *exists = l.query;
         if (l.kind == KL_QUERY_ANY) {
-            KL_TRY(tie_to_left(p, &l, &exists));
+            KL_TRY(in_to_exists(p, &l, &exists));
         }
         const struct kl_relation *r = exists->relations[0];
         if (exists->n_relations == 1 && r->table != NULL && exists->left == 0 &&
             kl_sql__reach(p, r, exists->where, exists->provides) == KL_REACH_ONE) {
             return kl_query__merge(p, q, exists);
         }
-        KL_TRY(turn_round(p, exists, q->provides, &c.semi));
+        KL_TRY(reverse_semi_join(p, exists, q->provides, &c.semi));
         KL_TRY(kl_query__needs(p, l.query, &needs));
         if (l.kind == KL_QUERY_ANY && kl_query__is_plain(l.query) &&
             (needs & q->provides || has_index_for(p, exists, KL_MIN(l.n_left, exists->where.n)))) {

@@ -20,7 +20,7 @@ static enum kl_rc new_list(struct kl_planner *p, size_t n_cells, size_t width, s
     sel->n_output = n_cells;
     ret->types = KL_ARENA_ARRAY(p->eb->arena, struct kl_type, width + 1);
     ret->width = width;
-    return sel->output != NULL && sel->cols != NULL && ret->types != NULL ? KL_OK : kl_sql__no_room(p->err);
+    return sel->output != NULL && sel->cols != NULL && ret->types != NULL ? KL_OK : kl_sql__no_memory(p->err);
 }
 
 /* Casts the n cells of column c to a common type, and stores them in the outputs of the list's query. */
@@ -42,7 +42,7 @@ static enum kl_rc bind_cells(
     struct kl_select_scope *s, PgQuery__Node *const *items, size_t n, size_t width, struct kl_list *ret) {
     struct kl_expr **cells = KL_ARENA_ARRAY(&s->p->scratch, struct kl_expr *, n + 1);
     if (cells == NULL) {
-        return kl_sql__no_room(s->p->err);
+        return kl_sql__no_memory(s->p->err);
     }
     KL_TRY(new_list(s->p, n * KL_MAX(width, (size_t)1), KL_MAX(width, (size_t)1), ret));
     for (size_t c = 0; c < ret->width; c++) {
@@ -175,7 +175,7 @@ static enum kl_rc bind_json(
     ret->query->select.output[0] = json;
     ret->kind = fn->kind;
     ret->types[0] = KL_TYPE(TEXT);
-    ret->types[width - 1] = fn->gives_text ? KL_TYPE(TEXT) : KL_TYPE(JSON);
+    ret->types[width - 1] = fn->returns_text ? KL_TYPE(TEXT) : KL_TYPE(JSON);
     return KL_OK;
 }
 

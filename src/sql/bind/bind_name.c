@@ -17,17 +17,17 @@ static struct kl_slice lower(struct kl_slice s, char *buf, size_t cap) {
 }
 
 /* PostgreSQL's parser truncates identifiers to 63 bytes, but a name in the catalog can have 64. */
-#define CUT_AT 63
-static bool same_cut(const char *stored, struct kl_slice written) {
+#define TRUNCATED_NAME_BYTES 63
+static bool matches_truncated(const char *stored, struct kl_slice written) {
     size_t n = strlen(stored);
-    return (n == written.len || (written.len == CUT_AT && n == CUT_AT + 1)) &&
+    return (n == written.len || (written.len == TRUNCATED_NAME_BYTES && n == TRUNCATED_NAME_BYTES + 1)) &&
            kl_slice_ieq(kl_slice(stored, written.len), written);
 }
 
-static struct kl_table *find_cut(const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name) {
+static struct kl_table *find_truncated(const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name) {
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
         struct kl_table *t = kl_cat_table_at(cat, i);
-        if (same_cut(t->ns, ns) && same_cut(t->name, name)) {
+        if (matches_truncated(t->ns, ns) && matches_truncated(t->name, name)) {
             return t;
         }
     }
@@ -36,7 +36,8 @@ static struct kl_table *find_cut(const struct kl_cat *cat, struct kl_slice ns, s
 
 static struct kl_table *lookup(const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name) {
     struct kl_table *t = kl_cat_table(cat, ns, name);
-    return t || (ns.len != CUT_AT && name.len != CUT_AT) ? t : find_cut(cat, ns, name);
+    return t || (ns.len != TRUNCATED_NAME_BYTES && name.len != TRUNCATED_NAME_BYTES) ? t
+                                                                                     : find_truncated(cat, ns, name);
 }
 
 static bool has_name(const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name) {
@@ -46,7 +47,7 @@ static bool has_name(const struct kl_cat *cat, struct kl_slice ns, struct kl_sli
 }
 
 /* Returns the first namespace in the search path that contains the name, or the session's namespace if none does. */
-static struct kl_slice along_path(const struct kl_cat *cat, const struct kl_session *s, struct kl_slice name) {
+static struct kl_slice find_in_search_path(const struct kl_cat *cat, const struct kl_session *s, struct kl_slice name) {
     struct kl_slice first = kl_cat_resolve_namespace(cat, s->ns);
     struct kl_search_path path;
     kl_sql_search_path(cat, s, &path);
@@ -75,7 +76,7 @@ struct kl_slice kl_sql_namespace_of(
             return kl_slice_str(temporary->name);
         }
     }
-    ns = ns.len > 0 ? kl_cat_resolve_namespace(cat, ns) : along_path(cat, s, name);
+    ns = ns.len > 0 ? kl_cat_resolve_namespace(cat, ns) : find_in_search_path(cat, s, name);
     uint64_t number = kl_temporary_number(ns);
     /* the temporary namespace of another connection maps to a name that never exists */
     return number != 0 && number != own ? KL_S("pg_temp") : ns;
@@ -182,10 +183,10 @@ static enum kl_rc may_subscribe(enum kl_role role, const struct kl_table *t, str
 }
 
 /* Returns the table that holds the result rows of an earlier step with this name, or NULL. */
-static struct kl_table *find_given(const struct kl_sql_ctx *ctx, struct kl_slice name) {
-    for (size_t i = ctx->n_given; i > 0; i--) {
-        if (kl_slice_ieq(ctx->given[i - 1].name, name)) {
-            return ctx->given[i - 1].table;
+static struct kl_table *find_step_result(const struct kl_sql_ctx *ctx, struct kl_slice name) {
+    for (size_t i = ctx->n_cte_results; i > 0; i--) {
+        if (kl_slice_ieq(ctx->cte_results[i - 1].name, name)) {
+            return ctx->cte_results[i - 1].table;
         }
     }
     return NULL;
@@ -209,7 +210,7 @@ static struct kl_table *find_pg_relation(const struct kl_sql_ctx *ctx, const str
 
 enum kl_rc kl_sql__readable_table(
     const struct kl_sql_ctx *ctx, const struct kl_rel_name *name, struct kl_table **ret, struct kl_err *err) {
-    *ret = name->ns.len == 0 ? find_given(ctx, name->name) : NULL;
+    *ret = name->ns.len == 0 ? find_step_result(ctx, name->name) : NULL;
     if (*ret) {
         return KL_OK;
     }
@@ -217,10 +218,10 @@ enum kl_rc kl_sql__readable_table(
     if (!*ret) {
         KL_TRY(kl_sql__find_table(ctx, name, ret, err));
     }
-    if ((*ret)->id >= KL_ROWS_TABLE_BASE || kl_auth_is_guarded(ctx->session, *ret)) {
+    if ((*ret)->id >= KL_ROWS_TABLE_BASE || kl_auth_has_policy_filter(ctx->session, *ret)) {
         return KL_OK; /* the table is private to the statement, or its policies control access per row */
     }
-    enum kl_role role = kl_auth_role_at(ctx->session, *ret);
+    enum kl_role role = kl_auth_role_for_table(ctx->session, *ret);
     return ctx->live ? may_subscribe(role, *ret, err) : kl_auth_may_read(role, *ret, err);
 }
 
@@ -232,8 +233,8 @@ int kl_sql__column(const struct kl_table *t, struct kl_slice name) {
     }
     struct kl_slice folded = lower(name, buf, sizeof(buf));
     int col = kl_table_col(t, folded);
-    for (size_t i = 0; col < 0 && folded.len == CUT_AT && i < t->n_cols; i++) {
-        col = same_cut(t->cols[i].name, folded) ? (int)i : -1;
+    for (size_t i = 0; col < 0 && folded.len == TRUNCATED_NAME_BYTES && i < t->n_cols; i++) {
+        col = matches_truncated(t->cols[i].name, folded) ? (int)i : -1;
     }
     if (col >= 0) {
         return col;

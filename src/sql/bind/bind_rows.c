@@ -22,7 +22,7 @@ enum kl_rc kl_sql__bind_rows(struct kl_binder *b, kl_sql__bind_fn *bind, const P
     }
     struct kl_expr **fields = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, 2 * n);
     if (!fields) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     KL_TRY(fields_of(b, bind, l, fields, err));
     KL_TRY(fields_of(b, bind, r, fields + n, err));
@@ -33,7 +33,7 @@ enum kl_rc kl_sql__bind_rows_in(struct kl_binder *b, kl_sql__bind_fn *bind, cons
     PgQuery__Node *const *items, size_t n, int location, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr **each = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, n);
     if (!each) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     for (size_t i = 0; i < n; i++) {
         if (!kl_sql__is_row(items[i])) {

@@ -90,11 +90,11 @@ static enum kl_rc add_output(struct kl_binder *b, struct kl_outputs *o, struct k
  * key flags are cleared if the query has an outer join. */
 static enum kl_rc add_scope_column(
     struct kl_binder *b, struct kl_outputs *o, const struct kl_scope_column *c, const char *name, struct kl_err *err) {
-    struct kl_sink_col col = c->shown;
+    struct kl_sink_col col = c->result_col;
     col.name = name && name[0] ? kl_slice_str(name) : col.name;
     col.flags = b->scope->has_outer_join ? 0 : col.flags;
     KL_TRY(add_output(b, o, col, KL_COL_NONE, c->expr, err));
-    o->cols[o->n - 1].type = c->shown.type;
+    o->cols[o->n - 1].type = c->result_col.type;
     return KL_OK;
 }
 
@@ -152,7 +152,7 @@ enum kl_rc kl_sql__bind_outputs(
     o->cols = KL_ARENA_ARRAY(b->eb.arena, struct kl_sink_col, n + 1);
     o->from = KL_ARENA_ARRAY(b->eb.arena, int16_t, n + 1);
     if (!o->exprs || !o->cols || !o->from) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     for (size_t i = 0; i < n_targets; i++) {
         const PgQuery__ResTarget *target = targets[i]->res_target;
@@ -255,7 +255,7 @@ static enum kl_rc bind_order(struct kl_binder *b, const PgQuery__SelectStmt *s, 
     struct kl_select *sel, struct kl_err *err) {
     sel->order = KL_ARENA_ARRAY(b->eb.arena, struct kl_order_key, s->n_sort_clause + 1);
     if (!sel->order) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     for (; sel->n_order < s->n_sort_clause; sel->n_order++) {
         KL_TRY(order_key(b, s, s->sort_clause[sel->n_order]->sort_by, o, &sel->order[sel->n_order], err));
@@ -272,7 +272,7 @@ static enum kl_rc key_order(struct kl_binder *b, struct kl_select *sel, struct k
     }
     sel->order = KL_ARENA_ARRAY(b->eb.arena, struct kl_order_key, t->n_pk);
     if (!sel->order) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     for (size_t i = 0; i < t->n_pk; i++) {
         struct kl_expr *e;
@@ -325,7 +325,7 @@ static enum kl_rc bind_from(struct kl_binder *b, const PgQuery__SelectStmt *s, s
 
 /* Assigns slots to the columns in an expression, including those inside operators and calls. Errors are ignored here
  * and reported when the expression is bound. */
-static void meet_columns(struct kl_binder *b, const PgQuery__Node *n) {
+static void assign_slots(struct kl_binder *b, const PgQuery__Node *n) {
     int col;
     struct kl_expr *e;
     if (!n) {
@@ -334,11 +334,11 @@ static void meet_columns(struct kl_binder *b, const PgQuery__Node *n) {
     if (n->node_case == PG_QUERY__NODE__NODE_COLUMN_REF && kl_sql__bind_column(b, n->column_ref, &col, NULL) == KL_OK) {
         (void)!kl_sql__bind_slot(b, col, &e, NULL);
     } else if (n->node_case == PG_QUERY__NODE__NODE_A_EXPR) {
-        meet_columns(b, n->a_expr->lexpr);
-        meet_columns(b, n->a_expr->rexpr);
+        assign_slots(b, n->a_expr->lexpr);
+        assign_slots(b, n->a_expr->rexpr);
     } else if (n->node_case == PG_QUERY__NODE__NODE_FUNC_CALL) {
         for (size_t i = 0; i < n->func_call->n_args; i++) {
-            meet_columns(b, n->func_call->args[i]);
+            assign_slots(b, n->func_call->args[i]);
         }
     }
 }
@@ -354,13 +354,13 @@ enum kl_rc kl_sql__choose_select_access(struct kl_binder *b, struct kl_select *s
         .n_slots = b->n_slots,
         .filter = sel->filter,
         .n_filter_slots = sel->n_filter_slots,
-        .guard = b->plan->guard,
+        .policy_filter = b->plan->policy_filter,
         .plan = b->plan,
         .order = sel->order,
         .n_order = sel->n_order,
         .limit = sel->n_order > 0 || sel->n_aggs == 0 ? sel->limit : NULL,
         .offset = sel->offset,
-        .counts = sel->n_aggs > 0 && b->n_slots == 0 && !b->plan->guard,
+        .count_only = sel->n_aggs > 0 && b->n_slots == 0 && !b->plan->policy_filter,
         .aggs = sel->aggs,
         .n_aggs = sel->stages ? 0 : sel->n_aggs,
         .arena = b->eb.arena,
@@ -371,7 +371,7 @@ enum kl_rc kl_sql__choose_select_access(struct kl_binder *b, struct kl_select *s
             KL_TRY(kl_sql__choose_nearest(&in, NULL, &b->plan->access, err));
         }
     }
-    sel->n_order_asked = sel->n_order;
+    sel->n_order_requested = sel->n_order;
     sel->n_presorted = b->plan->access.n_ordered;
     if (b->plan->access.ordered) {
         sel->n_order = 0;
@@ -396,7 +396,7 @@ enum kl_rc kl_sql__bind_results(
         KL_TRY(bind_order(b, s, &o, sel, err));
     }
     KL_TRY(kl_sql__bind_stages(b, sel, err));
-    if (sel->n_order == 0 && kl_sql__keeps_rows(sel) && (!b->in->unordered || s->limit_count || s->limit_offset)) {
+    if (sel->n_order == 0 && kl_sql__preserves_rows(sel) && (!b->in->unordered || s->limit_count || s->limit_offset)) {
         KL_TRY(key_order(b, sel, err));
     }
     KL_TRY(bind_count(b, s->limit_count, "LIMIT", &sel->limit, err));
@@ -416,11 +416,11 @@ static enum kl_rc bind_body(
     /* Slots are numbered in order of first reference. The filter's columns come first and the sort columns next, so
      * that a scan can read the remaining columns only for the rows that it returns. */
     for (size_t i = 0; b->table && i < s->n_sort_clause; i++) {
-        meet_columns(b, s->sort_clause[i]->sort_by->node);
+        assign_slots(b, s->sort_clause[i]->sort_by->node);
     }
     KL_TRY(kl_sql__bind_results(b, s, sel, err));
     if (b->table) {
-        KL_TRY(kl_sql__bind_guard(b->ctx, b->plan, b->table, KL_GUARD_READS, &b->plan->guard, err));
+        KL_TRY(kl_sql__bind_policy_filter(b->ctx, b->plan, b->table, KL_POLICY_USE_READ, &b->plan->policy_filter, err));
     }
     return kl_sql__choose_select_access(b, sel, err);
 }
@@ -428,12 +428,12 @@ static enum kl_rc bind_body(
 enum kl_rc kl_sql__bind_select(struct kl_binder *b, PgQuery__SelectStmt *s, struct kl_err *err) {
     struct kl_select *sel = KL_ARENA_NEW(b->eb.arena, struct kl_select);
     if (!sel) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     KL_TRY(check_form(s, err));
     KL_TRY(bind_from(b, s, err));
     KL_TRY(bind_body(b, s, sel, err));
-    b->plan->uses = b->uses | (b->plan->guard ? b->plan->guard->uses : 0);
+    b->plan->uses = b->uses | (b->plan->policy_filter ? b->plan->policy_filter->uses : 0);
     sel->tombstones = b->tombstones;
     sel->slots = b->slots;
     sel->n_slots = b->n_slots;

@@ -17,7 +17,7 @@ static enum kl_rc add_column(
         size_t cap = c->cap ? c->cap * 2 : 32;
         struct kl_star_column *list = KL_ARENA_ARRAY(b->eb.arena, struct kl_star_column, cap);
         if (!list || cap > MAX_COLUMNS) {
-            return kl_sql__no_room(err);
+            return kl_sql__no_memory(err);
         }
         if (c->n > 0) {
             memcpy(list, c->list, c->n * sizeof(*list));
@@ -64,7 +64,7 @@ static enum kl_rc query_columns(struct kl_binder *b, const struct kl_withs *oute
     const char *rel, struct kl_columns *out, struct kl_err *err) {
     struct kl_withs w = {.outer = outer,
         .with = s->with_clause,
-        .n_seen = s->with_clause ? s->with_clause->n_ctes : 0,
+        .n_visible = s->with_clause ? s->with_clause->n_ctes : 0,
         .depth = outer->depth + 1,
         .steps = outer->steps};
     if (w.depth > MAX_NESTING) {
@@ -81,7 +81,7 @@ static enum kl_rc query_columns(struct kl_binder *b, const struct kl_withs *oute
         for (size_t i = 0; i < s->values_lists[0]->list->n_items; i++) {
             const char *name = kl_arena_printf(b->eb.arena, "column%zu", i + 1);
             if (!name) {
-                return kl_sql__no_room(err);
+                return kl_sql__no_memory(err);
             }
             KL_TRY(add_column(b, out, rel, name, err));
         }
@@ -102,7 +102,7 @@ static enum kl_rc query_columns(struct kl_binder *b, const struct kl_withs *oute
             t->name && t->name[0] ? kl_slice_str(t->name) : kl_slice_str(kl_sql__output_name(t->val));
         const char *own = kl_arena_printf(b->eb.arena, "%.*s", KL_FMT(name));
         if (!own) {
-            return kl_sql__no_room(err);
+            return kl_sql__no_memory(err);
         }
         KL_TRY(add_column(b, out, rel, own, err));
     }
@@ -125,11 +125,11 @@ static enum kl_rc rename_columns(
  * its query. */
 static const PgQuery__CommonTableExpr *find_cte(const struct kl_withs *w, const char *name, struct kl_withs *ret_w) {
     for (; w; w = w->outer) {
-        for (size_t i = w->n_seen; w->with && i > 0; i--) {
+        for (size_t i = w->n_visible; w->with && i > 0; i--) {
             const PgQuery__CommonTableExpr *c = w->with->ctes[i - 1]->common_table_expr;
             if (c && strcmp(c->ctename, name) == 0) {
                 *ret_w = *w;
-                ret_w->n_seen = w->with->recursive ? w->with->n_ctes : i - 1;
+                ret_w->n_visible = w->with->recursive ? w->with->n_ctes : i - 1;
                 return c;
             }
         }

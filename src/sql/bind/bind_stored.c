@@ -54,7 +54,7 @@ static enum kl_rc as_select(struct kl_slice expr, struct kl_arena *arena, char *
     KL_TRY(kl_sql__plain_text(expr, arena, &plain, err));
     /* the newline terminates a trailing comment in the expression */
     *ret = kl_arena_printf(arena, "SELECT (%s\n)", plain);
-    return *ret ? KL_OK : kl_sql__no_room(err);
+    return *ret ? KL_OK : kl_sql__no_memory(err);
 }
 
 enum kl_rc kl_sql__parse_stored(struct kl_slice expr, struct kl_arena *arena, PgQuery__ParseResult **ret_tree,
@@ -98,7 +98,7 @@ enum kl_rc kl_sql__bind_checks(struct kl_binder *b, struct kl_plan_write *write,
     const struct kl_table *t = b->table;
     write->checks = KL_ARENA_ARRAY(b->eb.arena, const struct kl_expr *, t->n_checks + 1);
     if (!write->checks) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     for (size_t i = 0; i < t->n_checks; i++) {
         struct kl_expr *e;
@@ -147,7 +147,7 @@ enum kl_rc kl_sql__bind_defaults(struct kl_binder *b, struct kl_plan_write *writ
             write->defaults = KL_ARENA_ARRAY(b->eb.arena, const struct kl_expr *, t->n_cols);
         }
         if (!write->defaults) {
-            return kl_sql__no_room(err);
+            return kl_sql__no_memory(err);
         }
         enum kl_rc rc = kl_sql_bind_default(&t->cols[i], b->eb.arena, &e, err);
         if (rc != KL_OK) {

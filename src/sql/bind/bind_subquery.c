@@ -44,7 +44,7 @@ struct parts {
     const PgQuery__Node *value;
 };
 
-static enum kl_rc refuse(struct kl_err *err, const char *what) {
+static enum kl_rc unsupported(struct kl_err *err, const char *what) {
     kl_fail(err, KL_E_UNSUPPORTED, "%s is not supported in a policy subquery", what);
     kl_err_hint(err, "A policy can use EXISTS (..), x IN (..), and subqueries that return a single value or count(*). "
                      "They can read SHARED tables, with inner joins and WHERE.");
@@ -73,7 +73,7 @@ static enum kl_rc find_table(
             err, "Store memberships in a SHARED table. Users need no access to that table for policies to read it.");
         return KL_E_UNSUPPORTED;
     }
-    return v->alias != NULL && v->alias->n_colnames > 0 ? refuse(err, "renaming the columns of a table") : KL_OK;
+    return v->alias != NULL && v->alias->n_colnames > 0 ? unsupported(err, "renaming the columns of a table") : KL_OK;
 }
 
 /* Returns true if a column reference refers to table t. `alias` is empty if the table has no alias. */
@@ -107,7 +107,7 @@ static enum kl_rc import_value(
     }
     KL_TRY(import_value(s->outer, from, e, err));
     if (s->n_args == ARGS_MAX) {
-        return refuse(err, "referring to more than 64 outer values");
+        return unsupported(err, "referring to more than 64 outer values");
     }
     s->args[s->n_args] = *e;
     return kl_expr_param(&s->b.eb, (unsigned)s->n_args++, kl_expr_type(*e), e, err);
@@ -150,7 +150,7 @@ static enum kl_rc add_condition(struct parts *p, struct condition c, struct kl_e
         return KL_OK;
     }
     if (p->n_conditions == CONDITIONS_MAX) {
-        return refuse(err, "having more than 64 conditions");
+        return unsupported(err, "having more than 64 conditions");
     }
     p->conditions[p->n_conditions++] = c;
     return KL_OK;
@@ -160,7 +160,7 @@ static enum kl_rc add_condition(struct parts *p, struct condition c, struct kl_e
 static enum kl_rc add_from(struct parts *p, const PgQuery__Node *n, struct kl_err *err) {
     if (n->node_case == PG_QUERY__NODE__NODE_RANGE_VAR) {
         if (p->n_tables == TABLES_MAX) {
-            return refuse(err, "joining more than 4 tables");
+            return unsupported(err, "joining more than 4 tables");
         }
         p->tables[p->n_tables++] = n->range_var;
         return KL_OK;
@@ -168,7 +168,7 @@ static enum kl_rc add_from(struct parts *p, const PgQuery__Node *n, struct kl_er
     const PgQuery__JoinExpr *j = n->node_case == PG_QUERY__NODE__NODE_JOIN_EXPR ? n->join_expr : NULL;
     if (j == NULL || j->jointype != PG_QUERY__JOIN_TYPE__JOIN_INNER || j->is_natural || j->n_using_clause > 0 ||
         j->alias != NULL) {
-        return refuse(err, j != NULL ? "a join other than JOIN .. ON" : "a FROM item other than a table");
+        return unsupported(err, j != NULL ? "a join other than JOIN .. ON" : "a FROM item other than a table");
     }
     KL_TRY(add_from(p, j->larg, err));
     KL_TRY(add_from(p, j->rarg, err));
@@ -181,18 +181,18 @@ static bool is_count_star(const PgQuery__Node *n) {
 
 /* Decomposes a subquery into its tables, conditions and value, and rejects unsupported clauses. LIMIT 1 is accepted
  * only where the row order is irrelevant or unspecified: in EXISTS and in a scalar subquery. */
-static enum kl_rc take_apart(const PgQuery__SubLink *link, struct parts *p, struct kl_err *err) {
+static enum kl_rc decompose(const PgQuery__SubLink *link, struct parts *p, struct kl_err *err) {
     const PgQuery__SelectStmt *s = link->subselect->select_stmt;
     bool exists = link->sub_link_type == PG_QUERY__SUB_LINK_TYPE__EXISTS_SUBLINK;
     bool value = link->sub_link_type == PG_QUERY__SUB_LINK_TYPE__EXPR_SUBLINK;
     bool one = s->limit_count != NULL && kl_pg__is_integer(s->limit_count) && s->limit_count->a_const->ival->ival == 1;
     if (s->op != PG_QUERY__SET_OPERATION__SETOP_NONE || s->with_clause || s->n_values_lists > 0 || s->into_clause) {
-        return refuse(err, "UNION, WITH or VALUES");
+        return unsupported(err, "UNION, WITH or VALUES");
     }
     if (s->n_group_clause > 0 || s->having_clause || s->n_window_clause > 0 || s->n_sort_clause > 0 ||
         s->limit_offset || (s->limit_count && !(one && (exists || value))) ||
         (s->n_distinct_clause > 0 && (value || s->distinct_clause[0]->node_case != PG_QUERY__NODE__NODE__NOT_SET))) {
-        return refuse(err, "GROUP BY, ORDER BY, DISTINCT or LIMIT");
+        return unsupported(err, "GROUP BY, ORDER BY, DISTINCT or LIMIT");
     }
     if (!exists && s->n_target_list != 1) {
         return kl_fail(err, KL_E_INVALID_SQL, "subquery must return only one column");
@@ -207,14 +207,15 @@ static enum kl_rc take_apart(const PgQuery__SubLink *link, struct parts *p, stru
     }
     for (size_t i = 0; p->kind != KL_SUBQUERY_COUNT && i < s->n_target_list; i++) {
         if (kl_sql__has_aggregate(s->target_list[i]->res_target->val)) {
-            return refuse(err, "this aggregate");
+            return unsupported(err, "this aggregate");
         }
     }
     for (size_t i = 0; i < s->n_from_clause; i++) {
         KL_TRY(add_from(p, s->from_clause[i], err));
     }
     if (p->n_tables == 0 ? s->where_clause != NULL || p->kind == KL_SUBQUERY_COUNT : p->n_tables > 1 && value) {
-        return refuse(err, p->n_tables > 0 ? "selecting a single value from a join" : "WHERE or count(*) without FROM");
+        return unsupported(
+            err, p->n_tables > 0 ? "selecting a single value from a join" : "WHERE or count(*) without FROM");
     }
     return s->where_clause != NULL ? add_condition(p, (struct condition){.node = s->where_clause}, err) : KL_OK;
 }
@@ -226,7 +227,7 @@ static enum kl_rc take_apart(const PgQuery__SubLink *link, struct parts *p, stru
 static int slot_side(const struct kl_expr *e) {
     for (int i = 0; e->kind == KL_EXPR_KIND_CMP && e->op == KL_OP_EQ && i < 2; i++) {
         if (e->args[i]->kind == KL_EXPR_KIND_SLOT && !(e->args[!i]->flags & KL_EXPR_ROW) &&
-            kl_sql__is_same_order(e->args[i]->type, e->args[!i]->type)) {
+            kl_sql__compares_exactly(e->args[i]->type, e->args[!i]->type)) {
             return i;
         }
     }
@@ -260,13 +261,13 @@ static enum kl_rc choose_paths(
         .arena = s->b.eb.arena};
     KL_TRY(kl_sql__choose_access(&in, &q->all, err));
     KL_TRY(kl_sql__choose_range(&in, &q->range, err));
-    KL_TRY(kl_sql__join_conditions(&s->b.eb, KL_EXPR_AND, list, n, &all, err));
+    KL_TRY(kl_sql__combine_conditions(&s->b.eb, KL_EXPR_AND, list, n, &all, err));
     in.filter = all;
     KL_TRY(kl_sql__choose_access(&in, &q->lookup, err));
     q->is_narrow = uses_outer_value(q->table, &q->lookup);
-    q->entry_tells = q->value == NULL && n > 0 && n == (q->lookup.pk != NULL ? q->table->n_pk : q->lookup.n_eq);
+    q->index_only = q->value == NULL && n > 0 && n == (q->lookup.pk != NULL ? q->table->n_pk : q->lookup.n_eq);
     for (size_t i = 0; i < n; i++) {
-        q->entry_tells &= slot_side(list[i]) >= 0;
+        q->index_only &= slot_side(list[i]) >= 0;
     }
     return KL_OK;
 }
@@ -286,8 +287,8 @@ static enum kl_rc fill_subquery(
         }
         parts[outer][count[outer]++] = list[i];
     }
-    KL_TRY(kl_sql__join_conditions(&s->b.eb, KL_EXPR_AND, parts[false], count[false], &fixed, err));
-    KL_TRY(kl_sql__join_conditions(&s->b.eb, KL_EXPR_AND, parts[true], count[true], &rest, err));
+    KL_TRY(kl_sql__combine_conditions(&s->b.eb, KL_EXPR_AND, parts[false], count[false], &fixed, err));
+    KL_TRY(kl_sql__combine_conditions(&s->b.eb, KL_EXPR_AND, parts[true], count[true], &rest, err));
     s->b.slots[s->b.n_slots++] = KL_COL_SEQ;
     q->table = s->b.table;
     q->slots = s->b.slots;
@@ -356,7 +357,7 @@ static enum kl_rc bind_comparison(
     KL_TRY(kl_sql__bind_expr(&s->b, c->target, &right, err));
     KL_TRY(import_value(s, c->scope, &left, err));
     KL_TRY(kl_expr_op(&s->b.eb, c->op, left, right, 0, ret, err));
-    KL_TRY(kl_expr__want_bool(&s->b.eb, ret, "ANY", 0, err));
+    KL_TRY(kl_expr__require_bool(&s->b.eb, ret, "ANY", 0, err));
     return c->test == KL_EXPR_IS_TRUE ? KL_OK : kl_expr_is(&s->b.eb, c->test, *ret, 0, ret, err);
 }
 
@@ -386,7 +387,7 @@ static enum kl_rc open_scope(
         .args = KL_ARENA_ARRAY(outer->b.eb.arena, struct kl_expr *, ARGS_MAX),
         .attempts = outer->attempts};
     if (s->args == NULL) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     KL_TRY(find_table(outer, v, &s->b.table, err));
     return kl_sql__scope_slots(&s->b, false, err);
@@ -397,7 +398,7 @@ static enum kl_rc bind_tables(
 
 /* Binds the conditions that do not refer to a later table, and appends them to `list`. The other conditions are
  * deferred to `inner`. */
-static enum kl_rc place_conditions(struct kl_policy_scope *s, const struct parts *p, struct parts *inner,
+static enum kl_rc assign_conditions(struct kl_policy_scope *s, const struct parts *p, struct parts *inner,
     struct kl_expr **list, size_t *n, struct kl_err *err) {
     for (size_t i = 0; i < p->n_conditions; i++) {
         const struct condition *c = &p->conditions[i];
@@ -425,7 +426,7 @@ static enum kl_rc bind_from(
     struct kl_policy_scope s;
     size_t n = 0;
     if (q == NULL) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     KL_TRY(open_scope(&s, outer, p->tables[first], err));
     for (size_t i = 0; i < p->n_tables; i++) {
@@ -435,7 +436,7 @@ static enum kl_rc bind_from(
     }
     s.later = inner.tables;
     s.n_later = inner.n_tables;
-    KL_TRY(place_conditions(&s, p, &inner, list, &n, err));
+    KL_TRY(assign_conditions(&s, p, &inner, list, &n, err));
     s.n_later = 0;
     if (inner.n_tables > 0) {
         KL_TRY(bind_tables(&s, &inner, &list[n++], err));
@@ -467,7 +468,7 @@ static enum kl_rc bind_tables(
 
 /* Returns the argument if n is a call of jsonb_array_elements_text or json_array_elements_text, optionally with a cast.
  * Otherwise returns NULL. */
-static const PgQuery__Node *listed_json(const PgQuery__Node *n) {
+static const PgQuery__Node *json_elements_arg(const PgQuery__Node *n) {
     n = n->node_case == PG_QUERY__NODE__NODE_TYPE_CAST ? n->type_cast->arg : n;
     const PgQuery__FuncCall *f = n->node_case == PG_QUERY__NODE__NODE_FUNC_CALL ? n->func_call : NULL;
     struct kl_slice name = f != NULL && f->n_args == 1 && !f->over && !f->agg_filter ? kl_sql__func_name(f) : KL_S("");
@@ -485,16 +486,16 @@ static enum kl_rc bind_in_elements(
         KL_TRY(kl_sql__bind_type(&s->b, c->target->type_cast->type_name, &type, err));
     }
     if (!kl_slice_eq_str(c->op, "=") || c->test == KL_EXPR_IS_FALSE) {
-        return refuse(err, "an operator other than IN over the elements of a JSON array");
+        return unsupported(err, "an operator other than IN over the elements of a JSON array");
     }
-    if (!kl_sql__is_same_order(left, type)) {
+    if (!kl_sql__compares_exactly(left, type)) {
         return kl_fail(
             err, KL_E_TYPE, "operator does not exist: %s = %s", kl_type_ops(left.id)->name, kl_type_ops(type.id)->name);
     }
     if (kl_type_is_integer(type.id)) {
         KL_TRY(kl_expr_cast(&s->b.eb, args[0], KL_TYPE(BIGINT), 0, &args[0], err));
     }
-    KL_TRY(kl_sql__bind_expr(&s->b, listed_json(c->target), &args[1], err));
+    KL_TRY(kl_sql__bind_expr(&s->b, json_elements_arg(c->target), &args[1], err));
     KL_TRY(kl_expr_call(&s->b.eb, KL_S(":in_elements"), args, 2, 0, ret, err));
     return kl_expr_is(&s->b.eb, c->test, *ret, 0, ret, err);
 }
@@ -509,12 +510,12 @@ static enum kl_rc bind_some(struct kl_policy_scope *s, const PgQuery__SubLink *l
         c.op = kl_pg__slice(kl_pg__string(link->oper_name[link->n_oper_name - 1]));
     }
     if (kl_sql__is_row(link->testexpr)) {
-        return refuse(err, "comparing several columns at once");
+        return unsupported(err, "comparing several columns at once");
     }
-    KL_TRY(take_apart(link, &p, err));
+    KL_TRY(decompose(link, &p, err));
     KL_TRY(kl_sql__bind_expr(&s->b, link->testexpr, &c.left, err));
     c.target = p.value;
-    if (p.n_tables == 0 && listed_json(c.target) != NULL) {
+    if (p.n_tables == 0 && json_elements_arg(c.target) != NULL) {
         return bind_in_elements(s, &c, ret, err);
     }
     if (p.n_tables == 0) {
@@ -550,7 +551,7 @@ static enum kl_rc bind_link(
         return bind_any_all(s, link, link->sub_link_type == PG_QUERY__SUB_LINK_TYPE__ANY_SUBLINK, ret, err);
     case PG_QUERY__SUB_LINK_TYPE__EXISTS_SUBLINK:
     case PG_QUERY__SUB_LINK_TYPE__EXPR_SUBLINK:
-        KL_TRY(take_apart(link, &p, err));
+        KL_TRY(decompose(link, &p, err));
         if (p.n_tables > 0) {
             return bind_tables(s, &p, ret, err);
         }
@@ -559,7 +560,7 @@ static enum kl_rc bind_link(
         }
         return kl_expr_const(&b->eb, kl_val_bool(true), ret, err);
     default:
-        return refuse(err, "ARRAY(..)");
+        return unsupported(err, "ARRAY(..)");
     }
 }
 
@@ -580,13 +581,13 @@ enum kl_rc kl_sql__policy_condition(
     const PgQuery__BoolExpr *e = n->bool_expr;
     struct kl_expr **list = KL_ARENA_ARRAY(s->b.eb.arena, struct kl_expr *, e->n_args);
     if (list == NULL) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     for (size_t i = 0; i < e->n_args; i++) {
         KL_TRY(kl_sql__policy_condition(s, e->args[i], &list[i], err));
     }
-    return kl_sql__join_conditions(&s->b.eb, e->boolop == PG_QUERY__BOOL_EXPR_TYPE__AND_EXPR ? KL_EXPR_AND : KL_EXPR_OR,
-        list, e->n_args, ret, err);
+    return kl_sql__combine_conditions(&s->b.eb,
+        e->boolop == PG_QUERY__BOOL_EXPR_TYPE__AND_EXPR ? KL_EXPR_AND : KL_EXPR_OR, list, e->n_args, ret, err);
 }
 
 enum kl_rc kl_sql__policy_scope(struct kl_policy_scope *s, const struct kl_sql_ctx *ctx, struct kl_plan *plan,

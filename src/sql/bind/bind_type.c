@@ -61,7 +61,7 @@ enum kl_rc kl_sql__cast_type(struct kl_slice name, struct kl_type *ret, struct k
         KL_TRY(kl_type_parse(name, ret, err));
     }
     bool other = pg != kl_pg_type_id(*ret) || (pg == KL_PG_NUMERIC && open);
-    ret->pg = other && kl_pg_types[pg].ours == ret->id ? pg : KL_PG_DEFAULT;
+    ret->pg = other && kl_pg_types[pg].native_type == ret->id ? pg : KL_PG_DEFAULT;
     return KL_OK;
 }
 

@@ -18,7 +18,7 @@ static enum kl_rc derive(void *ctx, unsigned param, struct kl_type to, unsigned 
     }
     struct kl_plan_derived *grown = KL_ARENA_ARRAY(&p->arena, struct kl_plan_derived, p->n_derived + 1);
     if (!grown) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     if (p->n_derived > 0) {
         memcpy(grown, p->derived, p->n_derived * sizeof(*grown));
@@ -40,7 +40,7 @@ void kl_sql__binder_init(
         .internal = in->internal,
         .narrow = in->narrow};
     b->eb = (struct kl_expr_builder){
-        .arena = &plan->arena, .derive = derive, .derive_ctx = b, .given_params = in->plain, .inferred = in->inferred};
+        .arena = &plan->arena, .derive = derive, .derive_ctx = b, .client_params = in->plain, .inferred = in->inferred};
     plan->n_values = in->n_types;
 }
 
@@ -49,7 +49,7 @@ enum kl_rc kl_sql__scope_slots(struct kl_binder *b, bool all_columns, struct kl_
     b->slots = KL_ARENA_ARRAY(b->eb.arena, int16_t, t->n_cols + 2);
     b->slot_of = KL_ARENA_ARRAY(b->eb.arena, uint16_t, t->n_cols + 2);
     if (!b->slots || !b->slot_of) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     for (size_t i = 0; all_columns && i <= t->n_cols; i++) {
         b->slots[i] = i < t->n_cols ? (int16_t)i : KL_COL_SEQ;
@@ -79,7 +79,7 @@ struct kl_rel_name kl_sql__rel_name(const struct kl_binder *b, const PgQuery__Ra
         .ns = kl_pg__slice(v->schemaname), .name = kl_pg__slice(v->relname), .position = kl_sql__at(b, v->location)};
 }
 
-enum kl_rc kl_sql__join_conditions(struct kl_expr_builder *eb, enum kl_expr_bool op, struct kl_expr **list, size_t n,
+enum kl_rc kl_sql__combine_conditions(struct kl_expr_builder *eb, enum kl_expr_bool op, struct kl_expr **list, size_t n,
     struct kl_expr **ret, struct kl_err *err) {
     *ret = n > 0 ? list[0] : NULL;
     return n > 1 ? kl_expr_logic(eb, op, list, n, 0, ret, err) : KL_OK;

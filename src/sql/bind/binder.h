@@ -6,8 +6,8 @@
 
 #include "sql/bind/bind.h"
 #include "sql/func/func.h"
-#include "sql/plan/guard.h"
-#include "sql/plan/shape.h"
+#include "sql/plan/policy_filter.h"
+#include "sql/plan/fingerprint.h"
 #include "types/pg_type.h"
 #include <pg_query.h>
 #include <pg_query/pg_query.pb-c.h>
@@ -105,7 +105,7 @@ enum kl_rc kl_sql__scope_slots(struct kl_binder *b, bool all_columns, struct kl_
 /* Returns the namespace, name and error position of a relation reference. The slices point into the parse tree. */
 struct kl_rel_name kl_sql__rel_name(const struct kl_binder *b, const PgQuery__RangeVar *v);
 /* Combines n conditions with AND or OR. Sets *ret to NULL if n is 0. */
-enum kl_rc kl_sql__join_conditions(struct kl_expr_builder *eb, enum kl_expr_bool op, struct kl_expr **list, size_t n,
+enum kl_rc kl_sql__combine_conditions(struct kl_expr_builder *eb, enum kl_expr_bool op, struct kl_expr **list, size_t n,
     struct kl_expr **ret, struct kl_err *err);
 /* ---- pg_parse.c ---- */
 /* Parses `text` with PostgreSQL's parser. If `plain` is set, a syntax error includes its position. The caller frees the
@@ -122,7 +122,7 @@ enum kl_rc kl_sql__bind_search(struct kl_binder *b, struct kl_slice name, struct
 /* Returns true for COLLATE "C" and its synonyms, which specify the byte order in which strings are always sorted. */
 bool kl_sql__is_byte_order(const PgQuery__CollateClause *c);
 /* Returns the expression kind that PostgreSQL's parser assigns to an operator, for example AEXPR_LIKE for ~~. */
-PgQuery__AExprKind kl_sql__kind_of(const char *op);
+PgQuery__AExprKind kl_sql__operator_kind(const char *op);
 /* Binds a condition, which must be boolean or an untyped value that can be cast to boolean. `what` names the clause in
  * error messages, for example "WHERE". */
 enum kl_rc kl_sql__bind_condition(
@@ -186,7 +186,7 @@ const struct kl_pg_function *kl_sql__pg_function(const PgQuery__FuncCall *f);
 /* Returns the entry of pg_functions.def that has this name and accepts n_args arguments, or NULL. */
 const struct kl_pg_function *kl_sql__pg_function_named(const char *name, size_t n_args);
 /* Returns the 0-based index of an entry in pg_functions.def. */
-size_t kl_sql__pg_function_place(const struct kl_pg_function *fn);
+size_t kl_sql__pg_function_index(const struct kl_pg_function *fn);
 
 /* ---- bind_search.c ---- */
 /* Expands RANK() and HIGHLIGHT(x) to two-argument calls that take their missing arguments from the text search in
@@ -251,20 +251,20 @@ enum kl_rc kl_sql__bind_defaults(struct kl_binder *b, struct kl_plan_write *writ
 enum kl_rc kl_sql__bind_default(
     const char *select, bool plain, struct kl_arena *arena, struct kl_expr **ret, struct kl_err *err);
 
-/* ---- bind_guard.c ---- */
-struct kl_guard_use {
+/* ---- bind_policy.c ---- */
+struct kl_policy_use {
     unsigned command; /* the operation to authorize, an enum kl_policy_command */
     bool is_check;    /* true to check a row that is being written (WITH CHECK) instead of an existing row (USING) */
 };
-#define KL_GUARD_READS ((struct kl_guard_use){KL_POLICY_SELECT, false})
+#define KL_POLICY_USE_READ ((struct kl_policy_use){KL_POLICY_SELECT, false})
 /* Binds the policy filter of table t and prepends it to *list. Does nothing if the table's policies do not apply to the
  * caller. The plan owns the filter. */
-enum kl_rc kl_sql__bind_guard(const struct kl_sql_ctx *ctx, struct kl_plan *plan, const struct kl_table *t,
-    struct kl_guard_use use, const struct kl_guard **list, struct kl_err *err);
+enum kl_rc kl_sql__bind_policy_filter(const struct kl_sql_ctx *ctx, struct kl_plan *plan, const struct kl_table *t,
+    struct kl_policy_use use, const struct kl_policy_filter **list, struct kl_err *err);
 
 /* ---- bind_deleted.c ---- */
 /* Returns true if the SELECT has a single FROM item and requests deleted rows, as in WHERE _deleted = true. */
-bool kl_sql__asks_deleted(const PgQuery__SelectStmt *s);
+bool kl_sql__selects_deleted(const PgQuery__SelectStmt *s);
 /* Fails with KL_E_UNSUPPORTED if a WHERE clause uses _deleted in any form other than `_deleted = false` or an
  * equivalent. */
 enum kl_rc kl_sql__check_deleted(struct kl_binder *b, const PgQuery__Node *where, struct kl_err *err);
@@ -300,7 +300,7 @@ struct kl_columns {
 struct kl_withs {
     const struct kl_withs *outer;
     const PgQuery__WithClause *with;
-    size_t n_seen;
+    size_t n_visible;
     unsigned depth;
     size_t *steps; /* remaining work budget, shared by the whole statement */
 };
@@ -325,15 +325,15 @@ struct kl_access_input {
     size_t first;
     const int16_t *slots; /* maps slots to columns: row[first + i] holds column slots[i] */
     size_t n_slots;
-    const struct kl_expr *filter; /* the condition that rows must satisfy, or NULL to read every row */
-    size_t n_filter_slots;        /* number of leading slots that the filter reads */
-    const struct kl_guard *guard; /* policy filter that rows must also pass, or NULL */
+    const struct kl_expr *filter;                 /* the condition that rows must satisfy, or NULL to read every row */
+    size_t n_filter_slots;                        /* number of leading slots that the filter reads */
+    const struct kl_policy_filter *policy_filter; /* policy filter that rows must also pass, or NULL */
     const struct kl_plan *plan; /* the plan that holds the subqueries of both filters; may be NULL if they have none */
     const struct kl_order_key *order;
     size_t n_order;
     /* LIMIT and OFFSET; limit is NULL if all rows are needed rather than only the first in `order` */
     const struct kl_expr *limit, *offset;
-    bool counts; /* true if rows are only counted, so that no column is read */
+    bool count_only; /* true if rows are only counted, so that no column is read */
     /* the aggregates, if they are the only result needed and there is no grouping, other relation or further
      * condition */
     const struct kl_agg *aggs;
@@ -416,10 +416,10 @@ int32_t kl_pg__leftmost(const PgQuery__Node *n);
 /* Returns true if two identifiers are equal, ignoring case. */
 bool kl_pg__same_name(const char *a, const char *b);
 
-/* ---- protecting the tables that policies read (bind_guard.c) ---- */
+/* ---- protecting the tables that policies read (bind_policy.c) ---- */
 /* Fails with KL_E_PERMISSION_DENIED if the caller is subject to policies and some policy reads table t. Such a caller
  * may change t only through policies on t itself, because it could otherwise grant itself any membership. Call this for
  * callers whose role allows them to write or alter t. */
-enum kl_rc kl_sql__may_change_unguarded(const struct kl_sql_ctx *ctx, const struct kl_table *t, struct kl_err *err);
+enum kl_rc kl_sql__may_change_policy_source(const struct kl_sql_ctx *ctx, const struct kl_table *t, struct kl_err *err);
 
 #endif

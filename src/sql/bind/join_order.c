@@ -13,7 +13,7 @@
 static const double rows_by_reach[] = {
     [KL_REACH_ONE] = 1, [KL_REACH_FEW] = 10, [KL_REACH_RANGE] = 100, [KL_REACH_HASHED] = 10, [KL_REACH_ALL] = 1000};
 #define ROWS_BEFORE_LIMIT 20
-#define SHARE_THAT_PASSES 0.5 /* estimated fraction of rows that pass a condition */
+#define FILTER_SELECTIVITY 0.5 /* estimated fraction of rows that pass a condition */
 
 /* ---- estimating the selectivity of a relation's access ---- */
 
@@ -38,7 +38,7 @@ static void add_fact(struct facts *f, const struct kl_expr *column, const struct
     }
     f->is_joined |= is_equal && reads != 0 && kl_sql__reads(f->p, column) & f->r->provides;
     if (column->kind == KL_EXPR_KIND_SLOT && kl_variable_is_of(column->index, f->r->provides) && f->n < FACTS_MAX) {
-        bool is_exact = kl_sql__is_same_order(column->type, value->type);
+        bool is_exact = kl_sql__compares_exactly(column->type, value->type);
         enum kl_reach reach = KL_REACH_RANGE;
         if (is_equal) {
             reach = is_exact ? KL_REACH_ONE : KL_REACH_FEW;
@@ -191,11 +191,11 @@ static const struct kl_relation *find_next(
         }
         enum kl_reach reach = kl_sql__reach(p, r, kl_query__is_left(q, r) ? r->on : q->where, unknown);
         size_t decided = count_decided(q, r, unknown);
-        bool waits = decided == 0 && (kl_query__is_left(q, r) || r->needs & q->provides);
+        bool is_deferred = decided == 0 && (kl_query__is_left(q, r) || r->needs & q->provides);
         bool is_joined = reach == KL_REACH_ONE || reach < kl_sql__reach(p, r, q->where, ~(kl_relation_set)0) ||
                          r->needs & q->provides || kl_query__is_left(q, r);
         size_t group = 3;
-        if (waits) {
+        if (is_deferred) {
             group = 2;
         } else if (is_joined) {
             group = 0;
@@ -231,7 +231,7 @@ static enum kl_rc order_from(
             i == 0 && ret->ends_early ? KL_MIN(rows_by_reach[reach], ROWS_BEFORE_LIMIT) : rows_by_reach[reach];
         size_t filters = count_decided(q, r, unknown);
         ret->cost += rows * each + (reach == KL_REACH_HASHED ? rows_by_reach[KL_REACH_ALL] : 0);
-        rows *= each * (filters > (reach < KL_REACH_ALL) ? SHARE_THAT_PASSES : 1);
+        rows *= each * (filters > (reach < KL_REACH_ALL) ? FILTER_SELECTIVITY : 1);
         ret->has_product |= i > 0 && reach == KL_REACH_ALL;
         ret->query.relations[i] = r;
         unknown &= ~r->provides;
@@ -256,36 +256,37 @@ static enum kl_rc try_start(
     }
     size_t at = s->n;
     for (; at > 0 && order.cost < s->best[at - 1].cost; at--) {
-        if (at < KL_STARTS_MAX) {
+        if (at < KL_JOIN_ORDERS_MAX) {
             s->best[at] = s->best[at - 1];
         }
     }
-    if (at < KL_STARTS_MAX) {
+    if (at < KL_JOIN_ORDERS_MAX) {
         s->best[at] = order;
-        s->n = KL_MIN(s->n + 1, (size_t)KL_STARTS_MAX);
+        s->n = KL_MIN(s->n + 1, (size_t)KL_JOIN_ORDERS_MAX);
     }
     return KL_OK;
 }
 
 /* Tries the join order that starts with the distinct values of the subquery in condition i, if an index can look up the
  * outer rows by those values. */
-static enum kl_rc try_turned(struct kl_planner *p, const struct kl_query_block *q, size_t i, struct starts *s) {
+static enum kl_rc try_reversed(struct kl_planner *p, const struct kl_query_block *q, size_t i, struct starts *s) {
     const struct kl_semi_join *j = q->where.list[i].semi;
-    struct kl_query_block turned = *q;
+    struct kl_query_block reversed = *q;
     bool is_found = false;
     if (j == NULL || q->n_relations == KL_QUERY_RELATIONS_MAX) {
         return KL_OK;
     }
-    turned.where.n = i;
-    KL_TRY(kl_conditions__append(p, &turned.where, j->ties));
-    KL_TRY(kl_conditions__append(p, &turned.where, (struct kl_conditions){q->where.list + i + 1, q->where.n - i - 1}));
+    reversed.where.n = i;
+    KL_TRY(kl_conditions__append(p, &reversed.where, j->join_conditions));
+    KL_TRY(
+        kl_conditions__append(p, &reversed.where, (struct kl_conditions){q->where.list + i + 1, q->where.n - i - 1}));
     for (size_t k = 0; k < q->n_relations; k++) {
         const struct kl_relation *r = q->relations[k];
-        is_found |= r->provides & kl_conditions__reads(j->ties) &&
-                    kl_sql__reach(p, r, turned.where, q->provides) <= KL_REACH_FEW;
+        is_found |= r->provides & kl_conditions__reads(j->join_conditions) &&
+                    kl_sql__reach(p, r, reversed.where, q->provides) <= KL_REACH_FEW;
     }
-    KL_TRY(kl_query__add(p, &turned, j->keys, false));
-    return is_found ? try_start(p, &turned, j->keys, s) : KL_OK;
+    KL_TRY(kl_query__add(p, &reversed, j->keys, false));
+    return is_found ? try_start(p, &reversed, j->keys, s) : KL_OK;
 }
 
 /* Returns true if join order o could be faster than the best one. Other orders are not offered to the engine, because
@@ -314,7 +315,7 @@ enum kl_rc kl_sql__order_joins(
         KL_TRY(try_start(p, q, q->relations[i], &s));
     }
     for (size_t i = 0; s.n > 0 && i < q->where.n; i++) {
-        KL_TRY(try_turned(p, q, i, &s));
+        KL_TRY(try_reversed(p, q, i, &s));
     }
     if (s.n == 0) {
         ret[s.n++] = (struct kl_join_order){.query = *q, .start = KL_REACH_ONE};

@@ -24,15 +24,15 @@ struct layout {
     struct kl_conditions on[KL_QUERY_RELATIONS_MAX], filter[KL_QUERY_RELATIONS_MAX];
     struct variables delivers[KL_QUERY_RELATIONS_MAX];
     struct variables read, row;
-    struct variables *given; /* the query's outer parameters, shared by all join orders */
+    struct variables *outer_params; /* the query's outer parameters, shared by all join orders */
 };
 
 static enum kl_rc lay_out(struct kl_planner *p, const struct kl_query_block *q, bool is_statement,
-    struct variables *given, struct kl_select **ret);
+    struct variables *outer_params, struct kl_select **ret);
 
 /* ---- lists of variables ---- */
 
-static size_t place_of(const struct variables *v, const struct kl_expr *variable) {
+static size_t index_of(const struct variables *v, const struct kl_expr *variable) {
     size_t i = 0;
     while (i < v->n && v->list[i]->index != variable->index) {
         i++;
@@ -42,13 +42,13 @@ static size_t place_of(const struct variables *v, const struct kl_expr *variable
 }
 
 static enum kl_rc add_variable(struct variables *v, const struct kl_expr *variable) {
-    if (place_of(v, variable) < v->n) {
+    if (index_of(v, variable) < v->n) {
         return KL_OK;
     }
     if (v->n == v->cap) {
         const struct kl_expr **list = KL_ARENA_ARRAY(&v->m.p->scratch, const struct kl_expr *, v->cap * 2 + 8);
         if (list == NULL) {
-            return kl_sql__no_room(v->m.p->err);
+            return kl_sql__no_memory(v->m.p->err);
         }
         v->list = v->n > 0 ? memcpy(list, v->list, v->n * sizeof(*list)) : list;
         v->cap = v->cap * 2 + 8;
@@ -89,13 +89,13 @@ static enum kl_rc to_slot(struct kl_mapping *m, const struct kl_expr *variable, 
     bool is_own = kl_variable_is_of(variable->index, l->q->provides), nullable = kl_expr_nullable(variable);
     struct kl_expr *e;
     if (is_own) {
-        unsigned at = (unsigned)place_of(&l->row, variable);
+        unsigned at = (unsigned)index_of(&l->row, variable);
         KL_ASSERT(at < l->row.n);
         KL_TRY(kl_expr_slot(m->p->eb, at, variable->type, nullable, &e, m->p->err));
     } else {
-        KL_TRY(add_variable(l->given, variable));
-        unsigned at = (unsigned)place_of(l->given, variable);
-        KL_TRY(kl_sql__given_value(m->p->eb, at, variable->type, nullable, &e, m->p->err));
+        KL_TRY(add_variable(l->outer_params, variable));
+        unsigned at = (unsigned)index_of(l->outer_params, variable);
+        KL_TRY(kl_sql__outer_param(m->p->eb, at, variable->type, nullable, &e, m->p->err));
     }
     *ret = e;
     return KL_OK;
@@ -105,7 +105,7 @@ static enum kl_rc to_slot(struct kl_mapping *m, const struct kl_expr *variable, 
 
 /* Assigns each WHERE condition to the last step whose relation it reads. A volatile condition is assigned to the final
  * step. */
-static enum kl_rc place_conditions(struct layout *l) {
+static enum kl_rc assign_conditions(struct layout *l) {
     const struct kl_query_block *q = l->q;
     for (size_t i = 0; i < q->n_relations; i++) {
         l->on[i] = kl_query__is_left(q, q->relations[i]) ? q->relations[i]->on : l->on[i];
@@ -138,7 +138,7 @@ static enum kl_rc choose_outputs(
     const struct kl_expr **output = KL_ARENA_ARRAY(&p->scratch, const struct kl_expr *, v->n + 1);
     struct kl_sink_col *cols = KL_ARENA_ARRAY(&p->scratch, struct kl_sink_col, v->n + 1);
     if (output == NULL || cols == NULL) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     for (size_t i = 0; i < v->n; i++) {
         size_t column = kl_variable_column(v->list[i]->index);
@@ -166,7 +166,7 @@ static enum kl_rc push_limit(struct layout *l, const struct kl_relation *r, stru
     const struct kl_select *sel = &l->q->select;
     struct kl_order_key *order = KL_ARENA_ARRAY(&l->m.p->scratch, struct kl_order_key, sel->n_order + 1);
     if (order == NULL) {
-        return kl_sql__no_room(l->m.p->err);
+        return kl_sql__no_memory(l->m.p->err);
     }
     if (sel->limit == NULL || sel->offset != NULL || sel->n_aggs > 0 || sel->stages != NULL ||
         sel->limit->flags & KL_EXPR_VOLATILE || l->q->n_relations > 1 || l->on[0].n > 0 || l->q->left != 0) {
@@ -192,10 +192,10 @@ static enum kl_rc lay_out_queries(struct layout *l, size_t i, struct kl_query_bl
     struct kl_planner *p = l->m.p;
     const struct kl_relation *r = l->q->relations[i];
     struct kl_step *step = &l->steps[i];
-    struct variables given = no_variables(p);
-    const struct kl_select **made = KL_ARENA_ARRAY(p->eb->arena, const struct kl_select *, r->n_more + 1);
-    if (made == NULL) {
-        return kl_sql__no_room(p->err);
+    struct variables outer_params = no_variables(p);
+    const struct kl_select **selects = KL_ARENA_ARRAY(p->eb->arena, const struct kl_select *, r->n_more + 1);
+    if (selects == NULL) {
+        return kl_sql__no_memory(p->err);
     }
     for (size_t k = 0; k <= r->n_more; k++) {
         struct kl_select *sel;
@@ -207,25 +207,25 @@ static enum kl_rc lay_out_queries(struct layout *l, size_t i, struct kl_query_bl
         if (r->list == NULL) {
             KL_TRY(choose_outputs(p, r, &l->delivers[i], &inner[k]->select));
         }
-        KL_TRY(lay_out(p, inner[k], false, &given, &sel));
-        made[k] = sel;
+        KL_TRY(lay_out(p, inner[k], false, &outer_params, &sel));
+        selects[k] = sel;
     }
-    step->query = made[0];
-    step->more = made + 1;
+    step->query = selects[0];
+    step->more = selects + 1;
     step->n_more = r->n_more;
     step->list = r->list;
     step->operation = r->operation;
     step->is_recursive = r->is_recursive;
     step->is_distinct = r->is_distinct;
-    step->n_given = given.n;
-    step->given = KL_ARENA_ARRAY(p->eb->arena, const struct kl_expr *, given.n + 1);
-    if (step->given == NULL) {
-        return kl_sql__no_room(p->err);
+    step->n_outer_params = outer_params.n;
+    step->outer_params = KL_ARENA_ARRAY(p->eb->arena, const struct kl_expr *, outer_params.n + 1);
+    if (step->outer_params == NULL) {
+        return kl_sql__no_memory(p->err);
     }
-    for (size_t k = 0; k < given.n; k++) {
-        step->given[k] = given.list[k];
-        step->n_carried += kl_variable_is_of(given.list[k]->index, r->provides);
-        KL_TRY(add_variable(&l->read, given.list[k]));
+    for (size_t k = 0; k < outer_params.n; k++) {
+        step->outer_params[k] = outer_params.list[k];
+        step->n_carried += kl_variable_is_of(outer_params.list[k]->index, r->provides);
+        KL_TRY(add_variable(&l->read, outer_params.list[k]));
     }
     return KL_OK;
 }
@@ -284,7 +284,7 @@ static enum kl_rc map_conditions(struct layout *l, struct kl_conditions c, const
     struct kl_expr **list = KL_ARENA_ARRAY(&p->scratch, struct kl_expr *, c.n + 1), *all;
     size_t n = 0;
     if (list == NULL) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     for (size_t i = 0; i < 2 * c.n; i++) {
         const struct kl_expr *e = c.list[i % c.n].expr;
@@ -293,7 +293,7 @@ static enum kl_rc map_conditions(struct layout *l, struct kl_conditions c, const
             list[n++] = (struct kl_expr *)e;
         }
     }
-    KL_TRY(kl_sql__join_conditions(p->eb, KL_EXPR_AND, list, n, &all, p->err));
+    KL_TRY(kl_sql__combine_conditions(p->eb, KL_EXPR_AND, list, n, &all, p->err));
     *ret = all;
     return KL_OK;
 }
@@ -306,10 +306,10 @@ static enum kl_rc fill_step(struct layout *l, size_t i) {
     struct kl_step *step = &l->steps[i];
     int16_t *slots = KL_ARENA_ARRAY(p->eb->arena, int16_t, v->n + 1);
     if (slots == NULL) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     step->table = r->table;
-    step->guard = p->guards[r->number];
+    step->policy_filter = p->policy_filters[r->number];
     step->shared = r->shared;
     step->query = r->shared != NULL ? r->shared->query : step->query;
     step->name = r->name;
@@ -324,8 +324,8 @@ static enum kl_rc fill_step(struct layout *l, size_t i) {
         slots[k] = (int16_t)(r->table != NULL ? kl_sql__nth_column(r->table, column) : (int)output);
         KL_TRY(add_variable(&l->row, v->list[k]));
     }
-    for (size_t k = 0; k < step->n_given; k++) {
-        KL_TRY(kl_mapping__expr(&l->m, &step->given[k]));
+    for (size_t k = 0; k < step->n_outer_params; k++) {
+        KL_TRY(kl_mapping__expr(&l->m, &step->outer_params[k]));
     }
     KL_TRY(map_conditions(l, l->on[i], &step->on));
     return map_conditions(l, l->filter[i], &step->filter);
@@ -342,11 +342,11 @@ static enum kl_rc choose_path(struct kl_planner *p, struct kl_select *sel, struc
         .n_slots = step->n_slots,
         .filter = step->on,
         .n_filter_slots = step->n_filter_slots,
-        .guard = step->guard,
+        .policy_filter = step->policy_filter,
         .plan = p->top->plan,
         .arena = p->eb->arena};
     if (path == NULL) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     if (step == sel->steps && !step->left) {
         bool is_aggregate = sel->n_aggs > 0 && sel->stages == NULL;
@@ -359,7 +359,7 @@ static enum kl_rc choose_path(struct kl_planner *p, struct kl_select *sel, struc
         in.offset = in.limit != NULL ? sel->offset : NULL;
         in.aggs = sel->aggs;
         in.n_aggs = is_aggregate && sel->n_steps == 1 ? sel->n_aggs : 0;
-        in.counts = in.n_aggs > 0 && step->n_slots == 0 && step->guard == NULL;
+        in.count_only = in.n_aggs > 0 && step->n_slots == 0 && step->policy_filter == NULL;
     }
     KL_TRY(kl_sql__choose_access(&in, path, p->err));
     if (in.n_order > 0) {
@@ -373,20 +373,23 @@ static enum kl_rc choose_path(struct kl_planner *p, struct kl_select *sel, struc
 
 /* Builds the select and its steps for one join order, except for the access paths. */
 static enum kl_rc make_select(
-    struct kl_planner *p, const struct kl_join_order *order, struct variables *given, struct kl_select **ret) {
+    struct kl_planner *p, const struct kl_join_order *order, struct variables *outer_params, struct kl_select **ret) {
     const struct kl_query_block *q = &order->query;
     struct layout *l = KL_ARENA_NEW(&p->scratch, struct layout);
     struct kl_select *sel = KL_ARENA_NEW(p->eb->arena, struct kl_select);
     struct kl_step *steps = KL_ARENA_ARRAY(p->eb->arena, struct kl_step, q->n_relations + 1);
     struct kl_sink_col *cols = KL_ARENA_ARRAY(p->eb->arena, struct kl_sink_col, q->select.n_output + 1);
     if (l == NULL || sel == NULL || steps == NULL || cols == NULL) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
-    *l = (struct layout){
-        .m = {.p = p, .variable = to_slot, .is_kept = true}, .order = order, .q = q, .steps = steps, .given = given};
+    *l = (struct layout){.m = {.p = p, .variable = to_slot, .in_plan_arena = true},
+        .order = order,
+        .q = q,
+        .steps = steps,
+        .outer_params = outer_params};
     l->read = l->row = no_variables(p);
     *sel = q->select;
-    KL_TRY(place_conditions(l));
+    KL_TRY(assign_conditions(l));
     KL_TRY(kl_mapping__select(&l->read.m, sel));
     kl_relation_set before = q->provides;
     for (size_t i = q->n_relations; i-- > 0;) {
@@ -404,7 +407,7 @@ static enum kl_rc make_select(
     sel->steps = steps;
     sel->n_steps = q->n_relations;
     sel->n_slots = l->row.n;
-    sel->n_order_asked = sel->n_order;
+    sel->n_order_requested = sel->n_order;
     *ret = sel;
     return KL_OK;
 }
@@ -429,11 +432,11 @@ static enum kl_rc add_steps(struct kl_planner *p, struct kl_select *sel) {
 
 /* Converts a select with a single table step, such as a flattened view, to a plan that reads the table directly,
  * without steps. */
-static enum kl_rc make_lone_table(struct kl_planner *p, struct kl_select *sel) {
+static enum kl_rc use_single_table(struct kl_planner *p, struct kl_select *sel) {
     const struct kl_step *step = sel->steps;
     struct kl_binder *b = p->top;
     kl_sql__plan_set_table(b->plan, step->table);
-    b->plan->guard = step->guard;
+    b->plan->policy_filter = step->policy_filter;
     b->table = step->table;
     sel->slots = b->slots = (int16_t *)step->slots;
     b->n_slots = step->n_slots;
@@ -447,29 +450,29 @@ static enum kl_rc make_lone_table(struct kl_planner *p, struct kl_select *sel) {
 /* Simplifies a query and builds one select for each of its join orders, linked through `other`. The query's outer
  * parameters are added to `outer_params`. */
 static enum kl_rc lay_out(struct kl_planner *p, const struct kl_query_block *q, bool is_statement,
-    struct variables *given, struct kl_select **ret) {
-    struct kl_join_order *orders = KL_ARENA_ARRAY(&p->scratch, struct kl_join_order, KL_STARTS_MAX);
+    struct variables *outer_params, struct kl_select **ret) {
+    struct kl_join_order *orders = KL_ARENA_ARRAY(&p->scratch, struct kl_join_order, KL_JOIN_ORDERS_MAX);
     struct kl_select *last = NULL, *sel;
     struct kl_query_block *simple;
     size_t n;
     if (orders == NULL) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     KL_TRY(kl_planner__new_query(p, q, &simple));
     KL_TRY(kl_sql__simplify(p, simple));
     KL_TRY(kl_sql__order_joins(p, simple, orders, &n));
     /* Alternative join orders are dropped once the plan has used half of its step limit. */
     for (size_t i = 0; i < n && (i == 0 || p->top->plan->n_steps < KL_PLAN_STEPS_MAX / 2); i++) {
-        KL_TRY(make_select(p, &orders[i], given, &sel));
+        KL_TRY(make_select(p, &orders[i], outer_params, &sel));
         bool is_lone = is_statement && n == 1 && sel->n_steps == 1 && sel->steps->table != NULL && !sel->steps->left &&
                        !kl_plan_has_steps(p->top->plan);
         if (is_lone) {
-            KL_TRY(make_lone_table(p, sel));
+            KL_TRY(use_single_table(p, sel));
         } else {
             KL_TRY(add_steps(p, sel));
         }
         if (last != NULL) {
-            last->other = sel;
+            last->alternative = sel;
         }
         *ret = last == NULL ? sel : *ret;
         last = sel;
@@ -478,10 +481,10 @@ static enum kl_rc lay_out(struct kl_planner *p, const struct kl_query_block *q, 
 }
 
 enum kl_rc kl_sql__lay_out(struct kl_planner *p, const struct kl_query_block *q, struct kl_laid_out *ret) {
-    struct variables given = no_variables(p);
-    KL_TRY(lay_out(p, q, false, &given, &ret->select));
-    ret->given = (struct kl_expr **)given.list;
-    ret->n_given = given.n;
+    struct variables outer_params = no_variables(p);
+    KL_TRY(lay_out(p, q, false, &outer_params, &ret->select));
+    ret->outer_params = (struct kl_expr **)outer_params.list;
+    ret->n_outer_params = outer_params.n;
     return KL_OK;
 }
 
@@ -490,9 +493,9 @@ enum kl_rc kl_sql__lay_out_shared(struct kl_planner *p, const struct kl_query_bl
     struct variables all = no_variables(p);
     struct kl_query_block *whole;
     struct kl_relation *r;
-    struct kl_laid_out made;
+    struct kl_laid_out laid_out;
     if (step == NULL) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     KL_TRY(kl_planner__new_query(p, q, &whole));
     KL_TRY(kl_planner__new_relation(p, NULL, q, &r));
@@ -503,18 +506,18 @@ enum kl_rc kl_sql__lay_out_shared(struct kl_planner *p, const struct kl_query_bl
         KL_TRY(add_variable(&all, column));
     }
     KL_TRY(choose_outputs(p, r, &all, &whole->select));
-    KL_TRY(kl_sql__lay_out(p, whole, &made));
-    step->query = made.select;
+    KL_TRY(kl_sql__lay_out(p, whole, &laid_out));
+    step->query = laid_out.select;
     *ret = step;
     return kl_sql__add_step(p->top->plan, step, p->err);
 }
 
 enum kl_rc kl_sql__lay_out_plan(struct kl_planner *p, const struct kl_query_block *q) {
-    struct variables given = no_variables(p);
+    struct variables outer_params = no_variables(p);
     struct kl_select *sel = NULL;
-    KL_TRY(lay_out(p, q, true, &given, &sel));
+    KL_TRY(lay_out(p, q, true, &outer_params, &sel));
     KL_TRY(kl_planner__charge(p, 0));
-    if (given.n != 0) {
+    if (outer_params.n != 0) {
         return kl_fail(p->err, KL_E_INTERNAL, "query reads a column that no plan step provides");
     }
     p->top->plan->kind = KL_PLAN_SELECT;

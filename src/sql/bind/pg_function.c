@@ -27,7 +27,7 @@ const struct kl_pg_function *kl_sql__pg_function(const PgQuery__FuncCall *f) {
     return kl_sql__pg_function_named(standard ? last : kl_sql__func_name(f).ptr, f->n_args);
 }
 
-size_t kl_sql__pg_function_place(const struct kl_pg_function *fn) { return (size_t)(fn - functions); }
+size_t kl_sql__pg_function_index(const struct kl_pg_function *fn) { return (size_t)(fn - functions); }
 
 /* libpg_query exports no list of keywords, but it does export token names such as "ABORT_P". These names are passed to
  * its scanner, which reports the ones that are keywords. */

@@ -13,7 +13,7 @@
 
 /* Returns a copy of the text with CAST in place of every TRY_CAST, or NULL if there is no TRY_CAST. The caller frees
  * the copy. */
-static char *without_try(const char *text) {
+static char *replace_try_cast(const char *text) {
     char *copy = NULL;
     struct kl_lexer s;
     struct kl_tok t;
@@ -33,7 +33,7 @@ static char *without_try(const char *text) {
 }
 
 /* Returns true if the CAST keyword at byte offset `cast` was written as TRY_CAST in the original text. */
-static bool stood_at(const char *text, size_t len, int cast) {
+static bool was_try_cast(const char *text, size_t len, int cast) {
     return cast >= 4 && (size_t)cast + 4 <= len && strncasecmp(text + cast - 4, WORD, 8) == 0;
 }
 
@@ -81,12 +81,12 @@ static void walk_message(ProtobufCMessage *m, const struct walk *w, unsigned dep
 static void mark_cast(void *ctx, ProtobufCMessage *m) {
     const struct kl_slice *text = ctx;
     PgQuery__TypeCast *c = (PgQuery__TypeCast *)m;
-    if (c->type_name && stood_at(text->ptr, text->len, c->location)) {
+    if (c->type_name && was_try_cast(text->ptr, text->len, c->location)) {
         c->type_name->pct_type = true;
     }
 }
 
-static void mark_try(PgQuery__ParseResult *tree, const char *text) {
+static void mark_try_casts(PgQuery__ParseResult *tree, const char *text) {
     struct kl_slice written = kl_slice_str(text);
     walk_message(&tree->base, &(struct walk){&pg_query__type_cast__descriptor, mark_cast, &written}, 0);
 }
@@ -122,7 +122,7 @@ static int byte_position(const char *text, int chars) {
 
 enum kl_rc kl_pg__parse(const char *text, bool plain, PgQuery__ParseResult **ret, struct kl_err *err) {
     KL_TRY(kl_sql__check_depth(kl_slice_str(text), err));
-    char *copy = without_try(text);
+    char *copy = replace_try_cast(text);
     PgQueryProtobufParseResult r = pg_query_parse_protobuf(copy ? copy : text);
     enum kl_rc rc = KL_OK;
     if (r.error) {
@@ -134,7 +134,7 @@ enum kl_rc kl_pg__parse(const char *text, bool plain, PgQuery__ParseResult **ret
         if (!*ret) {
             rc = kl_fail(err, KL_E_INTERNAL, "could not decode the parse tree of the statement");
         } else if (copy) {
-            mark_try(*ret, text);
+            mark_try_casts(*ret, text);
         }
     }
     pg_query_free_protobuf_parse_result(r);
@@ -224,5 +224,5 @@ enum kl_rc kl_sql_rename_relation(const struct kl_cat *cat, const struct kl_tabl
         i = (size_t)(last.text.ptr - text.ptr) + last.text.len - 1;
     }
     free(m.at);
-    return rc == KL_OK && out->failed ? kl_sql__no_room(err) : rc;
+    return rc == KL_OK && out->failed ? kl_sql__no_memory(err) : rc;
 }

@@ -1,4 +1,4 @@
-/* Binds the conditions of policies. Shared by bind_guard.c and bind_subquery.c. */
+/* Binds the conditions of policies. Shared by bind_policy.c and bind_subquery.c. */
 #ifndef KL_SQL_BIND_POLICY_H
 #define KL_SQL_BIND_POLICY_H
 

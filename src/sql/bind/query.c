@@ -17,9 +17,9 @@ enum kl_rc kl_planner__charge(struct kl_planner *p, size_t work) {
                                                               : kl_planner__decline(p, "a statement of this size");
 }
 
-void kl_planner__repeat(struct kl_planner *p, const struct kl_expr *e) {
+void kl_planner__count_repeated(struct kl_planner *p, const struct kl_expr *e) {
     for (uint32_t i = 0; i < e->n_args && ++p->repeated <= REPEATED_MAX; i++) {
-        kl_planner__repeat(p, e->args[i]);
+        kl_planner__count_repeated(p, e->args[i]);
     }
 }
 
@@ -28,7 +28,7 @@ void kl_planner__repeat(struct kl_planner *p, const struct kl_expr *e) {
 enum kl_rc kl_planner__new_query(struct kl_planner *p, const struct kl_query_block *like, struct kl_query_block **ret) {
     *ret = KL_ARENA_NEW(&p->scratch, struct kl_query_block);
     if (*ret == NULL) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     KL_TRY(kl_planner__charge(p, 100));
     if (like != NULL) {
@@ -41,7 +41,7 @@ enum kl_rc kl_planner__new_relation(
     struct kl_planner *p, struct kl_table *t, const struct kl_query_block *q, struct kl_relation **ret) {
     struct kl_relation *r = KL_ARENA_NEW(&p->scratch, struct kl_relation);
     if (r == NULL) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     if (p->n_relations >= KL_RELATIONS_MAX) {
         return kl_planner__decline(p, "a statement with this many relations");
@@ -121,7 +121,7 @@ enum kl_rc kl_conditions__append(struct kl_planner *p, struct kl_conditions *to,
     }
     struct kl_condition *list = KL_ARENA_ARRAY(&p->scratch, struct kl_condition, to->n + more.n);
     if (list == NULL) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     KL_TRY(kl_planner__charge(p, to->n + more.n));
     for (size_t i = 0; i < to->n + more.n; i++) {
@@ -166,7 +166,7 @@ kl_relation_set kl_sql__reads(struct kl_planner *p, const struct kl_expr *e) {
     return reads;
 }
 
-bool kl_sql__is_same_order(struct kl_type a, struct kl_type b) {
+bool kl_sql__compares_exactly(struct kl_type a, struct kl_type b) {
     bool exact = kl_type_ops(a.id)->is_key && !kl_type_is_float(a.id) && a.id != KL_T_DECIMAL;
     return (kl_type_is_integer(a.id) && kl_type_is_integer(b.id)) || (exact && a.id == b.id);
 }
@@ -175,7 +175,7 @@ static enum kl_rc copy_node(struct kl_planner *p, const struct kl_expr *e, struc
     struct kl_expr *copy = KL_ARENA_NEW(p->eb->arena, struct kl_expr);
     struct kl_expr **args = KL_ARENA_ARRAY(p->eb->arena, struct kl_expr *, e->n_args);
     if (copy == NULL || args == NULL) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     *copy = *e;
     copy->args = memcpy(args, e->args, e->n_args * sizeof(*args));
@@ -183,15 +183,15 @@ static enum kl_rc copy_node(struct kl_planner *p, const struct kl_expr *e, struc
     return KL_OK;
 }
 
-enum kl_rc kl_mapping__expr(struct kl_mapping *m, const struct kl_expr **place) {
-    const struct kl_expr *e = *place;
+enum kl_rc kl_mapping__expr(struct kl_mapping *m, const struct kl_expr **expr) {
+    const struct kl_expr *e = *expr;
     struct kl_expr *copy = NULL;
     if (e == NULL || !(e->flags & KL_EXPR_ROW)) {
         return KL_OK;
     }
     KL_TRY(kl_planner__charge(m->p, 1 + e->n_args));
     if (e->kind == KL_EXPR_KIND_SLOT) {
-        return m->variable(m, e, place);
+        return m->variable(m, e, expr);
     }
     for (uint32_t i = 0; i < e->n_args; i++) {
         const struct kl_expr *arg = e->args[i];
@@ -211,7 +211,7 @@ enum kl_rc kl_mapping__expr(struct kl_mapping *m, const struct kl_expr **place) 
         copy->flags |= copy->args[i]->flags & (uint8_t)~KL_EXPR_NULLABLE;
         copy->depth = KL_MAX(copy->depth, (uint16_t)(copy->args[i]->depth + (copy->kind != KL_EXPR_KIND_CAST)));
     }
-    *place = copy;
+    *expr = copy;
     return copy->depth <= KL_EXPR_MAX_DEPTH ? KL_OK
                                             : kl_planner__decline(m->p, "an expression that is nested this deeply");
 }
@@ -220,14 +220,14 @@ enum kl_rc kl_mapping__expr(struct kl_mapping *m, const struct kl_expr **place) 
 
 /* Copies an array into the arena that the mapping selects. Returns NULL if that arena is full. */
 static void *copy_array(struct kl_mapping *m, const void *from, size_t n, size_t size) {
-    void *to = kl_arena_calloc(m->is_kept ? m->p->eb->arena : &m->p->scratch, KL_MAX(n, (size_t)1), size);
+    void *to = kl_arena_calloc(m->in_plan_arena ? m->p->eb->arena : &m->p->scratch, KL_MAX(n, (size_t)1), size);
     return to != NULL && n > 0 ? memcpy(to, from, n * size) : to;
 }
 
 static enum kl_rc map_list(struct kl_mapping *m, const struct kl_expr ***list, size_t n) {
     *list = copy_array(m, *list, n, sizeof(**list));
     if (*list == NULL) {
-        return kl_sql__no_room(m->p->err);
+        return kl_sql__no_memory(m->p->err);
     }
     for (size_t i = 0; i < n; i++) {
         KL_TRY(kl_mapping__expr(m, &(*list)[i]));
@@ -238,7 +238,7 @@ static enum kl_rc map_list(struct kl_mapping *m, const struct kl_expr ***list, s
 static enum kl_rc map_keys(struct kl_mapping *m, const struct kl_order_key **list, size_t n) {
     struct kl_order_key *keys = copy_array(m, *list, n, sizeof(*keys));
     if (keys == NULL) {
-        return kl_sql__no_room(m->p->err);
+        return kl_sql__no_memory(m->p->err);
     }
     for (size_t i = 0; i < n; i++) {
         KL_TRY(kl_mapping__expr(m, &keys[i].expr));
@@ -259,7 +259,7 @@ static enum kl_rc map_stages(struct kl_mapping *m, const struct kl_stages **stag
     struct kl_stages *s = copy_array(m, *stages, 1, sizeof(*s));
     struct kl_window *windows = copy_array(m, (*stages)->windows, (*stages)->n_windows, sizeof(*windows));
     if (s == NULL || windows == NULL) {
-        return kl_sql__no_room(m->p->err);
+        return kl_sql__no_memory(m->p->err);
     }
     for (size_t i = 0; i < s->n_windows; i++) {
         KL_TRY(map_call(m, &windows[i].call));
@@ -280,7 +280,7 @@ enum kl_rc kl_mapping__select(struct kl_mapping *m, struct kl_select *s) {
     KL_TRY(map_list(m, &s->output, s->n_output));
     s->aggs = copy_array(m, s->aggs, s->n_aggs, sizeof(*s->aggs));
     if (s->aggs == NULL) {
-        return kl_sql__no_room(m->p->err);
+        return kl_sql__no_memory(m->p->err);
     }
     for (size_t i = 0; i < s->n_aggs; i++) {
         KL_TRY(map_call(m, &s->aggs[i]));

@@ -1,5 +1,5 @@
 /* The intermediate representation of a query with several relations or with subqueries, between the parse tree and the
- * plan's steps (docs/adr/064).
+ * plan's steps (ADR 064).
  *
  *     bind_from.c, bind_link.c    turn the clauses into a struct kl_query_block; scope.c resolves names
  *     simplify.c                  rewrites the query into an equivalent one that is cheaper to run
@@ -21,7 +21,7 @@
 #define KL_RELATIONS_MAX 128      /* maximum number of relations in a statement */
 #define KL_QUERY_RELATIONS_MAX 32 /* maximum number of relations in one query block */
 #define KL_ARMS_MAX 16            /* maximum number of queries in one UNION */
-#define KL_STARTS_MAX 3
+#define KL_JOIN_ORDERS_MAX 3
 
 /* A set of relations, in which bit n represents relation n of the statement. */
 typedef unsigned __int128 kl_relation_set;
@@ -53,7 +53,7 @@ struct kl_conditions {
  * `join_conditions` compares them with the outer rows. */
 struct kl_semi_join {
     const struct kl_relation *keys;
-    struct kl_conditions ties;
+    struct kl_conditions join_conditions;
 };
 
 struct kl_relation {
@@ -95,8 +95,9 @@ struct kl_planner {
     struct kl_err *err;
     struct kl_relation *relations[KL_RELATIONS_MAX];
     unsigned n_relations;
-    const struct kl_guard *guards[KL_RELATIONS_MAX]; /* policy filter of each relation, indexed by relation number */
-    size_t work;                                     /* number of nodes visited so far; limited by kl_planner__charge */
+    const struct kl_policy_filter
+        *policy_filters[KL_RELATIONS_MAX]; /* policy filter of each relation, indexed by relation number */
+    size_t work;                           /* number of nodes visited so far; limited by kl_planner__charge */
     size_t repeated; /* number of expression nodes that have been substituted for column references */
     uint8_t uses;    /* enum kl_plan_uses flags of the statement */
     unsigned n_shared;
@@ -115,7 +116,7 @@ enum kl_rc kl_planner__decline(struct kl_planner *p, const char *what);
 enum kl_rc kl_planner__charge(struct kl_planner *p, size_t work);
 /* Records that e replaces a column reference and will be evaluated one more time. The next kl_planner__charge call
  * enforces the limit on such repetition. */
-void kl_planner__repeat(struct kl_planner *p, const struct kl_expr *e);
+void kl_planner__count_repeated(struct kl_planner *p, const struct kl_expr *e);
 /* Creates a query block in the scratch arena. It is a shallow copy of `like`, or empty if `like` is NULL. */
 enum kl_rc kl_planner__new_query(struct kl_planner *p, const struct kl_query_block *like, struct kl_query_block **ret);
 /* Creates a relation for table t, or for query q if t is NULL, and assigns the next relation number to it. */
@@ -167,14 +168,15 @@ kl_relation_set kl_conditions__reads(struct kl_conditions c);
 kl_relation_set kl_sql__reads(struct kl_planner *p, const struct kl_expr *e);
 /* Returns true if values of the two types are equal exactly when they are equal after casting one to the other's
  * type. */
-bool kl_sql__is_same_order(struct kl_type a, struct kl_type b);
+bool kl_sql__compares_exactly(struct kl_type a, struct kl_type b);
 
 /* A transformation that copies expressions and replaces each variable with the result of the `variable` callback.
  * Unchanged subexpressions are shared with the original. */
 struct kl_mapping {
     struct kl_planner *p;
     enum kl_rc (*variable)(struct kl_mapping *m, const struct kl_expr *variable, const struct kl_expr **ret);
-    bool is_kept; /* true if the arrays of a select are copied into the plan's arena instead of the scratch arena */
+    /* true if the arrays of a select are copied into the plan's arena instead of the scratch arena */
+    bool in_plan_arena;
 };
 /* Replaces *e, which may be NULL, with its mapped copy. */
 enum kl_rc kl_mapping__expr(struct kl_mapping *m, const struct kl_expr **e);
@@ -203,7 +205,8 @@ struct kl_join_order {
     bool has_product; /* true if a later relation is read in full for every row of the preceding relations */
     double cost;
 };
-/* Stores between 1 and KL_STARTS_MAX join orders in `ret`, lowest estimated cost first, and their number in *ret_n. */
+/* Stores between 1 and KL_JOIN_ORDERS_MAX join orders in `ret`, lowest estimated cost first, and their number in
+ * *ret_n. */
 enum kl_rc kl_sql__order_joins(
     struct kl_planner *p, const struct kl_query_block *q, struct kl_join_order *ret, size_t *ret_n);
 
@@ -230,8 +233,8 @@ bool kl_sql__is_anti_join(const struct kl_relation *r, struct kl_conditions filt
 /* ---- layout.c ---- */
 struct kl_laid_out {
     struct kl_select *select;
-    struct kl_expr **given; /* variables of outer queries, which are passed to the select as outer parameters */
-    size_t n_given;
+    struct kl_expr **outer_params; /* variables of outer queries, which are passed to the select as outer parameters */
+    size_t n_outer_params;
 };
 /* Simplifies a nested query, chooses its join orders, and adds the steps for each order to the plan. */
 enum kl_rc kl_sql__lay_out(struct kl_planner *p, const struct kl_query_block *q, struct kl_laid_out *ret);

@@ -13,7 +13,7 @@ static bool is_named(const char *stored, const char *written) {
 /* ---- adding items ---- */
 
 /* Reallocates the scope's column list with space for `more` additional columns. */
-static enum kl_rc make_room(struct kl_select_scope *s, size_t more) {
+static enum kl_rc reserve_columns(struct kl_select_scope *s, size_t more) {
     size_t n = s->n_columns + more;
     const struct kl_scope_column **list = KL_ARENA_ARRAY(&s->p->scratch, const struct kl_scope_column *, n + 1);
     if (n > COLUMNS_MAX) {
@@ -21,7 +21,7 @@ static enum kl_rc make_room(struct kl_select_scope *s, size_t more) {
     }
     KL_TRY(kl_planner__charge(s->p, n));
     if (list == NULL) {
-        return kl_sql__no_room(s->p->err);
+        return kl_sql__no_memory(s->p->err);
     }
     for (size_t i = 0; i < s->n_columns; i++) {
         list[i] = s->columns[i];
@@ -39,7 +39,7 @@ enum kl_rc kl_scope__add(struct kl_select_scope *s, const struct kl_scope_item *
             return kl_planner__decline(s->p, "a duplicate name in FROM");
         }
     }
-    KL_TRY(make_room(s, item->n_columns));
+    KL_TRY(reserve_columns(s, item->n_columns));
     s->items[s->n_items++] = *item;
     for (size_t i = 0; i < item->n_columns; i++) {
         s->columns[s->n_columns++] = &item->columns[i];
@@ -55,7 +55,7 @@ static size_t count_named(const struct kl_select_scope *s, size_t from, size_t t
     size_t n = 0;
     s->p->work += (to - from) / 8;
     for (size_t i = from; i < to; i++) {
-        if (s->columns[i] != NULL && is_named(s->columns[i]->shown.name.ptr, name)) {
+        if (s->columns[i] != NULL && is_named(s->columns[i]->result_col.name.ptr, name)) {
             *ret = i;
             n++;
         }
@@ -79,9 +79,9 @@ static enum kl_rc merge_pair(struct kl_select_scope *s, const size_t at[2], bool
     if (a.id != b.id) { /* for different integer types, the merged column has the wider one */
         struct kl_scope_column *wider = KL_ARENA_NEW(&s->p->scratch, struct kl_scope_column);
         if (wider == NULL || !kl_type_common(a, b, &a)) {
-            return kl_sql__no_room(s->p->err);
+            return kl_sql__no_memory(s->p->err);
         }
-        wider->shown = (struct kl_sink_col){.name = (*ret)->shown.name, .type = a};
+        wider->result_col = (struct kl_sink_col){.name = (*ret)->result_col.name, .type = a};
         KL_TRY(kl_expr_cast(s->p->eb, (*ret)->expr, a, 0, &wider->expr, s->p->err));
         *ret = wider;
     }
@@ -94,7 +94,7 @@ enum kl_rc kl_scope__merge_columns(
     struct kl_select_scope *s, const PgQuery__JoinExpr *j, size_t l, size_t r, struct kl_conditions *on) {
     size_t n = r, end = s->n_columns;
     for (size_t i = 0; i < (j->is_natural ? r - l : j->n_using_clause); i++) {
-        const char *name = j->is_natural ? s->columns[l + i]->shown.name.ptr : kl_pg__string(j->using_clause[i]);
+        const char *name = j->is_natural ? s->columns[l + i]->result_col.name.ptr : kl_pg__string(j->using_clause[i]);
         size_t at[2], n_left = count_named(s, l, r, name, &at[0]), n_right = count_named(s, r, end, name, &at[1]);
         if (j->is_natural && (n_right == 0 || s->columns[l + i]->is_system)) {
             continue;
@@ -143,7 +143,7 @@ static size_t find_column(
     const struct kl_scope_item *item = ref->n_fields > 1 ? find_item(s, ref, ref->n_fields - 1) : NULL;
     size_t n = 0, at = 0;
     for (size_t i = 0; item != NULL && i < item->n_columns; i++) {
-        if (is_named(item->columns[i].shown.name.ptr, name)) {
+        if (is_named(item->columns[i].result_col.name.ptr, name)) {
             *ret = &item->columns[i];
             n++;
         }
@@ -165,7 +165,7 @@ const struct kl_scope_column *kl_scope__column(const struct kl_select_scope *s, 
     if (find_column(s, ref, &c) != 1) {
         return NULL;
     }
-    kl_planner__repeat(s->p, c->expr);
+    kl_planner__count_repeated(s->p, c->expr);
     return c;
 }
 
@@ -189,14 +189,14 @@ enum kl_rc kl_scope__star(
     }
     *ret = KL_ARENA_ARRAY(&s->p->scratch, const struct kl_scope_column *, n + 1);
     if (*ret == NULL) {
-        return kl_sql__no_room(s->p->err);
+        return kl_sql__no_memory(s->p->err);
     }
     *ret_n = 0;
     for (size_t i = 0; i < n; i++) {
         const struct kl_scope_column *c = item != NULL ? &item->columns[i] : s->columns[i];
         if (is_wide || !c->is_system) {
             (*ret)[(*ret_n)++] = c;
-            kl_planner__repeat(s->p, c->expr);
+            kl_planner__count_repeated(s->p, c->expr);
         }
     }
     return kl_planner__charge(s->p, n);
@@ -211,7 +211,7 @@ const struct kl_scope_item *kl_scope__row(const struct kl_select_scope *s, const
         item = ref->n_fields == 1 && find_column(s, ref, &c) == 0 ? find_item(s, ref, 1) : NULL;
     }
     for (size_t i = 0; item != NULL && i < item->n_columns; i++) {
-        kl_planner__repeat(s->p, item->columns[i].expr);
+        kl_planner__count_repeated(s->p, item->columns[i].expr);
     }
     return item;
 }

@@ -5,7 +5,7 @@
 #include "sql/bind/query.h"
 
 struct kl_scope_column {
-    struct kl_sink_col shown;
+    struct kl_sink_col result_col;
     struct kl_expr *expr; /* usually a variable, but any expression for a flattened derived table or a USING column */
     const struct kl_enum *enum_type;
     bool is_system; /* true for _seq and _deleted */
@@ -112,7 +112,7 @@ struct kl_list_function {
     const char *name;
     enum kl_list_kind kind;
     const char *columns[2]; /* names of the result columns; NULL if they are named after the function or its alias */
-    bool gives_text;        /* true if the values are returned as TEXT instead of JSON */
+    bool returns_text;      /* true if the values are returned as TEXT instead of JSON */
 };
 /* Returns the set-returning function that n calls, or NULL if n is not a plain call of such a function. */
 const struct kl_list_function *kl_sql__list_function(const PgQuery__Node *n);

@@ -1,4 +1,4 @@
-/* Tracks which columns of a statement hold a _seq (docs/adr/084).
+/* Tracks which columns of a statement hold a _seq (ADR 084).
  *
  * A row that a transaction writes in a workspace has a provisional _seq until the commit. Such a value may be compared,
  * sorted and returned: the engine replaces it in the result columns that the plan lists. Any other use would keep the
@@ -20,7 +20,7 @@
 
 struct column {
     const char *rel, *name;
-    int place;       /* position in the select list, as in struct kl_seq_output, or BY_NAME */
+    int position;    /* position in the select list, as in struct kl_seq_output, or BY_NAME */
     bool is_seq;     /* true if the column holds a _seq */
     bool is_hidden;  /* true for the _seq column of a table, which * omits */
     bool is_neutral; /* true for NULL or an integer constant, which can share a column with a _seq */
@@ -466,8 +466,8 @@ static struct columns relation_columns(struct pass *p, const struct scope *s, co
             return list;
         }
     }
-    for (size_t k = 0; is_bare && k < p->ctx->n_given; k++) {
-        const struct kl_given *g = &p->ctx->given[k];
+    for (size_t k = 0; is_bare && k < p->ctx->n_cte_results; k++) {
+        const struct kl_cte_result *g = &p->ctx->cte_results[k];
         if (kl_slice_eq_str(g->name, v->relname)) {
             const struct kl_plan_write *w = g->plan->write;
             for (size_t i = 0; i < g->table->n_cols; i++) {
@@ -544,7 +544,7 @@ static struct columns output_columns(struct pass *p, const struct scope *s, PgQu
             const char *rel = star->n_fields > 1 ? kl_pg__string(star->fields[star->n_fields - 2]) : NULL;
             for (size_t k = 0; k < s->columns.n && spend(p, 1); k++) {
                 struct column c = s->columns.at[k];
-                c.place = BY_NAME;
+                c.position = BY_NAME;
                 if (!c.is_hidden && (rel == NULL || kl_pg__same_name(c.rel, rel))) {
                     add(p, &list, c);
                 }
@@ -552,11 +552,11 @@ static struct columns output_columns(struct pass *p, const struct scope *s, PgQu
             list.is_unordered |= s->columns.is_unordered;
             continue;
         }
-        struct column c = {.name = t->name, .place = BY_NAME, .source = t->val, .is_neutral = is_neutral(p, t->val)};
+        struct column c = {.name = t->name, .position = BY_NAME, .source = t->val, .is_neutral = is_neutral(p, t->val)};
         if (i < first_star) {
-            c.place = (int)i;
+            c.position = (int)i;
         } else if (i > last_star) {
-            c.place = (int)i - (int)n;
+            c.position = (int)i - (int)n;
         }
         if (t->name[0] == '\0') {
             c.name = kl_sql__output_name(t->val);
@@ -710,7 +710,7 @@ static const struct kl_seq_output *list_outputs(struct pass *p, const struct col
     for (size_t i = 0; i < columns->n && !p->failed; i++) {
         const struct column *c = &columns->at[i];
         if (c->is_seq) {
-            list[(*ret_n)++] = (struct kl_seq_output){c->place == BY_NAME ? c->name : NULL, c->place};
+            list[(*ret_n)++] = (struct kl_seq_output){c->position == BY_NAME ? c->name : NULL, c->position};
         }
         is_name_taken |= !c->is_seq && kl_pg__same_name(c->name, "_seq");
     }
@@ -740,7 +740,7 @@ static bool may_use_seq(struct pass *p, const char *text, PgQuery__Node *stateme
     if (p->ctx->live) { /* subscriptions read committed rows only */
         return false;
     }
-    if (p->ctx->n_given > 0 || may_name_seq(text)) {
+    if (p->ctx->n_cte_results > 0 || may_name_seq(text)) {
         return true;
     }
     find_view(p, NULL, statement);

@@ -3,7 +3,7 @@
 #include "sql/exec/stages.h"
 #include "sql/expr/slots.h"
 
-#define CARRIED_MAX 16
+#define PROPAGATED_MAX 16
 #define CONDITIONS_MAX 64 /* equalities are propagated only in a WHERE clause with at most this many conditions */
 
 static bool is_same(const struct kl_expr *a, const struct kl_expr *b) {
@@ -47,7 +47,8 @@ static bool any_drops_nulls(struct kl_conditions c, kl_relation_set set) {
     bool does = false;
     for (size_t i = 0; !does && i < c.n; i++) {
         const struct kl_condition *one = &c.list[i];
-        does = one->reads & set && (one->semi ? any_drops_nulls(one->semi->ties, set) : drops_nulls(one->expr, set));
+        does = one->reads & set &&
+               (one->semi ? any_drops_nulls(one->semi->join_conditions, set) : drops_nulls(one->expr, set));
     }
     return does;
 }
@@ -117,10 +118,10 @@ static enum kl_rc drop_unread_joins(struct kl_planner *p, struct kl_query_block 
 
 static bool is_equality(const struct kl_expr *e) {
     return e->kind == KL_EXPR_KIND_CMP && e->op == KL_OP_EQ && !(e->flags & (KL_EXPR_VOLATILE | KL_EXPR_QUERY)) &&
-           kl_sql__is_same_order(e->args[0]->type, e->args[1]->type);
+           kl_sql__compares_exactly(e->args[0]->type, e->args[1]->type);
 }
 
-static bool says_equal(struct kl_conditions c, const struct kl_expr *a, const struct kl_expr *b) {
+static bool has_equality(struct kl_conditions c, const struct kl_expr *a, const struct kl_expr *b) {
     bool does = false;
     for (size_t i = 0; !does && i < c.n; i++) {
         const struct kl_expr *e = c.list[i].expr;
@@ -132,12 +133,12 @@ static bool says_equal(struct kl_conditions c, const struct kl_expr *a, const st
 
 /* Given that `to` equals `from`, adds the condition `to = value` if e is `from = value`. Only leaf values such as
  * columns, constants and parameters are propagated, because evaluating them cannot fail. */
-static enum kl_rc carry(struct kl_planner *p, struct kl_query_block *q, struct kl_expr *to, const struct kl_expr *from,
-    const struct kl_expr *e) {
+static enum kl_rc propagate_equality(struct kl_planner *p, struct kl_query_block *q, struct kl_expr *to,
+    const struct kl_expr *from, const struct kl_expr *e) {
     for (int side = 0; is_equality(e) && side < 2; side++) {
         struct kl_expr *value = e->args[!side], *equal;
         if (is_same(e->args[side], from) && value->n_args == 0 && kl_variable_is_of(to->index, q->provides) &&
-            kl_sql__reads(p, value) != kl_sql__reads(p, to) && !says_equal(q->where, to, value)) {
+            kl_sql__reads(p, value) != kl_sql__reads(p, to) && !has_equality(q->where, to, value)) {
             KL_TRY(kl_expr__compare(p->eb, KL_OP_EQ, to, value, 0, &equal, p->err));
             KL_TRY(kl_conditions__add(p, &q->where, equal));
         }
@@ -145,16 +146,16 @@ static enum kl_rc carry(struct kl_planner *p, struct kl_query_block *q, struct k
     return KL_OK;
 }
 
-static enum kl_rc carry_equalities(struct kl_planner *p, struct kl_query_block *q) {
-    size_t most = q->where.n + CARRIED_MAX;
+static enum kl_rc propagate_equalities(struct kl_planner *p, struct kl_query_block *q) {
+    size_t most = q->where.n + PROPAGATED_MAX;
     for (size_t i = 0; q->n_relations > 1 && q->where.n <= CONDITIONS_MAX && i < q->where.n; i++) {
         const struct kl_expr *e = q->where.list[i].expr;
         if (!is_equality(e) || e->args[0]->kind != KL_EXPR_KIND_SLOT || e->args[1]->kind != KL_EXPR_KIND_SLOT) {
             continue;
         }
         for (size_t k = 0; k < q->where.n && q->where.n < most; k++) {
-            KL_TRY(carry(p, q, e->args[0], e->args[1], q->where.list[k].expr));
-            KL_TRY(carry(p, q, e->args[1], e->args[0], q->where.list[k].expr));
+            KL_TRY(propagate_equality(p, q, e->args[0], e->args[1], q->where.list[k].expr));
+            KL_TRY(propagate_equality(p, q, e->args[1], e->args[0], q->where.list[k].expr));
         }
     }
     return KL_OK;
@@ -162,7 +163,7 @@ static enum kl_rc carry_equalities(struct kl_planner *p, struct kl_query_block *
 
 /* ---- applying ORDER BY and LIMIT before work that filters no rows ---- */
 
-static bool keeps_rows(const struct kl_query_block *q, const struct kl_relation *r) {
+static bool preserves_rows(const struct kl_query_block *q, const struct kl_relation *r) {
     const struct kl_select *inner = kl_relation__is_query(r) ? &r->query->select : NULL;
     return kl_query__is_left(q, r) ||
            (inner != NULL && inner->n_aggs > 0 && inner->stages == NULL && !inner->limit && !inner->offset);
@@ -185,10 +186,10 @@ static enum kl_rc limit_first(struct kl_planner *p, struct kl_query_block *q) {
         struct kl_query_block without = *first;
         kl_relation_set needs;
         remove_relation(&without, i);
-        if (keeps_rows(q, later)) {
+        if (preserves_rows(q, later)) {
             KL_TRY(kl_query__needs(p, &without, &needs));
         }
-        if (keeps_rows(q, later) && !(needs & later->provides)) {
+        if (preserves_rows(q, later) && !(needs & later->provides)) {
             *first = without;
             has_work = true;
             may_multiply |= !finds_one_row(p, later);
@@ -222,7 +223,7 @@ enum kl_rc kl_sql__simplify(struct kl_planner *p, struct kl_query_block *q) {
     if (!p->top->ctx->live) {
         KL_TRY(drop_unread_joins(p, q));
     }
-    KL_TRY(carry_equalities(p, q));
+    KL_TRY(propagate_equalities(p, q));
     return limit_first(p, q);
 }
 
@@ -267,13 +268,13 @@ static enum kl_rc to_output(struct kl_mapping *m, const struct kl_expr *variable
         return KL_E_DECLINED;
     }
     *ret = sel->output[column];
-    kl_planner__repeat(m->p, *ret);
+    kl_planner__count_repeated(m->p, *ret);
     return kl_planner__charge(m->p, 1);
 }
 
 /* Rewrites a condition for evaluation inside the target query. Sets *ret to NULL if the condition cannot be pushed
  * down. */
-static enum kl_rc as_inside(
+static enum kl_rc rewrite_for_inner(
     struct kl_planner *p, const struct kl_push *push, const struct kl_condition *c, const struct kl_expr **ret) {
     struct pushing to = {{.p = p, .variable = to_output}, push};
     *ret = c->expr;
@@ -291,11 +292,11 @@ enum kl_rc kl_sql__push_conditions(struct kl_planner *p, const struct kl_push *t
         return KL_OK;
     }
     if (inside == NULL) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     for (size_t i = 0; i < all.n; i++) {
         const struct kl_condition *one = &all.list[i];
-        KL_TRY(as_inside(p, to, one, &inside[i]));
+        KL_TRY(rewrite_for_inner(p, to, one, &inside[i]));
         repeats |= inside[i] != NULL && to->may_repeat && one->reads & to->before && one->reads & to->r->provides &&
                    one->expr->kind == KL_EXPR_KIND_CMP && one->expr->op == KL_OP_EQ;
     }

@@ -15,19 +15,19 @@ static enum kl_rc too_many(struct kl_err *err) {
 enum { READS_OWN = 1, READS_OUTER = 2 };
 
 static unsigned reads(const struct kl_expr *e, size_t first) {
-    unsigned what = 0;
+    unsigned mask = 0;
     if (e->flags & KL_EXPR_VOLATILE) {
-        what = READS_OWN | READS_OUTER;
-    } else if (e->flags & KL_EXPR_GIVEN) {
-        what = READS_OUTER;
+        mask = READS_OWN | READS_OUTER;
+    } else if (e->flags & KL_EXPR_OUTER_PARAM) {
+        mask = READS_OUTER;
     }
     if (e->kind == KL_EXPR_KIND_SLOT) {
         return e->index >= first ? READS_OWN : READS_OUTER;
     }
     for (uint32_t i = 0; e->flags & KL_EXPR_ROW && i < e->n_args; i++) {
-        what |= reads(e->args[i], first);
+        mask |= reads(e->args[i], first);
     }
-    return what;
+    return mask;
 }
 
 static bool is_and(const struct kl_expr *e) { return e->kind == KL_EXPR_KIND_LOGIC && e->op == KL_EXPR_AND; }
@@ -40,7 +40,7 @@ static size_t count_conditions(const struct kl_expr *e) {
     return n;
 }
 
-struct sorting {
+struct classifier {
     struct kl_step *step;
     struct kl_step_key *keys;
     struct kl_expr **fixed;
@@ -49,11 +49,11 @@ struct sorting {
 
 /* Classifies each AND operand of e. A condition that reads no outer value is fixed, and a hashable equality between the
  * step's row and outer values becomes a lookup key. */
-static void sort_condition(struct sorting *s, const struct kl_expr *e) {
+static void classify_condition(struct classifier *s, const struct kl_expr *e) {
     size_t first = s->step->first;
     if (is_and(e)) {
         for (uint32_t i = 0; i < e->n_args; i++) {
-            sort_condition(s, e->args[i]);
+            classify_condition(s, e->args[i]);
         }
         return;
     }
@@ -61,27 +61,27 @@ static void sort_condition(struct sorting *s, const struct kl_expr *e) {
         s->fixed[s->n_fixed++] = (struct kl_expr *)e;
         return;
     }
-    s->step->is_tied = true;
+    s->step->is_correlated = true;
     for (int i = 0; e->kind == KL_EXPR_KIND_CMP && e->op == KL_OP_EQ && i < 2; i++) {
         const struct kl_expr *own = e->args[i], *outer = e->args[!i];
         if (reads(own, first) == READS_OWN && reads(outer, first) == READS_OUTER &&
-            kl_kept_hash_alike(own->type, outer->type)) {
+            kl_types_hash_compatible(own->type, outer->type)) {
             s->keys[s->step->n_keys++] = (struct kl_step_key){own, outer};
         }
     }
 }
 
 /* Sets the step's fixed conditions and lookup keys from its `on` expression. */
-static enum kl_rc sort_conditions(struct kl_plan *plan, struct kl_step *step, struct kl_err *err) {
+static enum kl_rc classify_conditions(struct kl_plan *plan, struct kl_step *step, struct kl_err *err) {
     size_t n = count_conditions(step->on);
-    struct sorting s = {step, KL_ARENA_ARRAY(&plan->arena, struct kl_step_key, n),
+    struct classifier s = {step, KL_ARENA_ARRAY(&plan->arena, struct kl_step_key, n),
         KL_ARENA_ARRAY(&plan->arena, struct kl_expr *, n), 0};
     struct kl_expr_builder eb = {.arena = &plan->arena};
     struct kl_expr *fixed;
     if (s.keys == NULL || s.fixed == NULL) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
-    sort_condition(&s, step->on);
+    classify_condition(&s, step->on);
     fixed = s.fixed[0];
     if (s.n_fixed > 1) {
         KL_TRY(kl_expr_logic(&eb, KL_EXPR_AND, s.fixed, s.n_fixed, 0, &fixed, err));
@@ -93,13 +93,14 @@ static enum kl_rc sort_conditions(struct kl_plan *plan, struct kl_step *step, st
 
 /* Decides whether a table step may be materialized, and chooses the access path for loading its rows. If the query
  * relies on the order of the step's path, only a full scan of the same index can replace that path. */
-static enum kl_rc choose_whole(struct kl_plan *plan, struct kl_step *step, struct kl_err *err) {
+static enum kl_rc plan_materialization(struct kl_plan *plan, struct kl_step *step, struct kl_err *err) {
     const struct kl_access_path *p = step->path;
     bool narrows = p->score >= KL_SCORE_RANGE || p->search != NULL || p->nearest != NULL;
-    step->may_keep = step->n_keys > 0 || (step->is_tied ? !narrows : p->nearest == NULL);
+    step->may_materialize = step->n_keys > 0 || (step->is_correlated ? !narrows : p->nearest == NULL);
     if (p->pk == NULL && (p->ordered || p->n_ordered > 0)) {
-        step->may_keep &= step->is_tied && p->n_eq == 0 && p->n_in == 0 && p->in_set == NULL && p->n_arms == 0;
-        step->whole = (struct kl_access_path){.index_id = p->index_id,
+        step->may_materialize &=
+            step->is_correlated && p->n_eq == 0 && p->n_in == 0 && p->in_set == NULL && p->n_arms == 0;
+        step->fixed_path = (struct kl_access_path){.index_id = p->index_id,
             .by_key = p->by_key,
             .ordered = true,
             .backward = p->backward,
@@ -113,10 +114,10 @@ static enum kl_rc choose_whole(struct kl_plan *plan, struct kl_step *step, struc
         .n_slots = step->n_slots,
         .filter = step->fixed,
         .n_filter_slots = step->n_filter_slots,
-        .guard = step->guard,
+        .policy_filter = step->policy_filter,
         .plan = plan,
         .arena = &plan->arena};
-    return kl_sql__choose_access(&in, &step->whole, err);
+    return kl_sql__choose_access(&in, &step->fixed_path, err);
 }
 
 enum kl_rc kl_sql__add_step(struct kl_plan *plan, struct kl_step *step, struct kl_err *err) {
@@ -124,21 +125,21 @@ enum kl_rc kl_sql__add_step(struct kl_plan *plan, struct kl_step *step, struct k
         plan->steps = KL_ARENA_ARRAY(&plan->arena, const struct kl_step *, KL_PLAN_STEPS_MAX);
     }
     if (plan->steps == NULL) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     if (plan->n_steps == KL_PLAN_STEPS_MAX) {
         return too_many(err);
     }
     step->fixed = NULL;
     step->n_keys = 0;
-    step->is_tied = false;
+    step->is_correlated = false;
     if (step->on != NULL) {
-        KL_TRY(sort_conditions(plan, step, err));
+        KL_TRY(classify_conditions(plan, step, err));
     }
     if (step->table != NULL) {
-        KL_TRY(choose_whole(plan, step, err));
+        KL_TRY(plan_materialization(plan, step, err));
         kl_table_ref(step->table);
-        plan->uses |= step->guard != NULL ? step->guard->uses : 0;
+        plan->uses |= step->policy_filter != NULL ? step->policy_filter->uses : 0;
     }
     step->number = (unsigned)plan->n_steps;
     plan->steps[plan->n_steps++] = step;
@@ -147,17 +148,18 @@ enum kl_rc kl_sql__add_step(struct kl_plan *plan, struct kl_step *step, struct k
 
 /* ---- outer parameters ---- */
 
-static enum kl_rc eval_given(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
-    *ret = ev->given[e->index];
+static enum kl_rc eval_outer_param(
+    const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
+    *ret = ev->outer_params[e->index];
     return KL_OK;
 }
 
-enum kl_rc kl_sql__given_value(struct kl_expr_builder *b, unsigned index, struct kl_type type, bool nullable,
+enum kl_rc kl_sql__outer_param(struct kl_expr_builder *b, unsigned index, struct kl_type type, bool nullable,
     struct kl_expr **ret, struct kl_err *err) {
-    KL_TRY(kl_expr__node(b, KL_EXPR_KIND_GIVEN, type, NULL, 0, ret, err));
-    (*ret)->eval = eval_given;
+    KL_TRY(kl_expr__node(b, KL_EXPR_KIND_OUTER_PARAM, type, NULL, 0, ret, err));
+    (*ret)->eval = eval_outer_param;
     (*ret)->index = index;
-    (*ret)->flags = KL_EXPR_STATEMENT | KL_EXPR_GIVEN | (nullable ? KL_EXPR_NULLABLE : 0);
+    (*ret)->flags = KL_EXPR_STATEMENT | KL_EXPR_OUTER_PARAM | (nullable ? KL_EXPR_NULLABLE : 0);
     return KL_OK;
 }
 
@@ -174,15 +176,15 @@ static enum kl_rc bind_test(struct kl_expr_builder *b, const struct kl_subquery_
         return kl_fail(err, KL_E_UNSUPPORTED, "this operator before ANY or ALL needs the analytical executor");
     }
     if (slots == NULL) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
-    q->is_set = in->n_given == 0 && op == (in->kind == KL_QUERY_ANY ? KL_OP_EQ : KL_OP_NE);
+    q->is_set = in->n_outer_params == 0 && op == (in->kind == KL_QUERY_ANY ? KL_OP_EQ : KL_OP_NE);
     for (size_t i = 0; i < n; i++) {
         kl_expr_cmp_fn *cmp;
         KL_TRY(kl_expr_slot(b, (unsigned)(n + i), in->select->output[i]->type, true, &slots[n + i], err));
         KL_TRY(kl_expr__cmp_resolve(b, op, &left[i], &slots[n + i], in->position, &cmp, err));
         KL_TRY(kl_expr_slot(b, (unsigned)i, left[i]->type, true, &slots[i], err));
-        q->is_set &= kl_kept_hash_alike(left[i]->type, in->select->output[i]->type);
+        q->is_set &= kl_types_hash_compatible(left[i]->type, in->select->output[i]->type);
     }
     KL_TRY(kl_expr_rows(b, in->op, slots, slots + n, n, in->position, &test, err));
     q->test = test;
@@ -191,28 +193,29 @@ static enum kl_rc bind_test(struct kl_expr_builder *b, const struct kl_subquery_
 
 enum kl_rc kl_sql__add_subquery(struct kl_expr_builder *b, struct kl_plan *plan, const struct kl_subquery_input *in,
     struct kl_expr **ret, struct kl_err *err) {
-    size_t n = in->n_given + in->n_left;
+    size_t n = in->n_outer_params + in->n_left;
     struct kl_expr_query *q = KL_ARENA_NEW(b->arena, struct kl_expr_query);
     struct kl_expr **args = KL_ARENA_ARRAY(b->arena, struct kl_expr *, n);
     if (q == NULL || args == NULL) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     if (plan->n_queries == KL_PLAN_STEPS_MAX) {
         return too_many(err);
     }
-    *q = (struct kl_expr_query){.kind = in->kind, .select = in->select, .n_given = in->n_given, .n_left = in->n_left};
+    *q = (struct kl_expr_query){
+        .kind = in->kind, .select = in->select, .n_outer_params = in->n_outer_params, .n_left = in->n_left};
     for (size_t i = 0; i < n; i++) {
-        args[i] = i < in->n_given ? in->given[i] : in->left[i - in->n_given];
+        args[i] = i < in->n_outer_params ? in->outer_params[i] : in->left[i - in->n_outer_params];
     }
     if (in->n_left > 0) {
-        KL_TRY(bind_test(b, in, args + in->n_given, q, err));
+        KL_TRY(bind_test(b, in, args + in->n_outer_params, q, err));
     }
     struct kl_type type = in->kind == KL_QUERY_VALUE ? in->select->output[0]->type : KL_TYPE(BOOLEAN);
     KL_TRY(kl_expr__node(b, KL_EXPR_KIND_QUERY, type, args, n, ret, err));
     struct kl_expr *e = *ret;
     e->flags &= (uint8_t)~KL_EXPR_NULLABLE;
     e->flags |= KL_EXPR_STATEMENT | KL_EXPR_QUERY | (in->kind != KL_QUERY_EXISTS ? KL_EXPR_NULLABLE : 0) |
-                (in->is_volatile && in->n_given > 0 ? KL_EXPR_VOLATILE : 0);
+                (in->is_volatile && in->n_outer_params > 0 ? KL_EXPR_VOLATILE : 0);
     e->eval = kl_query_eval;
     e->query = q;
     q->number = (unsigned)plan->n_queries++;

@@ -11,15 +11,15 @@
 enum kl_rc kl_sql__add_step(struct kl_plan *plan, struct kl_step *step, struct kl_err *err);
 
 /* Creates a node that reads outer parameter number `index` of the enclosing query. */
-enum kl_rc kl_sql__given_value(struct kl_expr_builder *b, unsigned index, struct kl_type type, bool nullable,
+enum kl_rc kl_sql__outer_param(struct kl_expr_builder *b, unsigned index, struct kl_type type, bool nullable,
     struct kl_expr **ret, struct kl_err *err);
 
 struct kl_subquery_input {
     enum kl_expr_query_kind kind;
     const struct kl_select *select; /* the subquery; it has one column for VALUE, and n_left columns for ANY and ALL */
     /* outer parameters of the subquery; like `left`, they are bound in the enclosing scope */
-    struct kl_expr *const *given;
-    size_t n_given;
+    struct kl_expr *const *outer_params;
+    size_t n_outer_params;
     struct kl_expr *const *left; /* for ANY and ALL, the left operands of `(left..) op (row of the subquery)` */
     size_t n_left;
     struct kl_slice op;

@@ -1,4 +1,4 @@
-/* The commands that a service account may run if FOR binds it to some users (docs/adr/079).
+/* The commands that a service account may run if FOR binds it to some users (ADR 079).
  *
  * Tables, types and indexes are common to all users. A statement that changes one reads or rewrites every partition, so
  * its outcome reveals other tenants' values. The list therefore contains only statements that stay within the caller's
@@ -21,7 +21,7 @@ static bool stays_within_tenant(enum kl_plan_kind kind) {
     case KL_PLAN_RELEASE:
     case KL_PLAN_SET_CONSTRAINTS:
     case KL_PLAN_LOCK:
-    case KL_PLAN_NOTHING:
+    case KL_PLAN_NO_OP:
     case KL_PLAN_COPY:
     case KL_PLAN_UNDO:
     case KL_PLAN_SHOW_CHANGE:

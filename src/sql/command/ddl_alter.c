@@ -3,9 +3,9 @@
  *
  * The catalog repeats the name checks against the latest schema when it applies the change. IF EXISTS and IF NOT EXISTS
  * are stored in the plan, because only execution can determine whether there is anything to do. */
-#include "sql/command/moment.h"
+#include "sql/command/parse_time.h"
 
-enum kl_rc kl_sql__refuse_system_column(struct kl_parser *p, struct kl_slice name, const char *verb, int at) {
+enum kl_rc kl_sql__reject_system_column(struct kl_parser *p, struct kl_slice name, const char *verb, int at) {
     if (name.len > 0 && name.ptr[0] == '_') {
         return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "Cannot %s column '%.*s': system column cannot be modified",
             verb, KL_FMT(name));
@@ -43,7 +43,7 @@ static enum kl_rc missing_value(
             KL_FMT(c->name));
     }
     KL_TRY(kl_sql_eval_default(&as_column, e, &ev, &v, p->err));
-    return kl_val_dup(p->arena, &v, ret) ? KL_OK : kl_sql__no_room(p->err);
+    return kl_val_dup(p->arena, &v, ret) ? KL_OK : kl_sql__no_memory(p->err);
 }
 
 /* Returns true if a table constraint is next. Because COLUMN is optional in ADD COLUMN, a word such as UNIQUE could
@@ -55,8 +55,8 @@ static bool at_constraint(const struct kl_parser *p) {
         return true;
     }
     for (size_t i = 0; i < KL_LEN(words); i++) {
-        struct kl_parser look = *p;
-        if (kl_sql__take(&look, words[i]) && (look.tok.punct == '(' || kl_sql__at_word(&look, "using"))) {
+        struct kl_parser ahead = *p;
+        if (kl_sql__take(&ahead, words[i]) && (ahead.tok.punct == '(' || kl_sql__at_word(&ahead, "using"))) {
             return true;
         }
     }
@@ -67,10 +67,11 @@ static enum kl_rc need_stored(struct kl_parser *p, const struct kl_table *t) {
     return kl_table_is_stored(t) ? KL_OK : kl_sql__unavailable(p->err, "changing the PRIMARY KEY of a STREAM table");
 }
 
+/* Parses the column list of ADD PRIMARY KEY into `a`, and checks that each column can be indexed. */
 static enum kl_rc add_key(struct kl_parser *p, const struct kl_table *t, struct kl_alter *a) {
     struct kl_key_columns *key = KL_ARENA_NEW(p->arena, struct kl_key_columns);
     if (!key) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     KL_TRY(need_stored(p, t));
     KL_TRY(kl_sql__take_key(p, "PRIMARY KEY", key));
@@ -98,7 +99,7 @@ static enum kl_rc add_constraint(struct kl_parser *p, struct kl_table *t, struct
         a->op = KL_ALTER_ADD_CHECK;
         KL_TRY(kl_sql__take_check(p, &a->check));
         KL_TRY(kl_sql__constraint_tail(p));
-        return kl_sql__check_check(p, t, a->check, at);
+        return kl_sql__validate_check(p, t, a->check, at);
     }
     if (kl_sql__take(p, "unique")) {
         return kl_sql__add_unique(p, t, a->new_name);
@@ -110,14 +111,14 @@ static enum kl_rc add_constraint(struct kl_parser *p, struct kl_table *t, struct
         struct kl_foreign_key_def *key = KL_ARENA_NEW(p->arena, struct kl_foreign_key_def);
         a->op = KL_ALTER_ADD_FOREIGN_KEY;
         a->foreign_key = key;
-        return key ? kl_sql__take_foreign_key(p, a->new_name, key) : kl_sql__no_room(p->err);
+        return key ? kl_sql__take_foreign_key(p, a->new_name, key) : kl_sql__no_memory(p->err);
     }
-    return kl_sql__at_word(p, "exclude") ? kl_sql__refuse_here(p, "EXCLUDE", NULL) : kl_sql__syntax_error(p);
+    return kl_sql__at_word(p, "exclude") ? kl_sql__unsupported_here(p, "EXCLUDE", NULL) : kl_sql__syntax_error(p);
 }
 
 /* Parses the column or table constraint after ADD. Inline constraints of a column are rejected, because pieces.c has
  * already split off the supported ones. */
-static enum kl_rc add(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
+static enum kl_rc parse_add(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
     if (!kl_sql__take(p, "column") && at_constraint(p)) {
         return add_constraint(p, t, a);
     }
@@ -130,7 +131,7 @@ static enum kl_rc add(struct kl_parser *p, struct kl_table *t, struct kl_alter *
     }
     a->add = c.def;
     if (t->type == KL_TABLE_STREAM) {
-        kl_sql__without_sequence(p, &a->add);
+        kl_sql__replace_sequence(p, &a->add);
     }
     if (a->add.name.len > 0 && a->add.name.ptr[0] == '_') {
         return kl_fail_at(
@@ -140,16 +141,16 @@ static enum kl_rc add(struct kl_parser *p, struct kl_table *t, struct kl_alter *
         return kl_sql__unavailable(p->err, "ADD COLUMN ... PRIMARY KEY");
     }
     if (c.unique || c.n_checks > 0 || c.references.n_cols > 0) {
-        const char *what = "FOREIGN KEY";
+        const char *feature = "FOREIGN KEY";
         if (c.unique) {
-            what = "UNIQUE";
+            feature = "UNIQUE";
         } else if (c.n_checks > 0) {
-            what = "CHECK";
+            feature = "CHECK";
         }
         enum kl_rc rc = kl_fail_at(
-            p->err, KL_E_UNSUPPORTED, at, "ADD COLUMN IF NOT EXISTS with %s is not available in this version", what);
+            p->err, KL_E_UNSUPPORTED, at, "ADD COLUMN IF NOT EXISTS with %s is not available in this version", feature);
         kl_err_hint(
-            p->err, "Add the column first, and then run ALTER TABLE %.*s ADD %s (...).", KL_FMT(t->qualified), what);
+            p->err, "Add the column first, and then run ALTER TABLE %.*s ADD %s (...).", KL_FMT(t->qualified), feature);
         return rc;
     }
     KL_TRY(kl_name_check("column", a->add.name, p->err));
@@ -160,10 +161,11 @@ static enum kl_rc add(struct kl_parser *p, struct kl_table *t, struct kl_alter *
 /* ---- DROP, RENAME, ACCESS ---- */
 /* Consumes the name of an existing column that is not a system column. The catalog also checks this, but its error has
  * no position. */
-static enum kl_rc known_column(struct kl_parser *p, const struct kl_table *t, const char *verb, struct kl_slice *ret) {
+static enum kl_rc take_existing_column(
+    struct kl_parser *p, const struct kl_table *t, const char *verb, struct kl_slice *ret) {
     int at = kl_sql__here(p);
     KL_TRY(kl_sql__take_name(p, ret));
-    KL_TRY(kl_sql__refuse_system_column(p, *ret, verb, at));
+    KL_TRY(kl_sql__reject_system_column(p, *ret, verb, at));
     if (kl_table_col(t, *ret) >= 0) {
         return KL_OK;
     }
@@ -208,13 +210,13 @@ static enum kl_rc drop_constraint(struct kl_parser *p, struct kl_table *t, struc
 /* Returns true if [VECTOR] INDEX and a column name are next, as opposed to a column that is itself named "vector" or
  * "index". */
 static bool at_index(const struct kl_parser *p) {
-    struct kl_parser look = *p;
-    kl_sql__take(&look, "vector");
-    return kl_sql__take(&look, "index") && look.tok.kind != KL_TOK_END && look.tok.punct != ';';
+    struct kl_parser ahead = *p;
+    kl_sql__take(&ahead, "vector");
+    return kl_sql__take(&ahead, "index") && ahead.tok.kind != KL_TOK_END && ahead.tok.punct != ';';
 }
 
 /* Parses the column, constraint or vector index after DROP. */
-static enum kl_rc drop(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
+static enum kl_rc parse_drop(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
     bool word = kl_sql__take(p, "column");
     if (!word && kl_sql__take(p, "constraint")) {
         return drop_constraint(p, t, a);
@@ -226,9 +228,9 @@ static enum kl_rc drop(struct kl_parser *p, struct kl_table *t, struct kl_alter 
     if (p->plan->if_exists) {
         int at = kl_sql__here(p);
         KL_TRY(kl_sql__take_name(p, &a->column));
-        KL_TRY(kl_sql__refuse_system_column(p, a->column, "drop", at));
+        KL_TRY(kl_sql__reject_system_column(p, a->column, "drop", at));
     } else {
-        KL_TRY(known_column(p, t, "drop", &a->column));
+        KL_TRY(take_existing_column(p, t, "drop", &a->column));
     }
     a->op = KL_ALTER_DROP;
     kl_sql__take_cascade(p);
@@ -236,10 +238,10 @@ static enum kl_rc drop(struct kl_parser *p, struct kl_table *t, struct kl_alter 
 }
 
 /* Parses the forms of RENAME, which rename the table, a constraint or a column. */
-static enum kl_rc rename_any(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
+static enum kl_rc parse_rename(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
     bool column = kl_sql__take(p, "column");
     if (!column && kl_sql__take(p, "to")) {
-        KL_TRY(kl_sql__refuse_keyword(p));
+        KL_TRY(kl_sql__reject_keyword(p));
         KL_TRY(kl_sql__take_spelled_name(p, &a->new_name));
         if (p->tok.punct == '.') {
             enum kl_rc rc = kl_sql__syntax_error(p);
@@ -250,15 +252,15 @@ static enum kl_rc rename_any(struct kl_parser *p, struct kl_table *t, struct kl_
         a->op = KL_ALTER_RENAME_TABLE;
         return kl_name_check("table", a->new_name, p->err);
     }
-    struct kl_parser look = *p;
-    if (!column && kl_sql__take(&look, "constraint") && !kl_sql__at_word(&look, "to")) {
+    struct kl_parser ahead = *p;
+    if (!column && kl_sql__take(&ahead, "constraint") && !kl_sql__at_word(&ahead, "to")) {
         kl_sql__advance(p);
         a->op = KL_ALTER_RENAME_CONSTRAINT;
         KL_TRY(kl_sql__take_name(p, &a->column));
         KL_TRY(kl_sql__need(p, "to"));
         return kl_sql__take_spelled_name(p, &a->new_name);
     }
-    KL_TRY(known_column(p, t, "rename", &a->column));
+    KL_TRY(take_existing_column(p, t, "rename", &a->column));
     KL_TRY(kl_sql__need(p, "to"));
     KL_TRY(kl_sql__take_new_column(p, &a->new_name));
     a->op = KL_ALTER_RENAME;
@@ -308,7 +310,7 @@ static enum kl_rc set_access(struct kl_parser *p, struct kl_table *t, struct kl_
         }
         KL_TRY(kl_sql__need_op(p, "="));
     } else if (!kl_sql__take(p, "access level")) {
-        return kl_sql__refuse_here(p, "this form of ALTER TABLE ... SET",
+        return kl_sql__unsupported_here(p, "this form of ALTER TABLE ... SET",
             "Use SET ACCESS LEVEL for a SHARED table. Put HISTORY, OWNER_COLUMN and ON_ERASE in parentheses: SET "
             "(HISTORY = '7 days'). Other options can only be set in CREATE TABLE.");
     }
@@ -325,7 +327,7 @@ static enum kl_rc set_access(struct kl_parser *p, struct kl_table *t, struct kl_
     return kl_auth_may_create(p->ctx->session->role, KL_TABLE_SHARED, a->access, p->err);
 }
 
-static enum kl_rc set_any(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
+static enum kl_rc parse_set(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
     if (!kl_sql__take_punct(p, '(')) {
         return set_access(p, t, a);
     }
@@ -372,7 +374,7 @@ static enum kl_rc take_using(struct kl_parser *p, const struct kl_table *t, cons
     }
     *p = start;
     if (!kl_table_is_stored(t)) {
-        return kl_sql__refuse_here(p, "USING with an expression other than a cast on a STREAM table", NULL);
+        return kl_sql__unsupported_here(p, "USING with an expression other than a cast on a STREAM table", NULL);
     }
     struct kl_slice expr;
     char *plain;
@@ -382,7 +384,7 @@ static enum kl_rc take_using(struct kl_parser *p, const struct kl_table *t, cons
     return KL_OK;
 }
 
-static enum kl_rc new_type(struct kl_parser *p, const struct kl_table *t, struct kl_alter *a) {
+static enum kl_rc take_new_type(struct kl_parser *p, const struct kl_table *t, struct kl_alter *a) {
     bool serial;
     int at = kl_sql__here(p);
     a->op = KL_ALTER_TYPE;
@@ -393,16 +395,16 @@ static enum kl_rc new_type(struct kl_parser *p, const struct kl_table *t, struct
             "IDENTITY");
     }
     if (kl_sql__at_word(p, "collate")) {
-        return kl_sql__refuse_here(p, "COLLATE of a column", NULL);
+        return kl_sql__unsupported_here(p, "COLLATE of a column", NULL);
     }
     return kl_sql__take(p, "using") ? take_using(p, t, a) : KL_OK;
 }
 
-static enum kl_rc modify(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
+static enum kl_rc parse_modify(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
     kl_sql__take(p, "column");
     int at = kl_sql__here(p);
-    KL_TRY(known_column(p, t, "modify", &a->column));
-    KL_TRY(new_type(p, t, a));
+    KL_TRY(take_existing_column(p, t, "modify", &a->column));
+    KL_TRY(take_new_type(p, t, a));
     if (kl_sql__take(p, "not null")) {
         a->null = KL_ALTER_NULL_NO;
     } else if (kl_sql__take(p, "null")) {
@@ -417,7 +419,7 @@ static enum kl_rc modify(struct kl_parser *p, struct kl_table *t, struct kl_alte
 static enum kl_rc alter_column(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
     kl_sql__take(p, "column");
     int at = kl_sql__here(p);
-    KL_TRY(known_column(p, t, "modify", &a->column));
+    KL_TRY(take_existing_column(p, t, "modify", &a->column));
     if (kl_sql__take(p, "set not null")) {
         a->op = KL_ALTER_SET_NOT_NULL;
         return KL_OK;
@@ -434,7 +436,7 @@ static enum kl_rc alter_column(struct kl_parser *p, struct kl_table *t, struct k
         return KL_OK;
     }
     if (kl_sql__take(p, "type") || kl_sql__take(p, "set data type")) {
-        return new_type(p, t, a);
+        return take_new_type(p, t, a);
     }
     at = kl_sql__here(p);
     enum kl_rc rc = kl_sql__alter_identity(p, t, column_of(t, a->column), a);
@@ -448,7 +450,7 @@ static enum kl_rc alter_column(struct kl_parser *p, struct kl_table *t, struct k
 }
 
 /* ---- Dispatch on the operation ---- */
-static enum kl_rc refused_operation(struct kl_parser *p) {
+static enum kl_rc reject_operation(struct kl_parser *p) {
     static const struct {
         const char *words, *feature;
     } known[] = {{"owner to", "ALTER TABLE ... OWNER TO"}, {"enable", "ALTER TABLE ... ENABLE"},
@@ -458,10 +460,10 @@ static enum kl_rc refused_operation(struct kl_parser *p) {
         {"replica identity", "REPLICA IDENTITY"}, {"reset", "ALTER TABLE ... RESET"},
         {"force", "ALTER TABLE ... FORCE"}};
     for (size_t i = 0; i < KL_LEN(known); i++) {
-        struct kl_parser look = *p;
-        if (kl_sql__take(&look, known[i].words)) {
+        struct kl_parser ahead = *p;
+        if (kl_sql__take(&ahead, known[i].words)) {
             bool owner = kl_sql__at_word(p, "owner");
-            return kl_sql__refuse_here(
+            return kl_sql__unsupported_here(
                 p, known[i].feature, owner ? "Tables have no owner. Omit this statement." : NULL);
         }
     }
@@ -469,27 +471,27 @@ static enum kl_rc refused_operation(struct kl_parser *p) {
 }
 
 /* Parses one ALTER TABLE operation into *a, selecting the parser by the operation's first keyword. */
-static enum kl_rc operation(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
+static enum kl_rc parse_operation(struct kl_parser *p, struct kl_table *t, struct kl_alter *a) {
     static const struct {
         const char *word;
         enum kl_rc (*take)(struct kl_parser *p, struct kl_table *t, struct kl_alter *a);
-    } known[] = {{"add", add}, {"drop", drop}, {"rename", rename_any}, {"set", set_any}, {"modify", modify},
-        {"alter", alter_column}, {"validate constraint", kl_sql__take_validate}};
+    } known[] = {{"add", parse_add}, {"drop", parse_drop}, {"rename", parse_rename}, {"set", parse_set},
+        {"modify", parse_modify}, {"alter", alter_column}, {"validate constraint", kl_sql__take_validate}};
     for (size_t i = 0; i < KL_LEN(known); i++) {
         if (kl_sql__take(p, known[i].word)) {
             return known[i].take(p, t, a);
         }
     }
-    struct kl_parser look = *p;
-    if (kl_sql__take(&look, "create") && at_index(&look)) {
+    struct kl_parser ahead = *p;
+    if (kl_sql__take(&ahead, "create") && at_index(&ahead)) {
         kl_sql__take(p, "create");
         return kl_sql__create_vector_index(p, t);
     }
     enum kl_rc rc = kl_sql__take_row_security(p, t, a);
-    return rc == KL_E_DECLINED ? refused_operation(p) : rc;
+    return rc == KL_E_DECLINED ? reject_operation(p) : rc;
 }
 
-static enum kl_rc nothing_more(struct kl_parser *p) {
+static enum kl_rc need_single_operation(struct kl_parser *p) {
     if (p->tok.punct == ',') {
         return kl_fail_at(p->err, KL_E_UNSUPPORTED, kl_sql__here(p),
             "ALTER TABLE accepts only one operation when it is nested in another statement");
@@ -506,7 +508,7 @@ enum kl_rc kl_sql__parse_alter_table(struct kl_parser *p) {
     struct kl_table *t;
     struct kl_alter *a = KL_ARENA_NEW(p->arena, struct kl_alter);
     if (!a) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     kl_sql__start_plan(p, KL_PLAN_ALTER_TABLE);
     bool if_exists = kl_sql__take(p, "if exists");
@@ -523,16 +525,16 @@ enum kl_rc kl_sql__parse_alter_table(struct kl_parser *p) {
     if (if_exists && !kl_cat_table(p->ctx->cat, name.ns, name.name)) {
         return KL_OK; /* the rest of the statement cannot be validated without the table */
     }
-    KL_TRY(kl_sql__known_table(p, &name, &t));
-    struct kl_parser look = *p;
-    if (t->type == KL_TABLE_VIEW && kl_sql__take(&look, "rename to")) {
+    KL_TRY(kl_sql__lookup_table(p, &name, &t));
+    struct kl_parser ahead = *p;
+    if (t->type == KL_TABLE_VIEW && kl_sql__take(&ahead, "rename to")) {
         KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_CREATE_VIEW, p->err));
     } else {
         KL_TRY(kl_sql__may_alter(p, t));
         KL_TRY(kl_sql__need_table(p, t, name.position));
     }
-    KL_TRY(operation(p, t, a));
-    KL_TRY(nothing_more(p));
+    KL_TRY(parse_operation(p, t, a));
+    KL_TRY(need_single_operation(p));
     kl_sql__plan_set_table(p->plan, t);
     if (p->plan->kind == KL_PLAN_ALTER_TABLE) {
         /* some operations have turned the plan into CREATE_INDEX or DROP_INDEX */

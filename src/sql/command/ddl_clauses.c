@@ -1,8 +1,9 @@
 /* Helpers for the clauses that are common to the definitions of tables, columns, keys and indexes. */
 #include "sql/command/parse.h"
 
-enum kl_rc kl_sql__refuse_here(struct kl_parser *p, const char *what, const char *hint) {
-    enum kl_rc rc = kl_fail_at(p->err, KL_E_UNSUPPORTED, kl_sql__here(p), "%s is not available in this version", what);
+enum kl_rc kl_sql__unsupported_here(struct kl_parser *p, const char *feature, const char *hint) {
+    enum kl_rc rc =
+        kl_fail_at(p->err, KL_E_UNSUPPORTED, kl_sql__here(p), "%s is not available in this version", feature);
     if (hint) {
         kl_err_hint(p->err, "%s", hint);
     }
@@ -14,18 +15,18 @@ enum kl_rc kl_sql__constraint_tail(struct kl_parser *p) {
         if (kl_sql__take(p, "not deferrable") || kl_sql__take(p, "initially immediate")) {
             continue;
         }
-        struct kl_parser look = *p;
-        if (kl_sql__take(&look, "deferrable") || kl_sql__take(&look, "initially deferred")) {
-            return kl_sql__refuse_here(p, "a deferred constraint", NULL);
+        struct kl_parser ahead = *p;
+        if (kl_sql__take(&ahead, "deferrable") || kl_sql__take(&ahead, "initially deferred")) {
+            return kl_sql__unsupported_here(p, "a deferred constraint", NULL);
         }
-        if (kl_sql__take(&look, "not valid")) {
-            return kl_sql__refuse_here(p, "NOT VALID", NULL);
+        if (kl_sql__take(&ahead, "not valid")) {
+            return kl_sql__unsupported_here(p, "NOT VALID", NULL);
         }
-        if (kl_sql__take(&look, "no inherit")) {
-            return kl_sql__refuse_here(p, "NO INHERIT", NULL);
+        if (kl_sql__take(&ahead, "no inherit")) {
+            return kl_sql__unsupported_here(p, "NO INHERIT", NULL);
         }
-        if (kl_sql__take(&look, "include") || kl_sql__take(&look, "using index")) {
-            return kl_sql__refuse_here(p, "INCLUDE or USING INDEX", NULL);
+        if (kl_sql__take(&ahead, "include") || kl_sql__take(&ahead, "using index")) {
+            return kl_sql__unsupported_here(p, "INCLUDE or USING INDEX", NULL);
         }
         return KL_OK;
     }
@@ -38,13 +39,13 @@ void kl_sql__take_cascade(struct kl_parser *p) {
     }
 }
 
-enum kl_rc kl_sql__take_dropped(
-    struct kl_parser *p, enum kl_plan_kind kind, const char *several, struct kl_table_name *ret) {
+enum kl_rc kl_sql__take_drop_target(
+    struct kl_parser *p, enum kl_plan_kind kind, const char *list_feature, struct kl_table_name *ret) {
     kl_sql__start_plan(p, kind);
     p->plan->if_exists = kl_sql__take(p, "if exists");
     KL_TRY(kl_sql__take_table(p, ret));
     if (p->tok.punct == ',') {
-        return kl_sql__refuse_here(p, several, "Use a separate statement for each name.");
+        return kl_sql__unsupported_here(p, list_feature, "Use a separate statement for each name.");
     }
     kl_sql__take_cascade(p);
     KL_TRY(kl_sql__need_end(p));

@@ -3,11 +3,13 @@
  * ignored. */
 #include "sql/command/parse.h"
 
-static enum kl_rc refuse(struct kl_parser *p, const char *what) { return kl_sql__refuse_here(p, what, NULL); }
+static enum kl_rc unsupported(struct kl_parser *p, const char *feature) {
+    return kl_sql__unsupported_here(p, feature, NULL);
+}
 
 /* ---- types ---- */
 /* Skips the parenthesized modifiers after a type name, if there are any, and moves *end past them. */
-static enum kl_rc type_mods(struct kl_parser *p, const char **end) {
+static enum kl_rc skip_type_modifiers(struct kl_parser *p, const char **end) {
     if (p->tok.punct != '(') {
         return KL_OK;
     }
@@ -25,7 +27,7 @@ static enum kl_rc type_mods(struct kl_parser *p, const char **end) {
     }
 }
 
-static bool type_word(struct kl_parser *p) {
+static bool take_type_word(struct kl_parser *p) {
     static const char *const words[] = {"precision", "varying", "with time zone", "without time zone"};
     for (size_t i = 0; i < KL_LEN(words); i++) {
         if (kl_sql__take(p, words[i])) {
@@ -43,18 +45,18 @@ static bool is_one_of(struct kl_slice word, const char *const *names) {
 }
 
 /* Reads a type's declared name and its length or precision. `ahead` is at the type's first word. */
-static enum kl_rc take_declared(struct kl_parser look, const char *end, struct kl_type type, struct kl_declared *d) {
+static enum kl_rc take_declared(struct kl_parser ahead, const char *end, struct kl_type type, struct kl_declared *d) {
     static const char *const varying[] = {"varchar", "nvarchar", "varying", NULL};
     static const char *const fixed[] = {"char", "character", "nchar", NULL};
     bool has_seconds = kl_type_is_temporal(type.id) && type.id != KL_T_DATE;
     *d = (struct kl_declared){.name = type.id == KL_T_JSON ? KL_DECLARED_JSON : KL_DECLARED_PLAIN};
-    while (look.tok.kind != KL_TOK_END && look.tok.text.ptr < end) {
-        struct kl_slice word = look.tok.kind == KL_TOK_IDENT ? kl_sql__tok_body(&look.tok) : look.tok.text;
+    while (ahead.tok.kind != KL_TOK_END && ahead.tok.text.ptr < end) {
+        struct kl_slice word = ahead.tok.kind == KL_TOK_IDENT ? kl_sql__tok_body(&ahead.tok) : ahead.tok.text;
         bool is_text = d->name == KL_DECLARED_VARCHAR || d->name == KL_DECLARED_CHAR;
         int64_t n;
-        if (look.tok.kind == KL_TOK_INT && (is_text || has_seconds)) {
+        if (ahead.tok.kind == KL_TOK_INT && (is_text || has_seconds)) {
             KL_TRY(
-                kl_sql__take_count(&look, is_text ? "a length" : "a precision", is_text, KL_DECLARED_LENGTH_MAX, &n));
+                kl_sql__take_count(&ahead, is_text ? "a length" : "a precision", is_text, KL_DECLARED_LENGTH_MAX, &n));
             d->has_modifier = true;
             d->modifier = (uint32_t)(is_text ? n : KL_MIN(n, (int64_t)6));
             return KL_OK;
@@ -66,25 +68,25 @@ static enum kl_rc take_declared(struct kl_parser look, const char *end, struct k
         } else if (type.id == KL_T_TEXT && (is_one_of(word, varying) || kl_slice_ieq_str(word, "bpchar"))) {
             *d = (struct kl_declared){.name = is_one_of(word, varying) ? KL_DECLARED_VARCHAR : KL_DECLARED_CHAR};
         }
-        kl_sql__advance(&look);
+        kl_sql__advance(&ahead);
     }
     return KL_OK;
 }
 
 /* Recognizes a DECIMAL or NUMERIC with more than 38 digits, such as Prisma's default DECIMAL(65,30). If `ahead` is at
  * such a type, narrows it to a supported one, sets a notice and returns true. */
-static bool is_wide_decimal(struct kl_parser look, struct kl_type *ret, struct kl_declared *d) {
+static bool is_wide_decimal(struct kl_parser ahead, struct kl_type *ret, struct kl_declared *d) {
     int64_t precision, scale = 0;
-    look.err = NULL;
-    if ((!kl_sql__take(&look, "decimal") && !kl_sql__take(&look, "numeric")) || !kl_sql__take_punct(&look, '(') ||
-        kl_sql__take_count(&look, "", 39, 1000, &precision) != KL_OK ||
-        (kl_sql__take_punct(&look, ',') && kl_sql__take_count(&look, "", 0, precision, &scale) != KL_OK)) {
+    ahead.err = NULL;
+    if ((!kl_sql__take(&ahead, "decimal") && !kl_sql__take(&ahead, "numeric")) || !kl_sql__take_punct(&ahead, '(') ||
+        kl_sql__take_count(&ahead, "", 39, 1000, &precision) != KL_OK ||
+        (kl_sql__take_punct(&ahead, ',') && kl_sql__take_count(&ahead, "", 0, precision, &scale) != KL_OK)) {
         return false;
     }
     *ret = kl_sql__wide_decimal(precision, scale);
     *d = (struct kl_declared){.has_modifier = true, .modifier = (uint32_t)(precision << 16 | scale)};
-    look.plan->notice = "DECIMAL precision is reduced to 38 digits, with at least 20 before the decimal point if that "
-                        "many were declared";
+    ahead.plan->notice = "DECIMAL precision is reduced to 38 digits, with at least 20 before the decimal point if that "
+                         "many were declared";
     return true;
 }
 
@@ -113,17 +115,17 @@ enum kl_rc kl_sql__take_type(
     }
     bool with_zone = false;
     for (bool more = true; more;) {
-        KL_TRY(type_mods(p, &end));
+        KL_TRY(skip_type_modifiers(p, &end));
         with_zone |= kl_sql__at_word(p, "with");
         const char *before = p->tok.text.ptr;
-        more = type_word(p);
+        more = take_type_word(p);
         if (more) { /* the type name now extends to the next token, excluding white space */
             struct kl_slice words = kl_slice_trim(kl_slice(before, (size_t)(p->tok.text.ptr - before)));
             end = words.ptr + words.len;
         }
     }
     if (p->tok.punct == '[' || kl_sql__at_word(p, "array")) {
-        return kl_sql__refuse_here(p, "an array column", "Use a JSON column to store a list.");
+        return kl_sql__unsupported_here(p, "an array column", "Use a JSON column to store a list.");
     }
     *ret_serial = false;
     if (is_wide_decimal(start, ret, ret_declared)) {
@@ -179,11 +181,11 @@ static bool default_call(struct kl_parser *p, struct kl_type type, enum kl_defau
             continue;
         }
         bool open = kl_sql__take_punct(p, '(');
-        bool whole = open ? kl_sql__take_punct(p, ')') : known[i].bare;
+        bool complete = open ? kl_sql__take_punct(p, ')') : known[i].bare;
         /* CURRENT_DATE has no time of day, so it equals now() only for a DATE column */
         bool day = strcmp(known[i].name, "current_date") == 0;
         *ret = known[i].kind;
-        if (whole && (!day || type.id == KL_T_DATE)) {
+        if (complete && (!day || type.id == KL_T_DATE)) {
             return true;
         }
         p->scan = before.scan;
@@ -195,8 +197,8 @@ static bool default_call(struct kl_parser *p, struct kl_type type, enum kl_defau
 
 /* Consumes a string, bytes, NULL, boolean or signed number literal. Sets *ret_matched to false if none is next, in
  * which case a sign may have been consumed. */
-static enum kl_rc default_literal(struct kl_parser *p, struct kl_val *ret, bool *ret_is) {
-    *ret_is = true;
+static enum kl_rc default_literal(struct kl_parser *p, struct kl_val *ret, bool *ret_matched) {
+    *ret_matched = true;
     if (p->tok.kind == KL_TOK_STRING) {
         struct kl_slice s;
         KL_TRY(kl_sql__take_string(p, &s));
@@ -225,7 +227,7 @@ static enum kl_rc default_literal(struct kl_parser *p, struct kl_val *ret, bool 
         kl_sql__take_op(p, "+");
     }
     if (p->tok.kind != KL_TOK_INT && p->tok.kind != KL_TOK_NUMBER) {
-        *ret_is = false;
+        *ret_matched = false;
         return KL_OK;
     }
     if (kl_sql__number(p->tok.text, negative, ret) != KL_OK) {
@@ -261,28 +263,28 @@ static bool column_ends(const struct kl_parser *p) {
 /* Consumes a default that consists of only a known function call or a literal. For any other expression, sets
  * *ret_matched to false and consumes nothing. */
 static enum kl_rc simple_default(
-    struct kl_parser *p, struct kl_type type, struct kl_default *ret, struct kl_val *lit, bool *ret_is) {
+    struct kl_parser *p, struct kl_type type, struct kl_default *ret, struct kl_val *lit, bool *ret_matched) {
     struct kl_parser before = *p;
     bool bracket = kl_sql__take_punct(p, '(');
-    *ret_is = default_call(p, type, &ret->kind);
-    if (!*ret_is) {
-        KL_TRY(default_literal(p, lit, ret_is));
+    *ret_matched = default_call(p, type, &ret->kind);
+    if (!*ret_matched) {
+        KL_TRY(default_literal(p, lit, ret_matched));
         ret->kind = KL_DEFAULT_LITERAL;
     }
     struct kl_parser cast = *p;
     const struct kl_enum *e = NULL;
-    if (*ret_is && kl_sql__take_op(&cast, "::")) {
+    if (*ret_matched && kl_sql__take_op(&cast, "::")) {
         KL_TRY(kl_sql__take_enum(&cast, &e));
     }
     if (e) {
         /* a cast to an enum, as in 'USER'::"Role", is skipped because the column's type determines the valid labels */
         *p = cast;
     }
-    if (*ret_is && bracket) {
-        *ret_is = kl_sql__take_punct(p, ')');
+    if (*ret_matched && bracket) {
+        *ret_matched = kl_sql__take_punct(p, ')');
     }
-    *ret_is = *ret_is && (column_ends(p) || kl_sql__ends_default(p));
-    if (!*ret_is) {
+    *ret_matched = *ret_matched && (column_ends(p) || kl_sql__ends_default(p));
+    if (!*ret_matched) {
         p->scan = before.scan;
         p->tok = before.tok;
     }
@@ -292,13 +294,13 @@ static enum kl_rc simple_default(
 enum kl_rc kl_sql__take_default(
     struct kl_parser *p, struct kl_slice column, struct kl_type type, struct kl_default *ret) {
     int at = kl_sql__here(p);
-    bool is;
+    bool is_simple;
     if (kl_sql__at_word(p, "nextval")) {
-        return kl_sql__refuse_here(
+        return kl_sql__unsupported_here(
             p, "DEFAULT nextval()", "Make the column SERIAL, or GENERATED BY DEFAULT AS IDENTITY.");
     }
-    KL_TRY(simple_default(p, type, ret, &ret->value, &is));
-    enum kl_rc rc = is ? KL_OK : kl_sql__take_default_expr(p, type, ret);
+    KL_TRY(simple_default(p, type, ret, &ret->value, &is_simple));
+    enum kl_rc rc = is_simple ? KL_OK : kl_sql__take_default_expr(p, type, ret);
     if (rc != KL_OK) {
         kl_err_prefix(p->err, "DEFAULT of column \"%.*s\"", KL_FMT(column));
         return rc;
@@ -367,7 +369,7 @@ static enum kl_rc column_check(struct kl_parser *p, struct kl_parsed_column *c, 
 }
 
 /* Consumes one constraint or default of a column into *c. `label` is the name after CONSTRAINT, or empty. */
-static enum kl_rc constraint(
+static enum kl_rc take_constraint(
     struct kl_parser *p, struct kl_parsed_column *c, struct kl_slice label, struct nulls *nulls) {
     if (kl_sql__take(p, "not null")) {
         nulls->not_null = true;
@@ -390,10 +392,10 @@ static enum kl_rc constraint(
         if (rc != KL_E_DECLINED) {
             return rc;
         }
-        return kl_sql__refuse_here(p, "a generated column", "Compute the value in a view or in the query.");
+        return kl_sql__unsupported_here(p, "a generated column", "Compute the value in a view or in the query.");
     } else if (kl_sql__take(p, "unique")) {
         if (kl_sql__at_word(p, "nulls") && !kl_sql__take(p, "nulls distinct")) {
-            return refuse(p, "UNIQUE NULLS NOT DISTINCT");
+            return unsupported(p, "UNIQUE NULLS NOT DISTINCT");
         }
         c->unique = true;
         c->unique_name = label;
@@ -402,14 +404,14 @@ static enum kl_rc constraint(
         return column_check(p, c, label);
     } else if (kl_sql__at_word(p, "references")) {
         if (c->references.n_cols > 0) {
-            return kl_sql__refuse_here(
+            return kl_sql__unsupported_here(
                 p, "a second REFERENCES of a column", "Write it as FOREIGN KEY (column) REFERENCES.");
         }
         kl_sql__advance(p);
         c->references = (struct kl_foreign_key_def){.name = label, .n_cols = 1, .cols = {c->def.name}};
         return kl_sql__take_references(p, &c->references);
     } else if (kl_sql__at_word(p, "collate")) {
-        return refuse(p, "COLLATE of a column");
+        return unsupported(p, "COLLATE of a column");
     } else {
         return kl_sql__syntax_error(p);
     }
@@ -430,7 +432,7 @@ enum kl_rc kl_sql__parse_column(struct kl_parser *p, struct kl_parsed_column *re
             KL_TRY(kl_sql__take_spelled_name(p, &label));
             KL_TRY(kl_name_check("constraint", label, p->err));
         }
-        KL_TRY(constraint(p, ret, label, &nulls));
+        KL_TRY(take_constraint(p, ret, label, &nulls));
     }
     if (serial) {
         nulls.not_null = true;

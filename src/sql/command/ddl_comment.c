@@ -48,7 +48,7 @@ static enum kl_rc check_comment(
         KL_TRY(kl_sql__may_alter(p, t));
     }
     if (a->column.len > 0) {
-        KL_TRY(kl_sql__refuse_system_column(p, a->column, "modify", at[1]));
+        KL_TRY(kl_sql__reject_system_column(p, a->column, "modify", at[1]));
         return kl_table_col(t, a->column) >= 0 ? KL_OK : kl_sql__no_column(t, KL_S(""), a->column, at[1], p->err);
     }
     if (view && !is_view) {
@@ -66,7 +66,7 @@ enum kl_rc kl_sql__parse_comment(struct kl_parser *p) {
     int at[2] = {0};
     bool view = false;
     if (!a) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     if (p->ctx->session->role < KL_ROLE_SERVICE) {
         return kl_fail(p->err, KL_E_PERMISSION_DENIED, "Insufficient privileges to comment");
@@ -79,12 +79,12 @@ enum kl_rc kl_sql__parse_comment(struct kl_parser *p) {
         KL_TRY(kl_sql__take_table(p, &name));
     } else {
         return p->tok.kind == KL_TOK_WORD
-                   ? kl_sql__refuse_here(p, "COMMENT ON anything but TABLE, VIEW and COLUMN", NULL)
+                   ? kl_sql__unsupported_here(p, "COMMENT ON anything but TABLE, VIEW and COLUMN", NULL)
                    : kl_sql__syntax_error(p);
     }
     at[0] = name.position;
     KL_TRY(comment_text(p, a));
-    KL_TRY(kl_sql__known_table(p, &name, &t));
+    KL_TRY(kl_sql__lookup_table(p, &name, &t));
     KL_TRY(check_comment(p, t, view, a, at));
     kl_sql__plan_set_table(p->plan, t);
     p->plan->alter = a;

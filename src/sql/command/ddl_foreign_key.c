@@ -21,7 +21,7 @@ static enum kl_rc take_action(struct kl_parser *p, enum kl_key_action *ret) {
     for (size_t i = 0; i < KL_LEN(words); i++) {
         if (kl_sql__take(p, words[i])) {
             *ret = (enum kl_key_action)i;
-            return p->tok.punct == '(' ? kl_sql__refuse_here(p, "SET NULL or SET DEFAULT with a column list", NULL)
+            return p->tok.punct == '(' ? kl_sql__unsupported_here(p, "SET NULL or SET DEFAULT with a column list", NULL)
                                        : KL_OK;
         }
     }
@@ -34,7 +34,7 @@ static enum kl_rc take_rules(struct kl_parser *p, struct kl_key_rules *r) {
     int at = kl_sql__here(p);
     r->match_full = kl_sql__take(p, "match full");
     if (!r->match_full && !kl_sql__take(p, "match simple") && kl_sql__at_word(p, "match")) {
-        return kl_sql__refuse_here(p, "MATCH PARTIAL", NULL);
+        return kl_sql__unsupported_here(p, "MATCH PARTIAL", NULL);
     }
     for (;;) {
         if (kl_sql__take(p, "on delete")) {
@@ -66,10 +66,10 @@ enum kl_rc kl_sql__take_references(struct kl_parser *p, struct kl_foreign_key_de
     struct kl_parser ahead = *p;
     kl_sql__advance(&ahead);
     KL_TRY(kl_sql__take_table(p, &name));
-    const struct kl_table_def *made = p->plan->kind == KL_PLAN_CREATE_TABLE ? p->plan->create : NULL;
-    if (made != NULL && ahead.tok.punct != '.' && kl_name_same(made->name, name.name) &&
-        kl_name_same(made->ns, kl_cat_resolve_namespace(p->ctx->cat, p->ctx->session->ns))) {
-        name.ns = made->ns; /* the new table hides a table of the same name later in the search path */
+    const struct kl_table_def *created = p->plan->kind == KL_PLAN_CREATE_TABLE ? p->plan->create : NULL;
+    if (created != NULL && ahead.tok.punct != '.' && kl_name_same(created->name, name.name) &&
+        kl_name_same(created->ns, kl_cat_resolve_namespace(p->ctx->cat, p->ctx->session->ns))) {
+        name.ns = created->ns; /* the new table hides a table of the same name later in the search path */
     }
     const struct kl_table *parent = kl_cat_table(p->ctx->cat, name.ns, name.name);
     if (parent && parent->type != KL_TABLE_SYSTEM) {
@@ -126,7 +126,7 @@ static enum kl_rc take_constraint(struct kl_parser *p, struct kl_qualified *ret,
             ret->ns = kl_arena_dup(p->arena, kl_slice_str(t->ns)).ptr;
             ret->name = kl_arena_dup(p->arena, key ? kl_slice_str(key->name) : name.name).ptr;
             *ret_deferrable = key && key->rules.deferrable;
-            return ret->ns && ret->name ? KL_OK : kl_sql__no_room(p->err);
+            return ret->ns && ret->name ? KL_OK : kl_sql__no_memory(p->err);
         }
     }
     return kl_fail_at(p->err, KL_E_NOT_FOUND, name.position, "constraint \"%.*s\" does not exist",
@@ -138,7 +138,7 @@ enum kl_rc kl_sql__parse_set_constraints(struct kl_parser *p) {
     struct kl_qualified *keys = KL_ARENA_ARRAY(p->arena, struct kl_qualified, KEYS_MAX);
     const char *immediate = NULL;
     if (!c || !keys) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     kl_sql__start_plan(p, KL_PLAN_SET_CONSTRAINTS);
     p->plan->constraints = c;

@@ -7,15 +7,15 @@
 #include "sql/command/parse.h"
 #include "text/text.h"
 
-#define ONE_ORDER                                                                                                      \
+#define ORDER_NOTICE                                                                                                   \
     "the index is ascending with NULLs last and can be scanned in either direction; other orders require a sort"
-#define LATER(p, feature) kl_sql__refuse_here(p, feature, NULL)
+#define UNSUPPORTED(p, feature) kl_sql__unsupported_here(p, feature, NULL)
 
-static enum kl_rc may(struct kl_parser *p, const char *what) {
+static enum kl_rc check_role(struct kl_parser *p, const char *verb) {
     if (p->ctx->session->role >= KL_ROLE_SERVICE) {
         return KL_OK;
     }
-    return kl_fail(p->err, KL_E_PERMISSION_DENIED, "Insufficient privileges to %s an index", what);
+    return kl_fail(p->err, KL_E_PERMISSION_DENIED, "Insufficient privileges to %s an index", verb);
 }
 
 enum kl_rc kl_sql__may_index(struct kl_parser *p, struct kl_slice column, struct kl_type type, int position) {
@@ -33,30 +33,30 @@ enum kl_rc kl_sql__may_index(struct kl_parser *p, struct kl_slice column, struct
     return rc;
 }
 
-static enum kl_rc push(
-    struct kl_parser *p, const char *what, struct kl_key_columns *key, struct kl_slice name, int at) {
+static enum kl_rc push_key_column(
+    struct kl_parser *p, const char *label, struct kl_key_columns *key, struct kl_slice name, int at) {
     for (size_t i = 0; i < key->n; i++) {
         if (kl_slice_eq(key->names[i], name)) {
             return kl_fail_at(
-                p->err, KL_E_INVALID_SQL, at, "column \"%.*s\" appears twice in the %s", KL_FMT(name), what);
+                p->err, KL_E_INVALID_SQL, at, "column \"%.*s\" appears twice in the %s", KL_FMT(name), label);
         }
     }
     if (key->n == KL_INDEX_COLS_MAX) {
-        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "%s may have at most %d columns", what, KL_INDEX_COLS_MAX);
+        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "%s may have at most %d columns", label, KL_INDEX_COLS_MAX);
     }
     key->names[key->n] = name;
     key->positions[key->n++] = at;
     return KL_OK;
 }
 
-enum kl_rc kl_sql__take_key(struct kl_parser *p, const char *what, struct kl_key_columns *ret) {
+enum kl_rc kl_sql__take_key(struct kl_parser *p, const char *label, struct kl_key_columns *ret) {
     *ret = (struct kl_key_columns){0};
     KL_TRY(kl_sql__need_punct(p, '('));
     do {
         struct kl_slice name;
         int at = kl_sql__here(p);
         KL_TRY(kl_sql__take_name(p, &name));
-        KL_TRY(push(p, what, ret, name, at));
+        KL_TRY(push_key_column(p, label, ret, name, at));
     } while (kl_sql__take_punct(p, ','));
     return kl_sql__need_punct(p, ')');
 }
@@ -64,15 +64,15 @@ enum kl_rc kl_sql__take_key(struct kl_parser *p, const char *what, struct kl_key
 /* ---- columns of CREATE INDEX ---- */
 /* Consumes optional ASC or DESC and NULLS FIRST or LAST, and sets *ret_descending for DESC. Sets a notice if neither
  * scan direction provides the requested NULL order. */
-static enum kl_rc order(struct kl_parser *p, bool *ret_down) {
-    bool down = kl_sql__take(p, "desc");
-    if (!down) {
+static enum kl_rc take_order(struct kl_parser *p, bool *ret_descending) {
+    bool descending = kl_sql__take(p, "desc");
+    if (!descending) {
         kl_sql__take(p, "asc");
     }
     bool first = kl_sql__take(p, "nulls first"), last = !first && kl_sql__take(p, "nulls last");
-    *ret_down = down;
-    if ((first && !down) || (last && down)) {
-        p->plan->notice = ONE_ORDER;
+    *ret_descending = descending;
+    if ((first && !descending) || (last && descending)) {
+        p->plan->notice = ORDER_NOTICE;
     }
     return KL_OK;
 }
@@ -88,34 +88,34 @@ static void take_operator_class(struct kl_parser *p) {
     }
 }
 
-static enum kl_rc refuse_expression(struct kl_parser *p) {
-    return kl_sql__refuse_here(p, "an index on an expression",
+static enum kl_rc reject_expression(struct kl_parser *p) {
+    return kl_sql__unsupported_here(p, "an index on an expression",
         "Store the value in a column and index that column. A constraint can enforce it: CHECK (email = "
         "lower(email)).");
 }
 
 /* Consumes one index column with its operator class and sort order, and appends it to `key`. */
-static enum kl_rc index_column(struct kl_parser *p, struct kl_key_columns *key, bool *ret_down) {
+static enum kl_rc index_column(struct kl_parser *p, struct kl_key_columns *key, bool *ret_descending) {
     struct kl_slice name;
     int at = kl_sql__here(p);
     struct kl_parser before = *p;
     if (p->tok.punct == '(') {
-        return refuse_expression(p);
+        return reject_expression(p);
     }
     KL_TRY(kl_sql__take_name(p, &name));
     if (p->tok.punct == '(') {
         p->scan = before.scan;
         p->tok = before.tok;
-        return refuse_expression(p);
+        return reject_expression(p);
     }
     if (kl_sql__at_word(p, "collate")) {
-        return LATER(p, "COLLATE in an index");
+        return UNSUPPORTED(p, "COLLATE in an index");
     }
-    KL_TRY(push(p, "index", key, name, at));
+    KL_TRY(push_key_column(p, "index", key, name, at));
     take_operator_class(p);
-    KL_TRY(order(p, ret_down));
+    KL_TRY(take_order(p, ret_descending));
     if (p->tok.punct != ',' && p->tok.punct != ')' && p->tok.kind == KL_TOK_WORD) {
-        return LATER(p, "this operator class or other option of an index column");
+        return UNSUPPORTED(p, "this operator class or other option of an index column");
     }
     return KL_OK;
 }
@@ -123,39 +123,39 @@ static enum kl_rc index_column(struct kl_parser *p, struct kl_key_columns *key, 
 /* Consumes the parenthesized column list of CREATE INDEX. Sets a notice if it mixes ascending and descending
  * columns. */
 static enum kl_rc index_columns(struct kl_parser *p, struct kl_key_columns *key) {
-    size_t n_down = 0;
+    size_t n_descending = 0;
     *key = (struct kl_key_columns){0};
     KL_TRY(kl_sql__need_punct(p, '('));
     do {
-        bool down = false;
+        bool descending = false;
         if (key->n > 0 && p->tok.punct == ')') {
             break; /* a trailing comma is allowed */
         }
-        KL_TRY(index_column(p, key, &down));
-        n_down += down;
+        KL_TRY(index_column(p, key, &descending));
+        n_descending += descending;
     } while (kl_sql__take_punct(p, ','));
     KL_TRY(kl_sql__need_punct(p, ')'));
-    if (n_down > 0 && n_down < key->n) {
-        p->plan->notice = ONE_ORDER;
+    if (n_descending > 0 && n_descending < key->n) {
+        p->plan->notice = ORDER_NOTICE;
     }
     return KL_OK;
 }
 
 /* Consumes an optional USING btree or USING text, and rejects other methods. The caller handles USING hnsw. */
-static enum kl_rc method(struct kl_parser *p, struct kl_index_def *def) {
+static enum kl_rc take_method(struct kl_parser *p, struct kl_index_def *def) {
     if (!kl_sql__take(p, "using") || kl_sql__take(p, "btree")) {
         return KL_OK;
     }
     if (kl_sql__take(p, "text")) {
         def->method = KL_INDEX_TEXT;
         def->options = KL_S("english");
-        return def->unique ? LATER(p, "a UNIQUE text index") : KL_OK;
+        return def->unique ? UNSUPPORTED(p, "a UNIQUE text index") : KL_OK;
     }
     if (kl_sql__at_word(p, "ivfflat")) {
-        return kl_sql__refuse_here(p, "this index method", "Use USING hnsw (column vector_cosine_ops).");
+        return kl_sql__unsupported_here(p, "this index method", "Use USING hnsw (column vector_cosine_ops).");
     }
     return p->tok.kind == KL_TOK_WORD || p->tok.kind == KL_TOK_IDENT
-               ? kl_sql__refuse_here(p, "an index method other than btree, hnsw and text",
+               ? kl_sql__unsupported_here(p, "an index method other than btree, hnsw and text",
                      "Omit USING, or specify USING text for searches with @@.")
                : kl_sql__syntax_error(p);
 }
@@ -166,7 +166,7 @@ enum kl_rc kl_sql__plan_index(
     struct kl_slice *cols = KL_ARENA_ARRAY(p->arena, struct kl_slice, KL_INDEX_COLS_MAX);
     struct kl_index_def *ret = KL_ARENA_NEW(p->arena, struct kl_index_def);
     if (!cols || !ret) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     for (size_t i = 0; i < key->n; i++) {
         int col = kl_sql__column(t, key->names[i]);
@@ -191,7 +191,7 @@ enum kl_rc kl_sql__plan_index(
     return def.name.len > 0 ? kl_name_check("index", def.name, p->err) : KL_OK;
 }
 
-static enum kl_rc indexable(struct kl_parser *p, const struct kl_table *t, int at) {
+static enum kl_rc check_indexable(struct kl_parser *p, const struct kl_table *t, int at) {
     KL_TRY(kl_sql__may_alter(p, t));
     KL_TRY(kl_sql__need_table(p, t, at));
     if (t->type != KL_TABLE_STREAM) {
@@ -209,7 +209,7 @@ static enum kl_rc text_options(struct kl_parser *p, struct kl_index_def *def) {
     }
     KL_TRY(kl_sql__need_punct(p, '('));
     if (!kl_sql__take(p, "language")) {
-        return LATER(p, "an option of a text index other than language");
+        return UNSUPPORTED(p, "an option of a text index other than language");
     }
     KL_TRY(kl_sql__need_op(p, "="));
     at = kl_sql__here(p);
@@ -223,10 +223,10 @@ static enum kl_rc text_options(struct kl_parser *p, struct kl_index_def *def) {
 }
 
 /* Consumes the clauses after the column list up to the end of the statement, and rejects the unsupported ones. */
-static enum kl_rc tail(struct kl_parser *p, struct kl_index_def *def) {
+static enum kl_rc take_trailing_clauses(struct kl_parser *p, struct kl_index_def *def) {
     static const struct {
         const char *words, *feature, *hint;
-    } refused[] = {{"include", "INCLUDE", "Add the columns to the index key instead."},
+    } rejected[] = {{"include", "INCLUDE", "Add the columns to the index key instead."},
         {"where", "a partial index (WHERE)", "Omit the WHERE clause."}, {"with", "WITH in CREATE INDEX", NULL},
         {"tablespace", "TABLESPACE", NULL}, {"nulls not distinct", "NULLS NOT DISTINCT", NULL}};
     if (def->method == KL_INDEX_TEXT) {
@@ -238,10 +238,10 @@ static enum kl_rc tail(struct kl_parser *p, struct kl_index_def *def) {
         kl_sql__take_storage_parameter(&with) == KL_OK && kl_sql__take_punct(&with, ')')) {
         *p = with;
     }
-    for (size_t i = 0; i < KL_LEN(refused); i++) {
-        struct kl_parser look = *p;
-        if (kl_sql__take(&look, refused[i].words)) {
-            return kl_sql__refuse_here(p, refused[i].feature, refused[i].hint);
+    for (size_t i = 0; i < KL_LEN(rejected); i++) {
+        struct kl_parser ahead = *p;
+        if (kl_sql__take(&ahead, rejected[i].words)) {
+            return kl_sql__unsupported_here(p, rejected[i].feature, rejected[i].hint);
         }
     }
     return kl_sql__need_end(p);
@@ -252,11 +252,11 @@ enum kl_rc kl_sql__parse_create_index(struct kl_parser *p, bool unique) {
     struct kl_key_columns key;
     struct kl_index_def def = {.unique = unique};
     struct kl_table *t;
-    KL_TRY(may(p, "create"));
+    KL_TRY(check_role(p, "create"));
     kl_sql__take(p, "concurrently"); /* CONCURRENTLY has no effect, because building an index never blocks writes */
     p->plan->if_not_exists = kl_sql__take(p, "if not exists");
     if (!kl_sql__at_word(p, "on") || p->plan->if_not_exists) {
-        KL_TRY(kl_sql__refuse_keyword(p));
+        KL_TRY(kl_sql__reject_keyword(p));
         KL_TRY(kl_sql__take_spelled_name(p, &def.name));
         if (p->tok.punct == '.') {
             enum kl_rc rc = kl_sql__syntax_error(p);
@@ -270,12 +270,12 @@ enum kl_rc kl_sql__parse_create_index(struct kl_parser *p, bool unique) {
     if (kl_sql__take(p, "using hnsw")) {
         KL_TRY(kl_sql__take_hnsw(p, &key, &def));
     } else {
-        KL_TRY(method(p, &def));
+        KL_TRY(take_method(p, &def));
         KL_TRY(index_columns(p, &key));
     }
-    KL_TRY(tail(p, &def));
-    KL_TRY(kl_sql__known_table(p, &name, &t));
-    KL_TRY(indexable(p, t, name.position));
+    KL_TRY(take_trailing_clauses(p, &def));
+    KL_TRY(kl_sql__lookup_table(p, &name, &t));
+    KL_TRY(check_indexable(p, t, name.position));
     KL_TRY(kl_sql__plan_index(p, t, &key, def));
     return kl_sql__table_label(p, &name, &p->plan->name);
 }
@@ -284,14 +284,14 @@ enum kl_rc kl_sql__add_unique(struct kl_parser *p, struct kl_table *t, struct kl
     struct kl_key_columns key;
     int at = kl_sql__here(p);
     if (kl_sql__at_word(p, "using")) {
-        return LATER(p, "UNIQUE USING INDEX");
+        return UNSUPPORTED(p, "UNIQUE USING INDEX");
     }
     if (kl_sql__at_word(p, "nulls") && !kl_sql__take(p, "nulls distinct")) {
-        return LATER(p, "UNIQUE NULLS NOT DISTINCT");
+        return UNSUPPORTED(p, "UNIQUE NULLS NOT DISTINCT");
     }
     KL_TRY(kl_sql__take_key(p, "UNIQUE", &key));
     KL_TRY(kl_sql__constraint_tail(p));
-    KL_TRY(indexable(p, t, at));
+    KL_TRY(check_indexable(p, t, at));
     return kl_sql__plan_index(p, t, &key, (struct kl_index_def){.name = name, .unique = true, .constraint = true});
 }
 
@@ -314,14 +314,14 @@ enum kl_rc kl_sql__parse_alter_index(struct kl_parser *p) {
     struct kl_table_name name;
     struct kl_alter *a = KL_ARENA_NEW(p->arena, struct kl_alter);
     if (!a) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
-    KL_TRY(may(p, "alter"));
+    KL_TRY(check_role(p, "alter"));
     kl_sql__start_plan(p, KL_PLAN_ALTER_TABLE);
     bool if_exists = kl_sql__take(p, "if exists");
     KL_TRY(kl_sql__take_table(p, &name));
     if (!kl_sql__take(p, "rename to")) {
-        return kl_sql__refuse_here(p, "this form of ALTER INDEX", "Only RENAME TO is supported.");
+        return kl_sql__unsupported_here(p, "this form of ALTER INDEX", "Only RENAME TO is supported.");
     }
     KL_TRY(kl_sql__take_spelled_name(p, &a->new_name));
     KL_TRY(kl_sql__need_end(p));
@@ -344,9 +344,9 @@ enum kl_rc kl_sql__parse_alter_index(struct kl_parser *p) {
 /* ---- DROP ---- */
 enum kl_rc kl_sql__parse_drop_index(struct kl_parser *p) {
     struct kl_table_name name;
-    KL_TRY(may(p, "drop"));
+    KL_TRY(check_role(p, "drop"));
     kl_sql__take(p, "concurrently");
-    KL_TRY(kl_sql__take_dropped(p, KL_PLAN_DROP_INDEX, "DROP INDEX of several indexes", &name));
+    KL_TRY(kl_sql__take_drop_target(p, KL_PLAN_DROP_INDEX, "DROP INDEX of several indexes", &name));
     struct kl_table *t = NULL;
     const struct kl_index *index = kl_cat_index(p->ctx->cat, name.ns, name.name, &t);
     if (!index) {

@@ -1,16 +1,16 @@
 /* Parses CREATE, ALTER and DROP NAMESPACE, as well as USE and SET NAMESPACE. */
 #include "sql/command/parse.h"
 
-static enum kl_rc admin(struct kl_parser *p) {
+static enum kl_rc check_role(struct kl_parser *p) {
     return kl_auth_may(p->ctx->session->role, KL_MAY_NAMESPACE_DDL, p->err);
 }
 
 enum kl_rc kl_sql__parse_create_namespace(struct kl_parser *p) {
-    KL_TRY(admin(p));
+    KL_TRY(check_role(p));
     kl_sql__start_plan(p, KL_PLAN_CREATE_NAMESPACE);
     p->plan->if_not_exists = kl_sql__take(p, "if not exists");
     if (!kl_sql__at_word(p, "user")) {
-        KL_TRY(kl_sql__refuse_keyword(p));
+        KL_TRY(kl_sql__reject_keyword(p));
     }
     KL_TRY(kl_sql__take_spelled_name(p, &p->plan->name));
     KL_TRY(kl_sql__need_end(p));
@@ -18,13 +18,15 @@ enum kl_rc kl_sql__parse_create_namespace(struct kl_parser *p) {
         "namespace", kl_temporary_number(p->plan->name) != 0 ? KL_S("pg_temp") : p->plan->name, p->err);
 }
 
+/* Parses DROP NAMESPACE or DROP SCHEMA. `only_empty` applies if neither CASCADE nor RESTRICT is given. */
 static enum kl_rc parse_drop(struct kl_parser *p, bool only_empty) {
-    KL_TRY(admin(p));
+    KL_TRY(check_role(p));
     kl_sql__start_plan(p, KL_PLAN_DROP_NAMESPACE);
     p->plan->if_exists = kl_sql__take(p, "if exists");
     KL_TRY(kl_sql__take_spelled_name(p, &p->plan->name));
     if (p->tok.punct == ',') {
-        return kl_sql__refuse_here(p, "DROP SCHEMA of several schemas", "Use a separate DROP SCHEMA for each schema.");
+        return kl_sql__unsupported_here(
+            p, "DROP SCHEMA of several schemas", "Use a separate DROP SCHEMA for each schema.");
     }
     p->plan->only_empty = !kl_sql__take(p, "cascade") && (kl_sql__take(p, "restrict") || only_empty);
     bool is_public = kl_cat_namespace(p->ctx->cat, p->plan->name) == NULL && kl_slice_ieq_str(p->plan->name, "public");
@@ -66,7 +68,7 @@ static enum kl_rc option_value(struct kl_parser *p, struct kl_buf *out) {
 
 /* Consumes (key = value, ..) and the end of the statement, and stores the options in plan->text as a JSON object. `out`
  * is a scratch buffer. */
-static enum kl_rc options(struct kl_parser *p, struct kl_buf *out) {
+static enum kl_rc take_options(struct kl_parser *p, struct kl_buf *out) {
     KL_TRY(kl_sql__need_punct(p, '('));
     kl_buf_putc(out, '{');
     do {
@@ -83,11 +85,12 @@ static enum kl_rc options(struct kl_parser *p, struct kl_buf *out) {
     kl_buf_putc(out, '}');
     KL_TRY(kl_sql__need_punct(p, ')'));
     KL_TRY(kl_sql__need_end(p));
-    return out->failed ? kl_sql__no_room(p->err) : kl_sql__plan_dup(p->plan, kl_buf_view(out), &p->plan->text, p->err);
+    return out->failed ? kl_sql__no_memory(p->err)
+                       : kl_sql__plan_dup(p->plan, kl_buf_view(out), &p->plan->text, p->err);
 }
 
 enum kl_rc kl_sql__parse_alter_namespace(struct kl_parser *p) {
-    KL_TRY(admin(p));
+    KL_TRY(check_role(p));
     kl_sql__start_plan(p, KL_PLAN_ALTER_NAMESPACE);
     KL_TRY(kl_sql__take_namespace(p, &p->plan->name));
     if (!kl_sql__take(p, "set options")) {
@@ -95,7 +98,7 @@ enum kl_rc kl_sql__parse_alter_namespace(struct kl_parser *p) {
     }
     struct kl_buf json;
     kl_buf_init(&json, 1 << 20);
-    enum kl_rc rc = options(p, &json);
+    enum kl_rc rc = take_options(p, &json);
     kl_buf_deinit(&json);
     return rc;
 }

@@ -1,25 +1,25 @@
 /* Parses the clauses after the column list of CREATE TABLE, in any order: WITH (...), OPTIONS (...), and the legacy
  * keywords FLUSH POLICY, RETENTION, EPHEMERAL and MAX_BUFFER. An unknown option is rejected with a list of the known
  * ones. A known option that does not apply to the table's type is rejected by ddl_table.c. */
-#include "sql/command/moment.h"
+#include "sql/command/parse_time.h"
 
 #define MAX_TTL_S 31536000     /* one year */
 #define MAX_RETENTION_H 876000 /* same limit as the setting retention.default_deleted_retention_hours */
 #define MAX_FLUSH_ROWS 999999
 #define MAX_FLUSH_S 86399
 #define MAX_BUFFER_ROWS 10000000
-#define KNOWN                                                                                                          \
+#define KNOWN_OPTIONS                                                                                                  \
     "TYPE, STORAGE_ID, USE_USER_STORAGE, FLUSH_POLICY, DELETED_RETENTION_HOURS, TTL_SECONDS, "                         \
     "ACCESS_LEVEL, MAX_BUFFER, SCOPE, OWNER_COLUMN, ON_ERASE, HISTORY"
 
-static enum kl_rc twice(struct kl_parser *p, int at, const char *what) {
-    return kl_sql__bad_table(p, at, "%s is specified more than once", what);
+static enum kl_rc duplicate_option(struct kl_parser *p, int at, const char *label) {
+    return kl_sql__bad_table(p, at, "%s is specified more than once", label);
 }
 
 /* Consumes an integer option value between 1 and `max`. */
-static enum kl_rc count(struct kl_parser *p, const char *what, int64_t max, uint32_t *ret) {
+static enum kl_rc take_positive(struct kl_parser *p, const char *label, int64_t max, uint32_t *ret) {
     int64_t v;
-    enum kl_rc rc = kl_sql__take_count(p, what, 1, max, &v);
+    enum kl_rc rc = kl_sql__take_count(p, label, 1, max, &v);
     if (rc != KL_OK) {
         kl_err_prefix(p->err, "Invalid CREATE TABLE statement");
         return rc;
@@ -30,18 +30,18 @@ static enum kl_rc count(struct kl_parser *p, const char *what, int64_t max, uint
 
 static enum kl_rc set_ttl(struct kl_parser *p, struct kl_table_clauses *c) {
     if (c->has_ttl) {
-        return twice(p, kl_sql__here(p), "TTL_SECONDS");
+        return duplicate_option(p, kl_sql__here(p), "TTL_SECONDS");
     }
     c->has_ttl = true;
-    return count(p, "TTL_SECONDS", MAX_TTL_S, &c->options.ttl_seconds);
+    return take_positive(p, "TTL_SECONDS", MAX_TTL_S, &c->options.ttl_seconds);
 }
 
 static enum kl_rc set_buffer(struct kl_parser *p, struct kl_table_clauses *c) {
     if (c->has_max_buffer) {
-        return twice(p, kl_sql__here(p), "MAX_BUFFER");
+        return duplicate_option(p, kl_sql__here(p), "MAX_BUFFER");
     }
     c->has_max_buffer = true;
-    return count(p, "MAX_BUFFER", MAX_BUFFER_ROWS, &c->options.max_buffer);
+    return take_positive(p, "MAX_BUFFER", MAX_BUFFER_ROWS, &c->options.max_buffer);
 }
 
 /* ---- flush policies ---- */
@@ -57,7 +57,7 @@ static enum kl_rc set_flush(struct kl_parser *p, struct kl_table_clauses *c, boo
             rows ? "Row limit must be less than 1,000,000" : "Interval must be less than 86400 seconds (24 hours)");
     }
     if (*to > 0) {
-        return twice(p, at, rows ? "the row limit of FLUSH_POLICY" : "the interval of FLUSH_POLICY");
+        return duplicate_option(p, at, rows ? "the row limit of FLUSH_POLICY" : "the interval of FLUSH_POLICY");
     }
     *to = (uint32_t)n;
     c->has_flush = true;
@@ -163,7 +163,7 @@ static enum kl_rc set_scope(struct kl_parser *p, struct kl_table_clauses *c) {
     struct kl_slice text;
     int at = kl_sql__here(p);
     if (c->has_scope) {
-        return twice(p, at, "SCOPE");
+        return duplicate_option(p, at, "SCOPE");
     }
     KL_TRY(kl_sql__take_text(p, &text));
     c->has_scope = true;
@@ -206,7 +206,7 @@ enum kl_rc kl_sql__take_owner_option(struct kl_parser *p, struct kl_slice name, 
 }
 
 /* Consumes one `name = value` table option into *c. */
-static enum kl_rc option(struct kl_parser *p, struct kl_table_clauses *c) {
+static enum kl_rc take_option(struct kl_parser *p, struct kl_table_clauses *c) {
     struct kl_slice name, text;
     int name_at = kl_sql__here(p);
     enum kl_rc rc = kl_sql__take_storage_parameter(p);
@@ -230,12 +230,12 @@ static enum kl_rc option(struct kl_parser *p, struct kl_table_clauses *c) {
         return set_scope(p, c);
     }
     if (kl_slice_ieq_str(name, "history")) {
-        return c->options.history_seconds > 0 ? twice(p, at, "HISTORY")
+        return c->options.history_seconds > 0 ? duplicate_option(p, at, "HISTORY")
                                               : kl_sql__take_history(p, &c->options.history_seconds);
     }
     if (kl_slice_ieq_str(name, "deleted_retention_hours")) {
         c->has_retention = true;
-        return count(p, "DELETED_RETENTION_HOURS", MAX_RETENTION_H, &c->options.deleted_retention_hours);
+        return take_positive(p, "DELETED_RETENTION_HOURS", MAX_RETENTION_H, &c->options.deleted_retention_hours);
     }
     if (kl_slice_ieq_str(name, "use_user_storage")) {
         c->has_user_storage = true;
@@ -245,7 +245,7 @@ static enum kl_rc option(struct kl_parser *p, struct kl_table_clauses *c) {
     bool flush = kl_slice_ieq_str(name, "flush_policy"), access = kl_slice_ieq_str(name, "access_level");
     if (!type && !storage && !flush && !access) {
         return kl_sql__bad_table(
-            p, name_at, "Unknown table option '%.*s'. Known options: " KNOWN, KL_FMT(kl_slice_head(name, 60)));
+            p, name_at, "Unknown table option '%.*s'. Known options: " KNOWN_OPTIONS, KL_FMT(kl_slice_head(name, 60)));
     }
     KL_TRY(kl_sql__take_text(p, &text));
     if (access) {
@@ -267,7 +267,7 @@ static enum kl_rc option_list(struct kl_parser *p, struct kl_table_clauses *c) {
         return KL_OK;
     }
     do {
-        KL_TRY(option(p, c));
+        KL_TRY(take_option(p, c));
     } while (kl_sql__take_punct(p, ','));
     return kl_sql__need_punct(p, ')');
 }
@@ -285,7 +285,8 @@ enum kl_rc kl_sql__parse_table_clauses(struct kl_parser *p, struct kl_table_clau
             c->has_on_commit = true;
             p->plan->drop_on_commit = kl_sql__take(p, "drop");
             if (!p->plan->drop_on_commit && !kl_sql__take(p, "preserve rows")) {
-                return kl_sql__refuse_here(p, "this form of ON COMMIT", "Only DROP and PRESERVE ROWS are supported.");
+                return kl_sql__unsupported_here(
+                    p, "this form of ON COMMIT", "Only DROP and PRESERVE ROWS are supported.");
             }
         } else if (kl_sql__take(p, "ephemeral")) {
             c->ephemeral = true;

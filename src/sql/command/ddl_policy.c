@@ -24,8 +24,8 @@ static enum kl_rc take_policy_name(struct kl_parser *p, const char **ret) {
  * policies. */
 enum kl_rc kl_sql__may_alter(struct kl_parser *p, const struct kl_table *t) {
     const struct kl_session *s = p->ctx->session;
-    enum kl_rc rc = kl_auth_may_alter(kl_auth_role_at(s, t), t, p->err);
-    if (rc != KL_OK && t->options.force_row_security && kl_auth_passes_policies(s)) {
+    enum kl_rc rc = kl_auth_may_alter(kl_auth_role_for_table(s, t), t, p->err);
+    if (rc != KL_OK && t->options.force_row_security && kl_auth_bypasses_policies(s)) {
         kl_err_hint(p->err, "Only a dba can change a table with FORCE ROW LEVEL SECURITY, or its policies.");
     }
     return rc;
@@ -63,12 +63,12 @@ static enum kl_rc take_target(struct kl_parser *p, const char **ret_name, const 
     struct kl_table_name name;
     struct kl_table *t;
     *ret = NULL;
-    if (!kl_auth_passes_policies(p->ctx->session)) {
+    if (!kl_auth_bypasses_policies(p->ctx->session)) {
         return kl_fail(p->err, KL_E_PERMISSION_DENIED, "Insufficient privileges to change policies");
     }
     p->plan->alter = KL_ARENA_NEW(p->arena, struct kl_alter);
     if (p->plan->alter == NULL) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     KL_TRY(take_policy_name(p, ret_name));
     p->plan->alter->op = KL_ALTER_POLICY;
@@ -78,7 +78,7 @@ static enum kl_rc take_target(struct kl_parser *p, const char **ret_name, const 
     if (p->plan->if_exists && !kl_cat_table(p->ctx->cat, name.ns, name.name)) {
         return KL_OK;
     }
-    KL_TRY(kl_sql__known_table(p, &name, &t));
+    KL_TRY(kl_sql__lookup_table(p, &name, &t));
     KL_TRY(kl_sql__may_alter(p, t));
     KL_TRY(may_have_policies(p, t));
     kl_sql__plan_set_table(p->plan, t);
@@ -119,9 +119,9 @@ static enum kl_rc take_roles(struct kl_parser *p, struct kl_policy *policy) {
 static enum kl_rc take_condition(struct kl_parser *p, const char *words, const char **ret) {
     struct kl_slice text;
     if (kl_sql__take(p, words)) {
-        struct kl_parser look = *p;
+        struct kl_parser ahead = *p;
         /* parsed here only so that syntax errors are reported with a position */
-        KL_TRY(kl_sql__take_check(&look, &text));
+        KL_TRY(kl_sql__take_check(&ahead, &text));
         KL_TRY(kl_sql__take_parens(p, &text));
         KL_TRY(kl_sql__plan_dup(p->plan, text, &text, p->err));
         *ret = text.ptr;
@@ -145,18 +145,18 @@ static enum kl_rc warn_of_subqueries(struct kl_parser *p, const struct kl_policy
         "a subquery in a policy of %s reads all rows of %s and ignores its policies, unlike in PostgreSQL; add their "
         "conditions to the subquery if it relies on them",
         reader->qualified.ptr, read->qualified.ptr);
-    return p->plan->notice != NULL ? KL_OK : kl_sql__no_room(p->err);
+    return p->plan->notice != NULL ? KL_OK : kl_sql__no_memory(p->err);
 }
 
 /* Consumes [TO ..] [USING (..)] [WITH CHECK (..)], validates the resulting policy and stores it in the plan. Omitted
  * clauses keep their values from `base`. */
-static enum kl_rc take_clauses(struct kl_parser *p, struct kl_policy given) {
+static enum kl_rc take_clauses(struct kl_parser *p, struct kl_policy base) {
     struct kl_policy *policy = KL_ARENA_NEW(p->arena, struct kl_policy);
     uint64_t names;
     if (policy == NULL) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
-    *policy = given;
+    *policy = base;
     if (kl_sql__take(p, "to")) {
         KL_TRY(take_roles(p, policy));
     }
@@ -195,10 +195,10 @@ static enum kl_rc take_command(struct kl_parser *p, struct kl_policy *policy) {
 
 enum kl_rc kl_sql__parse_create_policy(struct kl_parser *p) {
     struct kl_policy policy = {.commands = KL_POLICY_ALL, .roles = KL_POLICY_TO_PUBLIC, .using = "", .check = ""};
-    const struct kl_policy *same;
+    const struct kl_policy *existing;
     kl_sql__start_plan(p, KL_PLAN_ALTER_TABLE);
     p->plan->if_not_exists = kl_sql__take(p, "if not exists");
-    KL_TRY(take_target(p, &policy.name, &same));
+    KL_TRY(take_target(p, &policy.name, &existing));
     if (kl_sql__take(p, "as")) {
         policy.restrictive = kl_sql__take(p, "restrictive");
         if (!policy.restrictive) {

@@ -15,7 +15,7 @@ struct kl_default kl_sql__new_sequence(enum kl_sequence_kind kind) {
             .since_us = kl_clock_wall_us()}};
 }
 
-void kl_sql__without_sequence(struct kl_parser *p, struct kl_column_def *c) {
+void kl_sql__replace_sequence(struct kl_parser *p, struct kl_column_def *c) {
     if (c->def.kind == KL_DEFAULT_SEQUENCE) {
         c->def = (struct kl_default){.kind = KL_DEFAULT_SNOWFLAKE};
         c->type = KL_TYPE(BIGINT);
@@ -32,8 +32,8 @@ struct options {
     bool has_start, restarts, has_first;
 };
 
-static enum kl_rc take_number(struct kl_parser *p, const char *what, int64_t *ret) {
-    return kl_sql__take_count(p, what, -INT64_MAX, INT64_MAX, ret);
+static enum kl_rc take_number(struct kl_parser *p, const char *label, int64_t *ret) {
+    return kl_sql__take_count(p, label, -INT64_MAX, INT64_MAX, ret);
 }
 
 /* Consumes one sequence option. Returns KL_E_DECLINED if none is next. */
@@ -74,7 +74,7 @@ static enum kl_rc take_option(struct kl_parser *p, struct options *o) {
         p->plan->notice = "a sequence is named after its table and column";
         return kl_sql__take_table(p, &name);
     } else if (kl_sql__at_word(p, "cycle")) {
-        return kl_sql__refuse_here(p, "CYCLE", "A sequence never reuses its values.");
+        return kl_sql__unsupported_here(p, "CYCLE", "A sequence never reuses its values.");
     } else if (!kl_sql__take(p, "no cycle")) {
         return KL_E_DECLINED;
     }
@@ -148,7 +148,7 @@ static enum kl_rc not_identity(struct kl_parser *p, const struct kl_column *c) {
 
 enum kl_rc kl_sql__alter_identity(
     struct kl_parser *p, const struct kl_table *t, const struct kl_column *c, struct kl_alter *a) {
-    bool counts = c->def.kind == KL_DEFAULT_SEQUENCE;
+    bool has_sequence = c->def.kind == KL_DEFAULT_SEQUENCE;
     struct options o = {.s = &a->def.sequence, .type = c->type};
     size_t n = 0;
     a->op = KL_ALTER_SET_DEFAULT;
@@ -157,9 +157,9 @@ enum kl_rc kl_sql__alter_identity(
         return add_identity(p, t, c, a);
     }
     if (kl_sql__take(p, "drop identity")) {
-        bool is = counts && o.s->kind != KL_SEQUENCE_SERIAL, if_exists = kl_sql__take(p, "if exists");
-        a->op = is ? KL_ALTER_DROP_DEFAULT : KL_ALTER_SET_DEFAULT;
-        return is || if_exists ? KL_OK : not_identity(p, c);
+        bool is_identity = has_sequence && o.s->kind != KL_SEQUENCE_SERIAL, if_exists = kl_sql__take(p, "if exists");
+        a->op = is_identity ? KL_ALTER_DROP_DEFAULT : KL_ALTER_SET_DEFAULT;
+        return is_identity || if_exists ? KL_OK : not_identity(p, c);
     }
     for (; kl_sql__take(p, "set") || kl_sql__at_word(p, "restart"); n++) {
         bool always = kl_sql__take(p, "generated always");
@@ -172,7 +172,7 @@ enum kl_rc kl_sql__alter_identity(
     if (n == 0) {
         return KL_E_DECLINED;
     }
-    return counts ? end_options(p, &o) : not_identity(p, c);
+    return has_sequence ? end_options(p, &o) : not_identity(p, c);
 }
 
 enum kl_rc kl_sql__parse_alter_sequence(struct kl_parser *p) {
@@ -180,7 +180,7 @@ enum kl_rc kl_sql__parse_alter_sequence(struct kl_parser *p) {
     struct kl_table *t;
     struct kl_alter *a = KL_ARENA_NEW(p->arena, struct kl_alter);
     if (!a) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     if (p->ctx->session->role < KL_ROLE_SERVICE) {
         return kl_fail(p->err, KL_E_PERMISSION_DENIED, "Insufficient privileges to alter a sequence");

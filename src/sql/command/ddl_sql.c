@@ -5,11 +5,11 @@
 
 #include "sql/command/parse.h"
 
-static enum kl_rc no_room(struct kl_parser *p) { return kl_sql__no_room(p->err); }
+static enum kl_rc no_memory(struct kl_parser *p) { return kl_sql__no_memory(p->err); }
 
 /* Builds the input for PostgreSQL's parser: `open`, spaces up to the offset of `piece` in the statement, the piece, and
  * `close`. The result is NUL-terminated and allocated in p->arena. */
-static enum kl_rc in_place(
+static enum kl_rc pad_to_position(
     struct kl_parser *p, struct kl_slice piece, const char *open, const char *close, char **ret) {
     size_t before = (size_t)(piece.ptr - p->stmt.ptr), n_open = strlen(open);
     char *plain;
@@ -18,7 +18,7 @@ static enum kl_rc in_place(
     before = KL_MAX(before, n_open);
     char *text = kl_arena_alloc(p->arena, before + n + n_close + 1);
     if (!text) {
-        return no_room(p);
+        return no_memory(p);
     }
     memset(text, ' ', before);
     memcpy(text, open, n_open);
@@ -70,7 +70,7 @@ enum kl_rc kl_sql__take_expression(struct kl_parser *p, struct kl_slice *ret) {
 /* ---- queries ---- */
 /* Consumes and returns the text from the current token to the end of the statement, excluding any semicolon. Stores its
  * last three tokens in `last`. */
-static struct kl_slice rest(struct kl_parser *p, struct kl_tok last[3]) {
+static struct kl_slice take_rest(struct kl_parser *p, struct kl_tok last[3]) {
     const char *from = p->tok.text.ptr, *to = from;
     memset(last, 0, 3 * sizeof(*last));
     for (; p->tok.kind != KL_TOK_END && p->tok.punct != ';'; kl_sql__advance(p)) {
@@ -86,19 +86,19 @@ static bool is_word(const struct kl_tok *t, const char *w) {
     return t->kind == KL_TOK_WORD && kl_slice_ieq_str(t->text, w);
 }
 
-static enum kl_rc starts_query(struct kl_parser *p) {
-    struct kl_parser look = *p;
-    while (kl_sql__take_punct(&look, '(')) {
+static enum kl_rc need_query_start(struct kl_parser *p) {
+    struct kl_parser ahead = *p;
+    while (kl_sql__take_punct(&ahead, '(')) {
     }
-    bool is_query = kl_sql__at_word(&look, "select") || kl_sql__at_word(&look, "with") ||
-                    kl_sql__at_word(&look, "values") || kl_sql__at_word(&look, "table");
-    return is_query ? KL_OK : kl_sql__syntax_error(&look);
+    bool is_query = kl_sql__at_word(&ahead, "select") || kl_sql__at_word(&ahead, "with") ||
+                    kl_sql__at_word(&ahead, "values") || kl_sql__at_word(&ahead, "table");
+    return is_query ? KL_OK : kl_sql__syntax_error(&ahead);
 }
 
 enum kl_rc kl_sql__bind_part(struct kl_parser *p, const struct kl_sql_ctx *ctx, struct kl_slice query) {
     struct kl_query_input in = {.plain = true, .declared = true, .narrow = ctx->session->connection != NULL};
     char *text;
-    KL_TRY(in_place(p, query, "", "", &text));
+    KL_TRY(pad_to_position(p, query, "", "", &text));
     in.text = text;
     KL_TRY(kl_sql__bind_query(ctx, &in, &p->plan->query, p->err));
     if (p->plan->query->kind != KL_PLAN_SELECT && p->plan->query->kind != KL_PLAN_DUCK) {
@@ -110,8 +110,8 @@ enum kl_rc kl_sql__bind_part(struct kl_parser *p, const struct kl_sql_ctx *ctx, 
 
 enum kl_rc kl_sql__take_query(struct kl_parser *p, bool *ret_with_data, struct kl_slice *ret) {
     struct kl_tok last[3];
-    KL_TRY(starts_query(p));
-    struct kl_slice query = rest(p, last);
+    KL_TRY(need_query_start(p));
+    struct kl_slice query = take_rest(p, last);
     KL_TRY(kl_sql__need_end(p));
     if (ret_with_data) {
         bool no = is_word(&last[0], "with") && is_word(&last[1], "no") && is_word(&last[2], "data");
@@ -155,7 +155,7 @@ enum kl_rc kl_sql__take_name_list(struct kl_parser *p) {
             cap = cap ? cap * 4 : 16;
             struct kl_slice *grown = KL_ARENA_ARRAY(p->arena, struct kl_slice, cap);
             if (!grown) {
-                return no_room(p);
+                return no_memory(p);
             }
             if (n > 0) {
                 memcpy(grown, list, n * sizeof(*list));
@@ -170,10 +170,10 @@ enum kl_rc kl_sql__take_name_list(struct kl_parser *p) {
 }
 
 /* Only a native plan is checked, because the number of columns of other plans is not known before they run. */
-enum kl_rc kl_sql__check_name_list(struct kl_parser *p, const char *what) {
+enum kl_rc kl_sql__check_name_list(struct kl_parser *p, const char *label) {
     const struct kl_plan *q = p->plan->query;
     if (q->kind == KL_PLAN_SELECT && p->plan->n_columns > q->select->n_output) {
-        return kl_fail(p->err, KL_E_INVALID_SQL, "%s specifies more column names than columns", what);
+        return kl_fail(p->err, KL_E_INVALID_SQL, "%s specifies more column names than columns", label);
     }
     return KL_OK;
 }
@@ -184,7 +184,7 @@ enum kl_rc kl_sql__take_check(struct kl_parser *p, struct kl_slice *ret) {
     struct kl_slice cond;
     char *text;
     KL_TRY(kl_sql__take_parens(p, &cond));
-    KL_TRY(in_place(p, cond, "SELECT (", ")", &text));
+    KL_TRY(pad_to_position(p, cond, "SELECT (", ")", &text));
     KL_TRY(kl_pg__parse(text, true, &tree, p->err)); /* parsed only to report syntax errors with a position */
     pg_query__parse_result__free_unpacked(tree, NULL);
     KL_TRY(kl_sql__plain_text(cond, p->arena, &text, p->err));
@@ -192,7 +192,7 @@ enum kl_rc kl_sql__take_check(struct kl_parser *p, struct kl_slice *ret) {
     return KL_OK;
 }
 
-enum kl_rc kl_sql__check_check(struct kl_parser *p, const struct kl_table *t, struct kl_slice cond, int position) {
+enum kl_rc kl_sql__validate_check(struct kl_parser *p, const struct kl_table *t, struct kl_slice cond, int position) {
     struct kl_expr *e;
     enum kl_rc rc = kl_sql_bind_check(t, cond, p->arena, &e, p->err);
     if (rc != KL_OK && p->err && p->err->position == 0) {
@@ -201,15 +201,15 @@ enum kl_rc kl_sql__check_check(struct kl_parser *p, const struct kl_table *t, st
     return rc;
 }
 
-enum kl_rc kl_sql__check_checks(struct kl_parser *p, const struct kl_table_def *def) {
+enum kl_rc kl_sql__validate_checks(struct kl_parser *p, const struct kl_table_def *def) {
     struct kl_column *cols = KL_ARENA_ARRAY(p->arena, struct kl_column, def->n_cols + 1);
     if (!cols) {
-        return no_room(p);
+        return no_memory(p);
     }
     for (size_t i = 0; i < def->n_cols; i++) {
         struct kl_slice name = kl_arena_dup(p->arena, def->cols[i].name);
         if (!name.ptr) {
-            return no_room(p);
+            return no_memory(p);
         }
         cols[i] = (struct kl_column){.name = name.ptr,
             .type = def->cols[i].type,
@@ -218,12 +218,12 @@ enum kl_rc kl_sql__check_checks(struct kl_parser *p, const struct kl_table_def *
     }
     struct kl_slice ns = kl_arena_dup(p->arena, def->ns), name = kl_arena_dup(p->arena, def->name);
     if (!ns.ptr || !name.ptr) {
-        return no_room(p);
+        return no_memory(p);
     }
     /* This temporary table has only the fields that binding a condition reads. No reference to it is retained. */
     struct kl_table t = {.type = def->type, .ns = ns.ptr, .name = name.ptr, .cols = cols, .n_cols = def->n_cols};
     for (size_t i = 0; i < def->n_checks; i++) {
-        enum kl_rc rc = kl_sql__check_check(p, &t, def->checks[i].expr, 0);
+        enum kl_rc rc = kl_sql__validate_check(p, &t, def->checks[i].expr, 0);
         if (rc != KL_OK) {
             kl_err_prefix(p->err, "CHECK constraint \"%.*s\"", KL_FMT(def->checks[i].name));
             return rc;
@@ -265,7 +265,7 @@ static struct kl_slice default_text(struct kl_parser *p) {
 
 /* Stores the bound expression e as a default. A constant is evaluated now. Any other expression is checked for a cast
  * to `type` and stored as text. */
-static enum kl_rc fold(
+static enum kl_rc fold_default(
     struct kl_parser *p, struct kl_slice piece, struct kl_expr *e, struct kl_type type, struct kl_default *ret) {
     struct kl_expr_builder eb = {.arena = p->arena};
     struct kl_steps steps = kl_steps_brief();
@@ -289,7 +289,7 @@ enum kl_rc kl_sql__take_default_expr(struct kl_parser *p, struct kl_type type, s
     if (piece.len == 0) {
         return kl_sql__syntax_error(p);
     }
-    KL_TRY(in_place(p, piece, "SELECT (", ")", &text));
+    KL_TRY(pad_to_position(p, piece, "SELECT (", ")", &text));
     enum kl_rc rc = kl_sql__bind_default(text, true, p->arena, &e, p->err);
     if (rc != KL_OK) {
         /* Clamp the error position to the expression, because the enclosing "SELECT (" and ")" are not part of the
@@ -300,5 +300,5 @@ enum kl_rc kl_sql__take_default_expr(struct kl_parser *p, struct kl_type type, s
         }
         return rc;
     }
-    return fold(p, piece, e, type, ret);
+    return fold_default(p, piece, e, type, ret);
 }

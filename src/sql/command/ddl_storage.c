@@ -5,7 +5,7 @@
 #define MAX_ID 64
 #define MAX_TEXT 16384
 
-static enum kl_rc admin(struct kl_parser *p, enum kl_plan_kind kind) {
+static enum kl_rc start_storage_plan(struct kl_parser *p, enum kl_plan_kind kind) {
     KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_STORAGE_DDL, p->err));
     kl_sql__start_plan(p, kind);
     return KL_OK;
@@ -49,32 +49,32 @@ struct clauses {
 
 /* Consumes the string value of a clause, after an optional "=". Fails if *ret is already set, which means that the
  * clause is repeated. */
-static enum kl_rc take_value(struct kl_parser *p, const char *what, const char **ret) {
+static enum kl_rc take_value(struct kl_parser *p, const char *label, const char **ret) {
     int at = kl_sql__here(p);
     struct kl_slice s;
     if (*ret) {
-        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "%s is specified more than once", what);
+        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "%s is specified more than once", label);
     }
     kl_sql__take_op(p, "=");
     at = kl_sql__here(p);
     KL_TRY(kl_sql__take_string(p, &s));
     if (s.len > MAX_TEXT || (s.len > 0 && memchr(s.ptr, 0, s.len))) {
         return kl_fail_at(p->err, KL_E_INVALID_SQL, at,
-            "%s must be a string of at most %d bytes without NUL characters", what, MAX_TEXT);
+            "%s must be a string of at most %d bytes without NUL characters", label, MAX_TEXT);
     }
     *ret = s.ptr;
     return KL_OK;
 }
 
-static enum kl_rc take_object(struct kl_parser *p, const char *what, const char **ret) {
+static enum kl_rc take_object(struct kl_parser *p, const char *label, const char **ret) {
     int at = kl_sql__here(p);
-    KL_TRY(take_value(p, what, ret));
+    KL_TRY(take_value(p, label, ret));
     struct kl_slice s = kl_slice_trim(kl_slice_str(*ret));
     if (s.len > 0 && s.ptr[0] == '{' && kl_json_valid(s)) {
         return KL_OK;
     }
     return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "%s must be a JSON object",
-        kl_slice_eq_str(kl_slice_str(what), "CREDENTIALS") ? "Credentials" : what);
+        kl_slice_eq_str(kl_slice_str(label), "CREDENTIALS") ? "Credentials" : label);
 }
 
 /* Consumes one of the clauses that CREATE and ALTER STORAGE share. Returns KL_E_DECLINED if none is next. */
@@ -98,7 +98,7 @@ static enum kl_rc common_clause(struct kl_parser *p, struct kl_storage *s) {
 }
 
 /* Consumes the value of the TYPE clause and stores its canonical name in s->type. */
-static enum kl_rc take_kind(struct kl_parser *p, struct kl_storage *s) {
+static enum kl_rc take_type(struct kl_parser *p, struct kl_storage *s) {
     static const char *const known[] = {"filesystem", "s3", "gcs", "azure"};
     struct kl_slice type;
     int at = kl_sql__here(p);
@@ -120,7 +120,7 @@ static enum kl_rc take_kind(struct kl_parser *p, struct kl_storage *s) {
 /* Consumes one clause of CREATE STORAGE. BUCKET and REGION are collected in *c for fold_clauses. */
 static enum kl_rc create_clause(struct kl_parser *p, struct kl_storage *s, struct clauses *c) {
     if (kl_sql__take(p, "type")) {
-        return take_kind(p, s);
+        return take_type(p, s);
     }
     if (kl_sql__take(p, "path") || kl_sql__take(p, "base_directory")) {
         return take_value(p, "PATH", &s->base_directory);
@@ -158,10 +158,10 @@ static enum kl_rc fold_clauses(struct kl_parser *p, struct kl_storage *s, const 
         } else if (strcmp(s->type, "gcs") == 0) {
             scheme = "gs://";
         }
-        const char *given = strstr(c->bucket, "://") ? "" : scheme;
-        s->base_directory = kl_arena_printf(p->arena, "%s%s", given, c->bucket);
+        const char *prefix = strstr(c->bucket, "://") ? "" : scheme;
+        s->base_directory = kl_arena_printf(p->arena, "%s%s", prefix, c->bucket);
         if (!s->base_directory) {
-            return kl_sql__no_room(p->err);
+            return kl_sql__no_memory(p->err);
         }
     }
     if (!c->region) {
@@ -177,7 +177,7 @@ static enum kl_rc fold_clauses(struct kl_parser *p, struct kl_storage *s, const 
     kl_json_str(&json, kl_slice_str(c->region));
     kl_buf_putc(&json, '}');
     enum kl_rc rc =
-        json.failed ? kl_sql__no_room(p->err) : kl_sql__plan_dup(p->plan, kl_buf_view(&json), &text, p->err);
+        json.failed ? kl_sql__no_memory(p->err) : kl_sql__plan_dup(p->plan, kl_buf_view(&json), &text, p->err);
     kl_buf_deinit(&json);
     s->config = rc == KL_OK ? text.ptr : NULL;
     return rc;
@@ -188,7 +188,7 @@ static enum kl_rc new_storage(struct kl_parser *p, struct kl_storage **ret) {
     KL_TRY(kl_sql__take_storage_id(p, &p->plan->name));
     *ret = p->plan->storage = KL_ARENA_NEW(p->arena, struct kl_storage);
     if (!*ret) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     (*ret)->id = p->plan->name.ptr; /* NUL-terminated, like every string that is copied into an arena */
     return KL_OK;
@@ -199,7 +199,7 @@ static bool at_end(const struct kl_parser *p) { return p->tok.kind == KL_TOK_END
 enum kl_rc kl_sql__parse_create_storage(struct kl_parser *p) {
     struct kl_storage *s;
     struct clauses c = {0};
-    KL_TRY(admin(p, KL_PLAN_CREATE_STORAGE));
+    KL_TRY(start_storage_plan(p, KL_PLAN_CREATE_STORAGE));
     p->plan->if_not_exists = kl_sql__take(p, "if not exists");
     int at = kl_sql__here(p);
     KL_TRY(new_storage(p, &s));
@@ -215,7 +215,7 @@ enum kl_rc kl_sql__parse_create_storage(struct kl_parser *p) {
 
 enum kl_rc kl_sql__parse_alter_storage(struct kl_parser *p) {
     struct kl_storage *s;
-    KL_TRY(admin(p, KL_PLAN_ALTER_STORAGE));
+    KL_TRY(start_storage_plan(p, KL_PLAN_ALTER_STORAGE));
     KL_TRY(new_storage(p, &s));
     KL_TRY(kl_sql__need(p, "set"));
     do {
@@ -236,7 +236,7 @@ enum kl_rc kl_sql__parse_alter_storage(struct kl_parser *p) {
 }
 
 enum kl_rc kl_sql__parse_drop_storage(struct kl_parser *p) {
-    KL_TRY(admin(p, KL_PLAN_DROP_STORAGE));
+    KL_TRY(start_storage_plan(p, KL_PLAN_DROP_STORAGE));
     p->plan->if_exists = kl_sql__take(p, "if exists");
     KL_TRY(kl_sql__take_storage_id(p, &p->plan->name));
     p->plan->force = kl_sql__take(p, "force");
@@ -244,7 +244,7 @@ enum kl_rc kl_sql__parse_drop_storage(struct kl_parser *p) {
 }
 
 enum kl_rc kl_sql__parse_check_storage(struct kl_parser *p) {
-    KL_TRY(admin(p, KL_PLAN_CHECK_STORAGE));
+    KL_TRY(start_storage_plan(p, KL_PLAN_CHECK_STORAGE));
     KL_TRY(kl_sql__take_storage_id(p, &p->plan->name));
     p->plan->extended = kl_sql__take(p, "extended");
     return kl_sql__need_end(p);

@@ -43,7 +43,7 @@ static enum kl_rc push_column(struct kl_parser *p, struct columns *c, const stru
         size_t cap = c->cap ? c->cap * 2 : 16;
         struct kl_column_def *list = KL_ARENA_ARRAY(p->arena, struct kl_column_def, cap);
         if (!list) {
-            return kl_sql__no_room(p->err);
+            return kl_sql__no_memory(p->err);
         }
         if (c->n > 0) {
             memcpy(list, c->list, c->n * sizeof(*list));
@@ -84,7 +84,7 @@ static enum kl_rc push_unique(
     }
     struct kl_slice *cols = KL_ARENA_ARRAY(p->arena, struct kl_slice, key->n);
     if (!cols) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     for (size_t i = 0; i < key->n; i++) {
         struct kl_column_def *col = find_column(c, key->names[i]);
@@ -104,7 +104,7 @@ static enum kl_rc push_unique(
 static enum kl_rc table_unique(struct kl_parser *p, struct columns *c, struct kl_slice name, int at) {
     struct kl_key_columns key;
     if (kl_sql__at_word(p, "nulls") && !kl_sql__take(p, "nulls distinct")) {
-        return kl_sql__refuse_here(p, "UNIQUE NULLS NOT DISTINCT", NULL);
+        return kl_sql__unsupported_here(p, "UNIQUE NULLS NOT DISTINCT", NULL);
     }
     KL_TRY(kl_sql__take_key(p, "UNIQUE", &key));
     KL_TRY(push_unique(p, c, name, &key, at));
@@ -133,9 +133,9 @@ static enum kl_rc make_check_name(
         char *s = kl_arena_printf(p->arena, "%.*s%s%.*s_check%s", table, c->table.ptr, col > 0 ? "_" : "", col,
             col > 0 ? column.ptr : "", number);
         if (!s) {
-            return kl_sql__no_room(p->err);
+            return kl_sql__no_memory(p->err);
         }
-        kl_name_make_plain(s);
+        kl_name_sanitize(s);
         *ret = kl_slice_str(s);
         if (!check_name_taken(c, *ret)) {
             return KL_OK;
@@ -176,11 +176,11 @@ static enum kl_rc push_foreign_key(
 
 /* Consumes a table constraint if one is next, and sets *ret_is_constraint accordingly. UNIQUE, CHECK and EXCLUDE are
  * treated as column names unless a parenthesis or another part of the constraint follows. */
-static enum kl_rc table_constraint(struct kl_parser *p, struct columns *c, bool *ret_is) {
+static enum kl_rc table_constraint(struct kl_parser *p, struct columns *c, bool *ret_is_constraint) {
     struct kl_slice name = KL_SLICE_NONE;
     int at = kl_sql__here(p);
     bool named = kl_sql__take(p, "constraint");
-    *ret_is = true;
+    *ret_is_constraint = true;
     if (named) {
         KL_TRY(kl_sql__take_spelled_name(p, &name));
         KL_TRY(kl_name_check("constraint", name, p->err));
@@ -189,13 +189,13 @@ static enum kl_rc table_constraint(struct kl_parser *p, struct columns *c, bool 
         c->pk_name = name;
         return table_key(p, c);
     }
-    struct kl_parser look = *p;
-    if (kl_sql__take(&look, "unique") && (look.tok.punct == '(' || kl_sql__at_word(&look, "nulls"))) {
+    struct kl_parser ahead = *p;
+    if (kl_sql__take(&ahead, "unique") && (ahead.tok.punct == '(' || kl_sql__at_word(&ahead, "nulls"))) {
         kl_sql__advance(p);
         return table_unique(p, c, name, at);
     }
-    look = *p;
-    if (kl_sql__take(&look, "check") && look.tok.punct == '(') {
+    ahead = *p;
+    if (kl_sql__take(&ahead, "check") && ahead.tok.punct == '(') {
         kl_sql__advance(p);
         return table_check(p, c, name, at);
     }
@@ -204,11 +204,11 @@ static enum kl_rc table_constraint(struct kl_parser *p, struct columns *c, bool 
         KL_TRY(kl_sql__take_foreign_key(p, name, &key));
         return push_foreign_key(p, c, &key, at);
     }
-    look = *p;
-    if (kl_sql__take(&look, "exclude") && (look.tok.punct == '(' || kl_sql__at_word(&look, "using"))) {
-        return kl_sql__refuse_here(p, "EXCLUDE", NULL);
+    ahead = *p;
+    if (kl_sql__take(&ahead, "exclude") && (ahead.tok.punct == '(' || kl_sql__at_word(&ahead, "using"))) {
+        return kl_sql__unsupported_here(p, "EXCLUDE", NULL);
     }
-    *ret_is = named;
+    *ret_is_constraint = named;
     return named ? kl_sql__syntax_error(p) : KL_OK;
 }
 
@@ -216,9 +216,9 @@ static enum kl_rc table_constraint(struct kl_parser *p, struct columns *c, bool 
 static enum kl_rc take_column(struct kl_parser *p, struct columns *c) {
     struct kl_parsed_column col;
     int at = kl_sql__here(p);
-    struct kl_parser look = *p;
-    if (kl_sql__take(&look, "like") && look.tok.kind == KL_TOK_WORD) {
-        return kl_sql__refuse_here(p, "CREATE TABLE (LIKE ...)", NULL);
+    struct kl_parser ahead = *p;
+    if (kl_sql__take(&ahead, "like") && ahead.tok.kind == KL_TOK_WORD) {
+        return kl_sql__unsupported_here(p, "CREATE TABLE (LIKE ...)", NULL);
     }
     KL_TRY(kl_sql__parse_column(p, &col));
     if (col.def.pk_pos > 0 && (c->inline_pk || c->table_pk)) {
@@ -237,18 +237,19 @@ static enum kl_rc take_column(struct kl_parser *p, struct columns *c) {
     return col.references.n_cols > 0 ? push_foreign_key(p, c, &col.references, at) : KL_OK;
 }
 
+/* Parses the parenthesized list of columns and table constraints. */
 static enum kl_rc column_list(struct kl_parser *p, struct columns *c) {
     KL_TRY(kl_sql__need_punct(p, '('));
     if (p->tok.punct == ')') {
         return kl_sql__bad_table(p, kl_sql__here(p), "Table must have at least one column");
     }
     do {
-        bool is;
+        bool is_constraint;
         if (c->n > 0 && p->tok.punct == ')') {
             break; /* a trailing comma is allowed */
         }
-        KL_TRY(table_constraint(p, c, &is));
-        if (!is) {
+        KL_TRY(table_constraint(p, c, &is_constraint));
+        if (!is_constraint) {
             KL_TRY(take_column(p, c));
         }
     } while (kl_sql__take_punct(p, ','));
@@ -299,7 +300,7 @@ static enum kl_rc check_clauses(struct kl_parser *p, const struct kl_table_claus
     return KL_OK;
 }
 
-static void fill_options(struct kl_parser *p, const struct kl_table_name *name, struct kl_table_clauses *c) {
+static void apply_default_options(struct kl_parser *p, const struct kl_table_name *name, struct kl_table_clauses *c) {
     if (c->type == 0) {
         /* The default type is SHARED, except that it is USER when a service account creates a table in the namespace
          * that has the account's name. */
@@ -359,7 +360,7 @@ static enum kl_rc create_columns(
     KL_TRY(column_list(p, cols));
     KL_TRY(kl_sql__parse_table_clauses(p, clauses));
     KL_TRY(kl_sql__need_end(p));
-    fill_options(p, name, clauses);
+    apply_default_options(p, name, clauses);
     *def = (struct kl_table_def){.ns = name->ns,
         .name = name->name,
         .type = clauses->type,
@@ -375,14 +376,14 @@ static enum kl_rc create_columns(
         .checks = cols->checks,
         .n_checks = cols->n_checks};
     for (size_t i = 0; def->type == KL_TABLE_STREAM && i < cols->n; i++) {
-        kl_sql__without_sequence(p, &cols->list[i]);
+        kl_sql__replace_sequence(p, &cols->list[i]);
     }
     KL_TRY(check_table(p, def, clauses));
     KL_TRY(check_constraints(p, cols));
     if (cols->n == 0) {
         return kl_sql__bad_table(p, 0, "Table must have at least one column");
     }
-    return kl_sql__check_checks(p, def);
+    return kl_sql__validate_checks(p, def);
 }
 
 /* ---- CREATE TABLE .. AS ---- */
@@ -409,7 +410,7 @@ static enum kl_rc create_as(struct kl_parser *p, const struct kl_table_name *nam
     }
     KL_TRY(kl_sql__parse_table_clauses(p, clauses));
     KL_TRY(kl_sql__need(p, "as"));
-    fill_options(p, name, clauses);
+    apply_default_options(p, name, clauses);
     *def = (struct kl_table_def){.ns = name->ns,
         .name = name->name,
         .type = clauses->type,
@@ -452,11 +453,11 @@ static enum kl_rc create_table(struct kl_parser *p, enum kl_table_type prefix, b
     struct columns *cols = KL_ARENA_NEW(p->arena, struct columns);
     p->plan->create = KL_ARENA_NEW(p->arena, struct kl_table_def);
     if (!p->plan->create || !cols) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     kl_sql__start_plan(p, KL_PLAN_CREATE_TABLE);
     p->plan->if_not_exists = kl_sql__take(p, "if not exists");
-    KL_TRY(kl_sql__refuse_keyword(p));
+    KL_TRY(kl_sql__reject_keyword(p));
     if (temporary) {
         KL_TRY(take_temporary_name(p, &name));
     } else {
@@ -486,7 +487,7 @@ enum kl_rc kl_sql__parse_create_temporary(struct kl_parser *p) { return create_t
 
 enum kl_rc kl_sql__parse_drop_table(struct kl_parser *p) {
     struct kl_table_name name;
-    KL_TRY(kl_sql__take_dropped(p, KL_PLAN_DROP_TABLE, "DROP TABLE of several tables", &name));
+    KL_TRY(kl_sql__take_drop_target(p, KL_PLAN_DROP_TABLE, "DROP TABLE of several tables", &name));
     struct kl_table *t = kl_cat_table(p->ctx->cat, name.ns, name.name);
     if (t) {
         if (kl_temporary_number(name.ns) == 0) {

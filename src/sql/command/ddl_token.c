@@ -4,7 +4,7 @@
  *     NAMESPACE = 'app', MAX_READS = 100000 | NULL, MAX_WRITES = 10000 | NULL)]
  *   ALTER TOKEN 'name or id' [FOR USER 'alice'] KEEP CHANGES [UNTIL time] | SET (MAX_READS = .., MAX_WRITES = ..)
  *   DROP TOKEN [IF EXISTS] 'name or id' [FOR USER 'alice'] */
-#include "sql/command/moment.h"
+#include "sql/command/parse_time.h"
 #include "sql/plan/token.h"
 
 #define DEFAULT_DAYS 90
@@ -18,7 +18,7 @@ static enum kl_rc take_token(struct kl_parser *p, enum kl_plan_kind kind) {
     kl_sql__start_plan(p, kind);
     struct kl_plan_token *t = p->plan->token = KL_ARENA_NEW(p->arena, struct kl_plan_token);
     if (t == NULL) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     int at = kl_sql__here(p);
     KL_TRY(kl_sql__take_text(p, &p->plan->name));
@@ -68,7 +68,7 @@ static enum kl_rc take_expiry(struct kl_parser *p, int64_t *ret_us) {
         *ret_us = 0;
         return KL_OK;
     }
-    bool is_later = kl_sql__parse_length(text, &lifetime) && kl_timestamp_add(now_us, lifetime, ret_us) == KL_OK &&
+    bool is_later = kl_sql__parse_duration(text, &lifetime) && kl_timestamp_add(now_us, lifetime, ret_us) == KL_OK &&
                     *ret_us > now_us;
     if (is_later) {
         return KL_OK;
@@ -109,7 +109,7 @@ static enum kl_rc take_value(struct kl_parser *p, enum option option) {
  * once. */
 static enum kl_rc take_options(struct kl_parser *p, enum option last) {
     static const char *const names[] = {"max_reads", "max_writes", "scope", "expires", "namespace"};
-    unsigned given = 0;
+    unsigned seen = 0;
     KL_TRY(kl_sql__need_punct(p, '('));
     do {
         int at = kl_sql__here(p);
@@ -123,10 +123,10 @@ static enum kl_rc take_options(struct kl_parser *p, enum option last) {
                     ? "unknown token option; expected SCOPE, EXPIRES, NAMESPACE, MAX_READS or MAX_WRITES"
                     : "ALTER TOKEN can only set MAX_READS and MAX_WRITES; create a new token to change other options");
         }
-        if (given & 1u << i) {
+        if (seen & 1u << i) {
             return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "option %s is specified twice", names[i]);
         }
-        given |= 1u << i;
+        seen |= 1u << i;
         KL_TRY(kl_sql__need_op(p, "="));
         KL_TRY(take_value(p, (enum option)i));
     } while (kl_sql__take_punct(p, ','));
@@ -155,7 +155,7 @@ enum kl_rc kl_sql__parse_alter_token(struct kl_parser *p) {
     if (t->keep_changes) {
         t->until_us = INT64_MAX;
         if (kl_sql__take(p, "until")) {
-            KL_TRY(kl_sql__take_moment(p, &t->until_us));
+            KL_TRY(kl_sql__take_timestamp(p, &t->until_us));
         }
     } else {
         KL_TRY(kl_sql__need(p, "set"));

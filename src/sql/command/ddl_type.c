@@ -7,7 +7,7 @@ static enum kl_rc take_label(struct kl_parser *p, const char **ret) {
     KL_TRY(kl_sql__take_string(p, &s));
     *ret = kl_arena_dup(p->arena, s).ptr;
     if (!*ret) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     if (strlen(*ret) == s.len) {
         return KL_OK;
@@ -22,7 +22,7 @@ static enum kl_rc begin_statement(struct kl_parser *p, enum kl_plan_kind kind, e
     struct kl_table_name name;
     enum kl_role role = p->ctx->session->role;
     if (!x) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     KL_TRY(kl_auth_may_create(role, KL_TABLE_SHARED, KL_ACCESS_PRIVATE, p->err));
     kl_sql__start_plan(p, kind);
@@ -49,12 +49,12 @@ enum kl_rc kl_sql__parse_create_type(struct kl_parser *p) {
     KL_TRY(begin_statement(p, KL_PLAN_CREATE_TYPE, KL_ENUM_CREATE));
     struct kl_enum_change *x = p->plan->enum_change;
     if (!kl_sql__take(p, "as enum")) {
-        return kl_sql__refuse_here(
+        return kl_sql__unsupported_here(
             p, "CREATE TYPE of anything but an ENUM", "Use a JSON column to store a composite value.");
     }
     x->labels = KL_ARENA_ARRAY(p->arena, const char *, KL_ENUM_LABELS_MAX);
     if (!x->labels) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     KL_TRY(kl_sql__need_punct(p, '('));
     for (bool more = p->tok.punct != ')'; more; more = kl_sql__take_punct(p, ',')) {
@@ -88,10 +88,10 @@ enum kl_rc kl_sql__parse_alter_type(struct kl_parser *p) {
         KL_TRY(kl_sql__take_spelled_name(p, &name));
         x->other = kl_arena_dup(p->arena, name).ptr;
         if (!x->other) {
-            return kl_sql__no_room(p->err);
+            return kl_sql__no_memory(p->err);
         }
     } else {
-        return kl_sql__refuse_here(
+        return kl_sql__unsupported_here(
             p, "this form of ALTER TYPE", "Only ADD VALUE, RENAME VALUE and RENAME TO are supported.");
     }
     return kl_sql__need_end(p);
@@ -108,25 +108,25 @@ enum kl_rc kl_sql__parse_drop_type(struct kl_parser *p) {
 
 /* A built-in type takes precedence over an enum of the same name, unless the name is quoted or qualified. */
 enum kl_rc kl_sql__take_enum(struct kl_parser *p, const struct kl_enum **ret) {
-    struct kl_parser look = *p, second = *p;
+    struct kl_parser ahead = *p, second = *p;
     struct kl_table_name name;
     struct kl_type built_in;
-    look.err = NULL;
+    ahead.err = NULL;
     kl_sql__advance(&second);
     *ret = NULL;
     if (p->tok.kind == KL_TOK_WORD && second.tok.punct != '.' && kl_type_parse(p->tok.text, &built_in, NULL) == KL_OK) {
         return KL_OK;
     }
     const struct kl_enum *e =
-        kl_sql__take_table(&look, &name) == KL_OK ? kl_cat_enum(p->ctx->cat, name.ns, name.name) : NULL;
+        kl_sql__take_table(&ahead, &name) == KL_OK ? kl_cat_enum(p->ctx->cat, name.ns, name.name) : NULL;
     if (!e) {
         return KL_OK;
     }
-    p->scan = look.scan;
-    p->tok = look.tok;
+    p->scan = ahead.scan;
+    p->tok = ahead.tok;
     if (p->tok.punct == '[' || kl_sql__at_word(p, "array")) {
-        return kl_sql__refuse_here(p, "an array column", "Use a JSON column to store a list.");
+        return kl_sql__unsupported_here(p, "an array column", "Use a JSON column to store a list.");
     }
     *ret = kl_enum_dup(e, p->arena);
-    return *ret ? KL_OK : kl_sql__no_room(p->err);
+    return *ret ? KL_OK : kl_sql__no_memory(p->err);
 }

@@ -10,16 +10,16 @@
 static enum kl_rc start_plan(struct kl_parser *p, enum kl_plan_kind kind) {
     kl_sql__start_plan(p, kind);
     p->plan->user = KL_ARENA_NEW(p->arena, struct kl_plan_user);
-    return p->plan->user ? KL_OK : kl_sql__no_room(p->err);
+    return p->plan->user ? KL_OK : kl_sql__no_memory(p->err);
 }
 
-static enum kl_rc start(struct kl_parser *p, enum kl_plan_kind kind) {
+static enum kl_rc start_admin_plan(struct kl_parser *p, enum kl_plan_kind kind) {
     KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_USER_DDL, p->err));
     return start_plan(p, kind);
 }
 
 static enum kl_rc start_for_service(struct kl_parser *p, enum kl_plan_kind kind) {
-    return p->ctx->session->role == KL_ROLE_SERVICE ? start_plan(p, kind) : start(p, kind);
+    return p->ctx->session->role == KL_ROLE_SERVICE ? start_plan(p, kind) : start_admin_plan(p, kind);
 }
 
 /* Consumes CREATEROLE or NOCREATEROLE. Returns false if neither is next, or if one was already specified. */
@@ -35,7 +35,7 @@ static bool take_create_role(struct kl_parser *p) {
 
 /* Consumes and validates a user name. Its case is preserved even without quotes, because logins, tokens and directories
  * use the name exactly as written. */
-static enum kl_rc user_name(struct kl_parser *p) {
+static enum kl_rc take_user_name(struct kl_parser *p) {
     struct kl_plan_user *u = p->plan->user;
     bool named = p->tok.kind == KL_TOK_WORD || p->tok.kind == KL_TOK_IDENT || p->tok.kind == KL_TOK_STRING;
     if (p->tok.kind == KL_TOK_PARAM) {
@@ -49,7 +49,7 @@ static enum kl_rc user_name(struct kl_parser *p) {
     enum kl_rc rc = kl_sql__user_id(&p->tok, p->arena, &u->id);
     if (rc != KL_OK) {
         if (rc == KL_E_TOO_LARGE) {
-            return kl_sql__no_room(p->err);
+            return kl_sql__no_memory(p->err);
         }
         return kl_fail_at(p->err, rc, kl_sql__here(p), "invalid escape sequence in string");
     }
@@ -59,7 +59,7 @@ static enum kl_rc user_name(struct kl_parser *p) {
     return kl_user_id_check(u->id, p->err);
 }
 
-static enum kl_rc role(struct kl_parser *p) {
+static enum kl_rc take_role(struct kl_parser *p) {
     struct kl_plan_user *u = p->plan->user;
     struct kl_slice name;
     int at = kl_sql__here(p);
@@ -75,7 +75,7 @@ static enum kl_rc role(struct kl_parser *p) {
     return KL_OK;
 }
 
-static enum kl_rc oauth(struct kl_parser *p) {
+static enum kl_rc take_oauth(struct kl_parser *p) {
     struct kl_plan_user *u = p->plan->user;
     int at = kl_sql__here(p);
     u->auth_type = KL_AUTH_OAUTH;
@@ -89,7 +89,7 @@ static enum kl_rc oauth(struct kl_parser *p) {
 }
 
 /* Consumes the pattern after FOR, such as 'acme-%', which binds a service account to the matching users. */
-static enum kl_rc acts_for(struct kl_parser *p) {
+static enum kl_rc take_acts_for(struct kl_parser *p) {
     struct kl_plan_user *u = p->plan->user;
     int at = kl_sql__here(p);
     u->set_acts_for = true;
@@ -105,14 +105,14 @@ enum kl_rc kl_sql__parse_create_user(struct kl_parser *p) {
     KL_TRY(start_for_service(p, KL_PLAN_CREATE_USER));
     struct kl_plan_user *u = p->plan->user;
     p->plan->if_not_exists = kl_sql__take(p, "if not exists");
-    KL_TRY(user_name(p));
+    KL_TRY(take_user_name(p));
     u->auth_type = KL_AUTH_PASSWORD;
     bool with = kl_sql__take(p, "with");
     if (kl_sql__take(p, "password")) {
         u->set_password = true;
         KL_TRY(kl_sql__take_string(p, &u->password));
     } else if (kl_sql__take(p, "oauth")) {
-        KL_TRY(oauth(p));
+        KL_TRY(take_oauth(p));
     } else if (kl_sql__take(p, "internal")) {
         u->auth_type = KL_AUTH_INTERNAL;
     } else if (with && !take_create_role(p)) {
@@ -121,12 +121,12 @@ enum kl_rc kl_sql__parse_create_user(struct kl_parser *p) {
     u->role = KL_ROLE_USER;
     while (p->tok.kind != KL_TOK_END && p->tok.punct != ';') {
         if (!u->set_role && kl_sql__take(p, "role")) {
-            KL_TRY(role(p));
+            KL_TRY(take_role(p));
         } else if (!u->set_email && kl_sql__take(p, "email")) {
             u->set_email = true;
             KL_TRY(kl_sql__take_string(p, &u->email));
         } else if (!u->set_acts_for && kl_sql__take(p, "for")) {
-            KL_TRY(acts_for(p));
+            KL_TRY(take_acts_for(p));
         } else if (!take_create_role(p)) {
             return kl_sql__syntax_error(p);
         }
@@ -181,7 +181,7 @@ static enum kl_rc storage_limit(struct kl_parser *p) {
 }
 
 /* Consumes one attribute of ALTER USER into plan->user. A repeated attribute is a syntax error. */
-static enum kl_rc change(struct kl_parser *p) {
+static enum kl_rc take_change(struct kl_parser *p) {
     struct kl_plan_user *u = p->plan->user;
     if (!u->set_password && kl_sql__take(p, "password")) {
         u->set_password = true;
@@ -191,14 +191,14 @@ static enum kl_rc change(struct kl_parser *p) {
         return kl_sql__take_string(p, &u->old_password);
     }
     if (!u->set_role && kl_sql__take(p, "role")) {
-        return role(p);
+        return take_role(p);
     }
     if (!u->set_email && kl_sql__take(p, "email")) {
         u->set_email = true;
         return kl_sql__take_string(p, &u->email);
     }
     if (!u->set_acts_for && kl_sql__take(p, "for")) {
-        return acts_for(p);
+        return take_acts_for(p);
     }
     if (take_create_role(p)) {
         return KL_OK;
@@ -239,14 +239,14 @@ enum kl_rc kl_sql__parse_alter_user(struct kl_parser *p) {
     if (kl_sql__take(p, "current_user")) {
         p->plan->name = u->id = kl_arena_dup(p->arena, p->ctx->session->user);
     } else {
-        KL_TRY(user_name(p));
+        KL_TRY(take_user_name(p));
     }
     do {
         kl_sql__take_punct(p, ',');
         if (!kl_sql__take(p, "set")) {
             kl_sql__take(p, "with");
         }
-        KL_TRY(change(p));
+        KL_TRY(take_change(p));
     } while (p->tok.kind != KL_TOK_END && p->tok.punct != ';');
     if (u->old_password.ptr && !u->set_password) {
         return kl_fail(p->err, KL_E_INVALID_SQL, "OLD PASSWORD requires a new PASSWORD");
@@ -279,7 +279,7 @@ static enum kl_rc storage_column(struct kl_parser *p, bool *ret_table) {
 /* Builds the same plan as ALTER USER .. SET STORAGE. */
 enum kl_rc kl_sql__parse_update_user(struct kl_parser *p) {
     bool table = false;
-    KL_TRY(start(p, KL_PLAN_ALTER_USER));
+    KL_TRY(start_admin_plan(p, KL_PLAN_ALTER_USER));
     struct kl_plan_user *u = p->plan->user;
     KL_TRY(kl_sql__need_punct(p, '.'));
     KL_TRY(kl_sql__need(p, "users set"));
@@ -288,7 +288,7 @@ enum kl_rc kl_sql__parse_update_user(struct kl_parser *p) {
     } while (kl_sql__take_punct(p, ','));
     KL_TRY(kl_sql__need(p, "where user_id"));
     KL_TRY(kl_sql__need_op(p, "="));
-    KL_TRY(user_name(p));
+    KL_TRY(take_user_name(p));
     u->set_storage = true;
     u->storage_id = table ? KL_SLICE_NONE : u->storage_id;
     return kl_sql__need_end(p);
@@ -297,14 +297,14 @@ enum kl_rc kl_sql__parse_update_user(struct kl_parser *p) {
 enum kl_rc kl_sql__parse_drop_user(struct kl_parser *p) {
     KL_TRY(start_for_service(p, KL_PLAN_DROP_USER));
     p->plan->if_exists = p->plan->user->if_exists = kl_sql__take(p, "if exists");
-    KL_TRY(user_name(p));
+    KL_TRY(take_user_name(p));
     p->plan->user->immediately = kl_sql__take(p, "immediately");
     return kl_sql__need_end(p);
 }
 
 enum kl_rc kl_sql__parse_restore_user(struct kl_parser *p) {
-    KL_TRY(start(p, KL_PLAN_RESTORE_USER));
-    KL_TRY(user_name(p));
+    KL_TRY(start_admin_plan(p, KL_PLAN_RESTORE_USER));
+    KL_TRY(take_user_name(p));
     return kl_sql__take(p, "from") ? kl_sql__parse_restore_rows(p, p->plan->user->id) : kl_sql__need_end(p);
 }
 

@@ -17,46 +17,46 @@ static const struct {
     [KL_METRIC_DOT] = {"dot", "Dot", "vector_ip_ops"},
 };
 
-static const struct kl_hnsw usual = {.metric = KL_METRIC_COSINE, .m = 16, .ef = 128};
+static const struct kl_hnsw default_hnsw = {.metric = KL_METRIC_COSINE, .m = 16, .ef = 128};
 
 static enum kl_rc set_options(struct kl_parser *p, struct kl_index_def *def, struct kl_hnsw h) {
     char text[64];
     kl_hnsw_options(h, text);
     def->method = KL_INDEX_HNSW;
     def->options = kl_arena_dup(p->arena, kl_slice_str(text));
-    return def->options.ptr ? KL_OK : kl_sql__no_room(p->err);
+    return def->options.ptr ? KL_OK : kl_sql__no_memory(p->err);
 }
 
-static enum kl_rc number(struct kl_parser *p, const char *what, int64_t min, int64_t max, unsigned *ret) {
+static enum kl_rc take_number(struct kl_parser *p, const char *label, int64_t min, int64_t max, unsigned *ret) {
     int64_t n;
     KL_TRY(kl_sql__need_op(p, "="));
-    KL_TRY(kl_sql__take_count(p, what, min, max, &n));
+    KL_TRY(kl_sql__take_count(p, label, min, max, &n));
     *ret = (unsigned)n;
     return KL_OK;
 }
 
 /* Consumes the optional WITH (m = .., ef_construction = ..) clause into *h. */
-static enum kl_rc options(struct kl_parser *p, struct kl_hnsw *h) {
+static enum kl_rc take_options(struct kl_parser *p, struct kl_hnsw *h) {
     if (!kl_sql__take(p, "with")) {
         return KL_OK;
     }
     KL_TRY(kl_sql__need_punct(p, '('));
     do {
         if (kl_sql__take(p, "m")) {
-            KL_TRY(number(p, "m", 2, KL_HNSW_M_MAX, &h->m));
+            KL_TRY(take_number(p, "m", 2, KL_HNSW_M_MAX, &h->m));
         } else if (kl_sql__take(p, "ef_construction")) {
-            KL_TRY(number(p, "ef_construction", 4, KL_HNSW_EF_MAX, &h->ef));
+            KL_TRY(take_number(p, "ef_construction", 4, KL_HNSW_EF_MAX, &h->ef));
         } else {
-            return kl_sql__refuse_here(p, "an option of a vector index other than m and ef_construction", NULL);
+            return kl_sql__unsupported_here(p, "an option of a vector index other than m and ef_construction", NULL);
         }
     } while (kl_sql__take_punct(p, ','));
     return kl_sql__need_punct(p, ')');
 }
 
 enum kl_rc kl_sql__take_hnsw(struct kl_parser *p, struct kl_key_columns *key, struct kl_index_def *def) {
-    struct kl_hnsw h = usual;
+    struct kl_hnsw h = default_hnsw;
     if (def->unique) {
-        return kl_sql__refuse_here(p, "a UNIQUE vector index", NULL);
+        return kl_sql__unsupported_here(p, "a UNIQUE vector index", NULL);
     }
     KL_TRY(kl_sql__need_punct(p, '('));
     key->n = 1;
@@ -66,11 +66,12 @@ enum kl_rc kl_sql__take_hnsw(struct kl_parser *p, struct kl_key_columns *key, st
         h.metric = kl_sql__take(p, metrics[i].ops) ? (enum kl_metric)i : h.metric;
     }
     if (p->tok.punct != ')') {
-        return kl_sql__refuse_here(p, p->tok.punct == ',' ? "a vector index on several columns" : "this operator class",
+        return kl_sql__unsupported_here(p,
+            p->tok.punct == ',' ? "a vector index on several columns" : "this operator class",
             "Use USING hnsw (column), with vector_cosine_ops for <=>, vector_l2_ops for <-> or vector_ip_ops for <#>.");
     }
     KL_TRY(kl_sql__need_punct(p, ')'));
-    KL_TRY(options(p, &h));
+    KL_TRY(take_options(p, &h));
     return set_options(p, def, h);
 }
 
@@ -82,6 +83,7 @@ void kl_sql__print_hnsw(const struct kl_index *x, struct kl_slice column, struct
 
 /* ---- ALTER TABLE .. CREATE | DROP [VECTOR] INDEX column ---- */
 
+/* Parses "[VECTOR] INDEX column", and checks that it names an EMBEDDING column of a stored table. */
 static enum kl_rc take_column(struct kl_parser *p, const struct kl_table *t, struct kl_slice *ret, int *ret_col) {
     kl_sql__take(p, "vector");
     KL_TRY(kl_sql__need(p, "index"));
@@ -100,15 +102,15 @@ static enum kl_rc take_column(struct kl_parser *p, const struct kl_table *t, str
     return KL_OK;
 }
 
-static enum kl_rc answer(struct kl_parser *p, const char *text) {
+static enum kl_rc set_result_message(struct kl_parser *p, const char *text) {
     p->plan->text = kl_slice_str(text);
-    return text ? KL_OK : kl_sql__no_room(p->err);
+    return text ? KL_OK : kl_sql__no_memory(p->err);
 }
 
 enum kl_rc kl_sql__create_vector_index(struct kl_parser *p, struct kl_table *t) {
     struct kl_index_def def = {0};
     struct kl_key_columns key = {.n = 1, .positions = {kl_sql__here(p)}};
-    struct kl_hnsw h = usual;
+    struct kl_hnsw h = default_hnsw;
     int col;
     KL_TRY(take_column(p, t, &key.names[0], &col));
     if (kl_sql__take(p, "using")) {
@@ -117,13 +119,13 @@ enum kl_rc kl_sql__create_vector_index(struct kl_parser *p, struct kl_table *t) 
             h.metric = kl_sql__take(p, metrics[i].word) ? (enum kl_metric)i : h.metric;
         }
         if (h.metric == 0) {
-            return kl_sql__refuse_here(p, "this metric", "Specify USING COSINE, L2 or DOT.");
+            return kl_sql__unsupported_here(p, "this metric", "Specify USING COSINE, L2 or DOT.");
         }
     }
     KL_TRY(set_options(p, &def, h));
     KL_TRY(kl_sql__plan_index(p, t, &key, def));
-    return answer(p, kl_arena_printf(p->arena, "Vector index enabled on %s.%.*s (%s)", t->qualified.ptr,
-                         KL_FMT(key.names[0]), metrics[h.metric].label));
+    return set_result_message(p, kl_arena_printf(p->arena, "Vector index enabled on %s.%.*s (%s)", t->qualified.ptr,
+                                     KL_FMT(key.names[0]), metrics[h.metric].label));
 }
 
 enum kl_rc kl_sql__drop_vector_index(struct kl_parser *p, struct kl_table *t) {
@@ -134,7 +136,7 @@ enum kl_rc kl_sql__drop_vector_index(struct kl_parser *p, struct kl_table *t) {
         if (t->indexes[i].method == KL_INDEX_HNSW && t->indexes[i].cols[0] == col) {
             kl_sql__start_plan(p, KL_PLAN_DROP_INDEX);
             p->plan->index_id = t->indexes[i].id;
-            return answer(
+            return set_result_message(
                 p, kl_arena_printf(p->arena, "Vector index disabled on %s.%.*s", t->qualified.ptr, KL_FMT(name)));
         }
     }

@@ -6,7 +6,7 @@
 
 /* Consumes an optional WITH (security_invoker = true), which has no effect because views always run as their caller.
  * Rejects any other option. */
-static enum kl_rc options(struct kl_parser *p) {
+static enum kl_rc take_options(struct kl_parser *p) {
     if (!kl_sql__at_word(p, "with")) {
         return KL_OK;
     }
@@ -60,18 +60,18 @@ enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool replace) {
     struct kl_slice text;
     struct kl_table_def *def = KL_ARENA_NEW(p->arena, struct kl_table_def);
     if (!def) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_CREATE_VIEW, p->err));
     kl_sql__start_plan(p, KL_PLAN_CREATE_VIEW);
     p->plan->replace = replace;
     p->plan->if_not_exists = !replace && kl_sql__take(p, "if not exists");
-    KL_TRY(kl_sql__refuse_keyword(p));
+    KL_TRY(kl_sql__reject_keyword(p));
     KL_TRY(kl_sql__take_new_table(p, &name));
     if (p->tok.punct == '(') {
         KL_TRY(kl_sql__take_name_list(p));
     }
-    KL_TRY(options(p));
+    KL_TRY(take_options(p));
     KL_TRY(kl_sql__need(p, "as"));
     KL_TRY(check_name(p, &name));
     KL_TRY(take_view_query(p, &text));
@@ -81,7 +81,7 @@ enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool replace) {
     }
     KL_TRY(kl_sql__check_name_list(p, "CREATE VIEW"));
     if (p->plan->n_columns > 0) {
-        KL_TRY(kl_sql__write_out_stars(p, &text));
+        KL_TRY(kl_sql__expand_stars(p, &text));
     }
     *def = (struct kl_table_def){.ns = name.ns, .name = name.name, .type = KL_TABLE_VIEW, .view_sql = text};
     p->plan->create = def;
@@ -95,7 +95,7 @@ enum kl_rc kl_sql__parse_drop_view(struct kl_parser *p) {
     if (!kl_role_is_admin(p->ctx->session->role)) {
         return kl_fail(p->err, KL_E_PERMISSION_DENIED, "only DBA or System roles can drop views");
     }
-    KL_TRY(kl_sql__take_dropped(p, KL_PLAN_DROP_VIEW, "DROP VIEW of several views", &name));
+    KL_TRY(kl_sql__take_drop_target(p, KL_PLAN_DROP_VIEW, "DROP VIEW of several views", &name));
     struct kl_table *t = kl_cat_table(p->ctx->cat, name.ns, name.name);
     if (!t) {
         if (p->plan->if_exists) {

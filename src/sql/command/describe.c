@@ -98,9 +98,9 @@ static const struct kl_column *column_by_id(const struct kl_table_version *v, ui
     return NULL;
 }
 
-static void note(struct kl_buf *out, const char *what) {
+static void append_change(struct kl_buf *out, const char *change) {
     kl_buf_puts(out, out->len > 0 ? ", " : "");
-    kl_buf_puts(out, what);
+    kl_buf_puts(out, change);
 }
 
 static bool same_default(const struct kl_default *a, const struct kl_default *b) {
@@ -115,12 +115,13 @@ static bool same_default(const struct kl_default *a, const struct kl_default *b)
 
 /* Appends a description of how a column changed between two versions, or nothing if it is unchanged. `now` is NULL for
  * a dropped column, and `before` is NULL for a new one. `first` is true for the table's first version. */
-static void compare(const struct kl_column *before, const struct kl_column *now, bool first, struct kl_buf *out) {
+static void describe_change(
+    const struct kl_column *before, const struct kl_column *now, bool first, struct kl_buf *out) {
     if (!before || !now) {
         if (first) {
-            note(out, "created");
+            append_change(out, "created");
         } else {
-            note(out, before ? "dropped" : "added");
+            append_change(out, before ? "dropped" : "added");
         }
         return;
     }
@@ -129,14 +130,14 @@ static void compare(const struct kl_column *before, const struct kl_column *now,
     }
     if (before->type.id != now->type.id || before->type.precision != now->type.precision ||
         before->type.scale != now->type.scale || before->type.dim != now->type.dim) {
-        note(out, "type changed from ");
+        append_change(out, "type changed from ");
         kl_type_sql_name(before->type, out);
     }
     if (before->nullable != now->nullable) {
-        note(out, now->nullable ? "not null dropped" : "not null set");
+        append_change(out, now->nullable ? "not null dropped" : "not null set");
     }
     if (!same_default(&before->def, &now->def)) {
-        note(out, now->def.kind == KL_DEFAULT_NONE ? "default dropped" : "default set");
+        append_change(out, now->def.kind == KL_DEFAULT_NONE ? "default dropped" : "default set");
     }
 }
 
@@ -144,7 +145,7 @@ static enum kl_rc history_row(struct history *h, const struct kl_table_version *
     const struct kl_column *now, bool first) {
     struct kl_val vals[N_HISTORY_COLS];
     kl_buf_clear(&h->change);
-    compare(before, now, first, &h->change);
+    describe_change(before, now, first, &h->change);
     describe_column(v->version, now ? now : before, &h->text, vals);
     vals[CHANGE] = h->change.len > 0 ? kl_val_text(kl_buf_view(&h->change)) : kl_val_null(KL_T_TEXT);
     vals[CREATED_AT] = kl_val_i64(v->created_us);

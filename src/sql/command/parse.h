@@ -9,7 +9,7 @@
 
 #include "sql/bind/bind.h"
 #include "sql/command/command.h"
-#include "sql/plan/shape.h"
+#include "sql/plan/fingerprint.h"
 #include "sql/statement/statement.h"
 
 struct kl_parser {
@@ -58,7 +58,7 @@ enum kl_rc kl_sql__take_spelled_name(struct kl_parser *p, struct kl_slice *ret);
 enum kl_rc kl_sql__take_namespace(struct kl_parser *p, struct kl_slice *ret);
 /* Fails if the current token is an unquoted reserved keyword, which cannot name a new object. A keyword that is
  * directly followed by a dot is accepted. Consumes nothing. */
-enum kl_rc kl_sql__refuse_keyword(struct kl_parser *p);
+enum kl_rc kl_sql__reject_keyword(struct kl_parser *p);
 /* Consumes the name of a new column, preserving its case if it is quoted. Rejects unquoted reserved keywords. */
 enum kl_rc kl_sql__take_new_column(struct kl_parser *p, struct kl_slice *ret);
 /* Consumes a string literal or a string parameter. */
@@ -70,7 +70,7 @@ enum kl_rc kl_sql__take_param(struct kl_parser *p, struct kl_slice *ret);
 enum kl_rc kl_sql__take_text(struct kl_parser *p, struct kl_slice *ret);
 /* Consumes an integer, which may also be a string or a parameter, and fails unless it is between min and max,
  * inclusive. `label` names the value in the error message. */
-enum kl_rc kl_sql__take_count(struct kl_parser *p, const char *what, int64_t min, int64_t max, int64_t *ret);
+enum kl_rc kl_sql__take_count(struct kl_parser *p, const char *label, int64_t min, int64_t max, int64_t *ret);
 struct kl_table_name {
     struct kl_slice ns, name; /* spelled as in the catalog if they exist; an omitted ns is resolved for the session */
     int position;
@@ -86,7 +86,7 @@ enum kl_rc kl_sql__take_table(struct kl_parser *p, struct kl_table_name *ret);
 void kl_sql__start_plan(struct kl_parser *p, enum kl_plan_kind kind);
 /* Looks up a table or view in the catalog snapshot, or fails with KL_E_NOT_FOUND. *ret is borrowed from the snapshot.
  * Does not check permissions. */
-enum kl_rc kl_sql__known_table(struct kl_parser *p, const struct kl_table_name *name, struct kl_table **ret);
+enum kl_rc kl_sql__lookup_table(struct kl_parser *p, const struct kl_table_name *name, struct kl_table **ret);
 /* Fails with KL_E_EXEC and a hint if t is a view. */
 enum kl_rc kl_sql__need_table(struct kl_parser *p, const struct kl_table *t, int position);
 /* Formats a table name as "namespace.name" in p->arena. */
@@ -105,8 +105,8 @@ void kl_sql__take_cascade(struct kl_parser *p); /* Consumes an optional CASCADE 
 /* Parses the rest of DROP TABLE, VIEW or INDEX: [IF EXISTS] name [CASCADE | RESTRICT]. A list of names is rejected, and
  * `list_feature` describes that form in the error. Lists arrive here only when nested in another statement, because
  * kl_sql_pieces splits all others. */
-enum kl_rc kl_sql__take_dropped(
-    struct kl_parser *p, enum kl_plan_kind kind, const char *several, struct kl_table_name *ret);
+enum kl_rc kl_sql__take_drop_target(
+    struct kl_parser *p, enum kl_plan_kind kind, const char *list_feature, struct kl_table_name *ret);
 /* Parses CREATE NAMESPACE or CREATE SCHEMA. */
 enum kl_rc kl_sql__parse_create_namespace(struct kl_parser *p);
 /* Parses ALTER NAMESPACE .. SET OPTIONS. The options are stored in plan->text as a JSON object. */
@@ -250,7 +250,7 @@ enum kl_rc kl_sql__take_default(
 enum kl_rc kl_sql__constraint_tail(struct kl_parser *p);
 /* Fails with KL_E_UNSUPPORTED and "<feature> is not available in this version" at the current token. `hint` may be
  * NULL. */
-enum kl_rc kl_sql__refuse_here(struct kl_parser *p, const char *feature, const char *hint);
+enum kl_rc kl_sql__unsupported_here(struct kl_parser *p, const char *feature, const char *hint);
 /* The options and clauses that follow the column list of CREATE TABLE. */
 struct kl_table_clauses {
     enum kl_table_type type; /* table type, or 0 if it was not specified */
@@ -271,7 +271,7 @@ enum kl_rc kl_sql__bad_table(struct kl_parser *p, int position, const char *fmt,
 
 /* Fails if `name` starts with an underscore, as system columns such as _seq do. `verb` names the attempted operation in
  * the message, for example "drop". */
-enum kl_rc kl_sql__refuse_system_column(struct kl_parser *p, struct kl_slice name, const char *verb, int at);
+enum kl_rc kl_sql__reject_system_column(struct kl_parser *p, struct kl_slice name, const char *verb, int at);
 /* Rejects the plan if the caller is a bound service account and the statement concerns all users (bound_account.c). */
 enum kl_rc kl_sql__check_bound_account(const struct kl_parser *p);
 /* Fails unless the caller may change the table's definition or its indexes (ddl_policy.c). */
@@ -289,7 +289,7 @@ enum kl_rc kl_sql__alter_identity(
     struct kl_parser *p, const struct kl_table *t, const struct kl_column *c, struct kl_alter *a);
 /* Replaces a sequence default with SNOWFLAKE_ID(), makes the column a BIGINT and sets a notice. Other columns are left
  * unchanged. This is for STREAM tables, which do not support sequences. */
-void kl_sql__without_sequence(struct kl_parser *p, struct kl_column_def *c);
+void kl_sql__replace_sequence(struct kl_parser *p, struct kl_column_def *c);
 /* Parses ALTER SEQUENCE, which is planned as a change to the default of the column that owns the sequence. */
 enum kl_rc kl_sql__parse_alter_sequence(struct kl_parser *p);
 
@@ -314,7 +314,7 @@ struct kl_key_columns {
 };
 /* Consumes a parenthesized list of distinct column names. `label` names the constraint in error messages, for example
  * "UNIQUE". */
-enum kl_rc kl_sql__take_key(struct kl_parser *p, const char *what, struct kl_key_columns *ret);
+enum kl_rc kl_sql__take_key(struct kl_parser *p, const char *label, struct kl_key_columns *ret);
 /* Fails with KL_E_TYPE unless a column of this type can be part of an index key. */
 enum kl_rc kl_sql__may_index(struct kl_parser *p, struct kl_slice column, struct kl_type type, int position);
 /* Parses what follows UNIQUE in ALTER TABLE .. ADD [CONSTRAINT name] UNIQUE, and turns the plan into a CREATE_INDEX
@@ -395,17 +395,17 @@ enum kl_rc kl_sql__bind_part(struct kl_parser *p, const struct kl_sql_ctx *ctx, 
 /* Consumes a parenthesized list of distinct names for new columns, and stores it in plan->columns. */
 enum kl_rc kl_sql__take_name_list(struct kl_parser *p);
 /* Fails if plan->columns has more names than plan->query has columns. `label` names the statement in the message. */
-enum kl_rc kl_sql__check_name_list(struct kl_parser *p, const char *what);
+enum kl_rc kl_sql__check_name_list(struct kl_parser *p, const char *label);
 /* Replaces each * in the top-level select lists of *text with its columns, if they are known, and rebinds plan->query.
  * *text must be NUL-terminated, and so is the result (star_text.c). */
-enum kl_rc kl_sql__write_out_stars(struct kl_parser *p, struct kl_slice *text);
+enum kl_rc kl_sql__expand_stars(struct kl_parser *p, struct kl_slice *text);
 /* Consumes the parenthesized condition after CHECK and checks its syntax. *ret is the condition, converted for
  * PostgreSQL's parser and allocated in p->arena. */
 enum kl_rc kl_sql__take_check(struct kl_parser *p, struct kl_slice *ret);
 /* Validates a CHECK condition by binding it against t. An error without a position is given `position`. */
-enum kl_rc kl_sql__check_check(struct kl_parser *p, const struct kl_table *t, struct kl_slice cond, int position);
+enum kl_rc kl_sql__validate_check(struct kl_parser *p, const struct kl_table *t, struct kl_slice cond, int position);
 /* Validates all CHECK conditions of a table definition by binding them against its columns. */
-enum kl_rc kl_sql__check_checks(struct kl_parser *p, const struct kl_table_def *def);
+enum kl_rc kl_sql__validate_checks(struct kl_parser *p, const struct kl_table_def *def);
 /* Returns true if the current token starts a column constraint or modifier, and therefore ends a DEFAULT expression. */
 bool kl_sql__ends_default(const struct kl_parser *p);
 /* Consumes an arbitrary DEFAULT expression. A constant expression is evaluated into a KL_DEFAULT_LITERAL, which is not

@@ -30,11 +30,11 @@ enum kl_rc kl_sql__take_backup_location(struct kl_parser *p) {
     KL_TRY(kl_sql__take_string(p, &path));
     const char *text = kl_arena_printf(p->arena, "storage://%.*s/%.*s", KL_FMT(id), KL_FMT(path));
     p->plan->text = kl_slice_str(text ? text : "");
-    return text ? KL_OK : kl_sql__no_room(p->err);
+    return text ? KL_OK : kl_sql__no_memory(p->err);
 }
 
 /* Consumes an optional TO TIMESTAMP clause, whose time must be in the past, and stores the time in the plan. */
-static enum kl_rc take_moment(struct kl_parser *p) {
+static enum kl_rc take_restore_time(struct kl_parser *p) {
     struct kl_slice text;
     struct kl_val v;
     if (!kl_sql__take(p, "to timestamp")) {
@@ -48,19 +48,19 @@ static enum kl_rc take_moment(struct kl_parser *p) {
         kl_err_hint(p->err, "A timestamp without an offset, such as +02:00, is in UTC.");
         return KL_E_INVALID_SQL;
     }
-    p->plan->moment_us = v.i;
+    p->plan->restore_time_us = v.i;
     return KL_OK;
 }
 
 /* Parses what follows BACKUP DATABASE or RESTORE DATABASE. `before_path` is the keyword that precedes the location. */
-static enum kl_rc parse(struct kl_parser *p, const char *before_path) {
+static enum kl_rc parse_database(struct kl_parser *p, const char *before_path) {
     if (!kl_sql__take(p, before_path)) {
         KL_TRY(kl_sql__take_database(p, p->plan->kind == KL_PLAN_BACKUP));
         KL_TRY(kl_sql__need(p, before_path));
     }
     KL_TRY(kl_sql__take_backup_location(p));
     if (p->plan->kind == KL_PLAN_RESTORE) {
-        KL_TRY(take_moment(p));
+        KL_TRY(take_restore_time(p));
     }
     return kl_sql__need_end(p);
 }
@@ -69,7 +69,7 @@ static enum kl_rc parse(struct kl_parser *p, const char *before_path) {
 static enum kl_rc parse_backup_user(struct kl_parser *p) {
     p->plan->user = KL_ARENA_NEW(p->arena, struct kl_plan_user);
     if (p->plan->user == NULL) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     KL_TRY(kl_sql__take_string(p, &p->plan->user->id));
     KL_TRY(kl_user_id_check(p->plan->user->id, p->err));
@@ -85,28 +85,28 @@ enum kl_rc kl_sql__parse_backup(struct kl_parser *p) {
         return parse_backup_user(p);
     }
     KL_TRY(kl_sql__need(p, "database"));
-    return parse(p, "to");
+    return parse_database(p, "to");
 }
 
 enum kl_rc kl_sql__parse_restore(struct kl_parser *p) {
     KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_RESTORE, p->err));
     kl_sql__start_plan(p, KL_PLAN_RESTORE);
     KL_TRY(kl_sql__need(p, "database"));
-    return parse(p, "from");
+    return parse_database(p, "from");
 }
 
 static enum kl_rc start_restore_rows(struct kl_parser *p) {
     KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_RESTORE, p->err));
     kl_sql__start_plan(p, KL_PLAN_RESTORE_TABLE);
     p->plan->restore_table = KL_ARENA_NEW(p->arena, struct kl_plan_restore_table);
-    return p->plan->restore_table != NULL ? KL_OK : kl_sql__no_room(p->err);
+    return p->plan->restore_table != NULL ? KL_OK : kl_sql__no_memory(p->err);
 }
 
 enum kl_rc kl_sql__parse_restore_rows(struct kl_parser *p, struct kl_slice user) {
     KL_TRY(start_restore_rows(p));
     p->plan->restore_table->user = user;
     KL_TRY(kl_sql__take_backup_location(p));
-    KL_TRY(take_moment(p));
+    KL_TRY(take_restore_time(p));
     return kl_sql__need_end(p);
 }
 
@@ -125,8 +125,8 @@ static enum kl_rc check_new_table(struct kl_parser *p, const struct kl_table_nam
  * table that does not exist passes. `at` is the position where FOR USER is or could be. */
 static enum kl_rc check_old_table(struct kl_parser *p, const struct kl_table_name *name, int at) {
     const struct kl_table *t = kl_cat_table(p->ctx->cat, name->ns, name->name);
-    bool of_user = p->plan->restore_table->user.len > 0;
-    if (t == NULL || (t->type == KL_TABLE_USER && of_user) || (t->type == KL_TABLE_SHARED && !of_user)) {
+    bool for_user = p->plan->restore_table->user.len > 0;
+    if (t == NULL || (t->type == KL_TABLE_USER && for_user) || (t->type == KL_TABLE_SHARED && !for_user)) {
         return KL_OK;
     }
     if (t->type == KL_TABLE_USER) {
@@ -156,7 +156,7 @@ enum kl_rc kl_sql__parse_restore_table(struct kl_parser *p) {
     }
     KL_TRY(kl_sql__need(p, "from"));
     KL_TRY(kl_sql__take_backup_location(p));
-    KL_TRY(take_moment(p));
+    KL_TRY(take_restore_time(p));
     if (kl_sql__take(p, "into")) {
         KL_TRY(kl_sql__take_new_table(p, &into));
     }

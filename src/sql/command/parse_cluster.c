@@ -66,7 +66,7 @@ static enum kl_rc take_address(struct kl_parser *p, const char *label, const cha
         return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "an address must have 1 to %d bytes", ADDRESS_MAX);
     }
     *ret = kl_arena_printf(p->arena, "%.*s", KL_FMT(text));
-    return *ret ? KL_OK : kl_sql__no_room(p->err);
+    return *ret ? KL_OK : kl_sql__no_memory(p->err);
 }
 
 /* Consumes the operands that c->action requires, if any. */
@@ -94,7 +94,7 @@ static enum kl_rc take_operands(struct kl_parser *p, struct kl_plan_cluster *c) 
 static enum kl_rc take_action(struct kl_parser *p, size_t i) {
     struct kl_plan_cluster *c = KL_ARENA_NEW(p->arena, struct kl_plan_cluster);
     if (c == NULL) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     kl_sql__start_plan(p, KL_PLAN_CLUSTER);
     p->plan->cluster = c;
@@ -109,7 +109,7 @@ static enum kl_rc take_action(struct kl_parser *p, size_t i) {
 }
 
 /* Reports an unsupported or unknown CLUSTER action. For an unknown one, the hint lists the valid actions. */
-static enum kl_rc refuse_other(struct kl_parser *p) {
+static enum kl_rc reject_action(struct kl_parser *p) {
     struct kl_buf all = {0};
     if (kl_sql__at_word(p, "list") || kl_sql__at_word(p, "status") || kl_sql__at_word(p, "ls")) {
         return kl_fail(p->err, KL_E_UNSUPPORTED,
@@ -141,5 +141,5 @@ enum kl_rc kl_sql__parse_cluster(struct kl_parser *p) {
             return rc;
         }
     }
-    return refuse_other(p);
+    return reject_action(p);
 }

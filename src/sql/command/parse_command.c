@@ -5,7 +5,7 @@
 #include "sql/command/parse_undo.h"
 
 /* Parses CREATE of a table, view, index or user. Returns KL_E_DECLINED for any other kind of object. */
-static enum kl_rc create(struct kl_parser *p) {
+static enum kl_rc parse_create(struct kl_parser *p) {
     static const struct {
         const char *words;
         enum kl_table_type type;
@@ -58,7 +58,7 @@ static enum kl_rc dispatch(struct kl_parser *p) {
         {"alter policy", kl_sql__parse_alter_policy}, {"drop policy", kl_sql__parse_drop_policy},
         {"create token", kl_sql__parse_create_token}, {"alter token", kl_sql__parse_alter_token},
         {"drop token", kl_sql__parse_drop_token}, {"create storage", kl_sql__parse_create_storage},
-        {"create extension", kl_sql__parse_create_extension}, {"create", create},
+        {"create extension", kl_sql__parse_create_extension}, {"create", parse_create},
         {"alter table", kl_sql__parse_alter_table}, {"alter user table", kl_sql__parse_alter_table},
         {"alter shared table", kl_sql__parse_alter_table}, {"alter stream table", kl_sql__parse_alter_table},
         {"alter namespace", kl_sql__parse_alter_namespace}, {"alter storage", kl_sql__parse_alter_storage},
@@ -86,7 +86,7 @@ static enum kl_rc dispatch(struct kl_parser *p) {
 static const struct {
     const char *words, *name;
     int action;
-} absent[] = {
+} unsupported[] = {
     {"create materialized view", "CREATE MATERIALIZED VIEW", KL_MAY_CREATE_VIEW},
     {"explain", "EXPLAIN", KL_MAY_EXPLAIN},
     {"prepare transaction", "PREPARE TRANSACTION", ANYONE},
@@ -102,7 +102,7 @@ static const struct {
 };
 
 /* Fails with KL_E_UNSUPPORTED for the named statement, and adds a hint if there is an alternative. */
-static enum kl_rc refuse_statement(const char *name, struct kl_err *err) {
+static enum kl_rc reject_statement(const char *name, struct kl_err *err) {
     static const char
         rights[] = "Privileges come from an account's role and from CREATE POLICY. Omit this statement.",
         database[] =
@@ -112,7 +112,7 @@ static enum kl_rc refuse_statement(const char *name, struct kl_err *err) {
         none[] = "Objects of this kind do not exist in KalamDB. Omit this statement.";
     static const struct {
         const char *name, *hint;
-    } instead[] = {{"CREATE DATABASE", database}, {"DROP DATABASE", database},
+    } alternatives[] = {{"CREATE DATABASE", database}, {"DROP DATABASE", database},
         {"CREATE SEQUENCE", "Use a SERIAL or identity column, which has its own sequence."},
         {"CREATE FUNCTION", "In a policy, use the function's subquery directly; it bypasses the policies of the tables "
                             "that it reads. To group several statements, use a transaction."},
@@ -123,9 +123,9 @@ static enum kl_rc refuse_statement(const char *name, struct kl_err *err) {
         {"MERGE", "Use INSERT .. ON CONFLICT DO UPDATE, or UPDATE .. FROM."},
         {"DO", "Send the statements individually. Most DDL statements accept IF NOT EXISTS or IF EXISTS."}};
     enum kl_rc rc = kl_sql__unavailable(err, name);
-    for (size_t i = 0; i < KL_LEN(instead); i++) {
-        if (strcmp(name, instead[i].name) == 0) {
-            kl_err_hint(err, "%s", instead[i].hint);
+    for (size_t i = 0; i < KL_LEN(alternatives); i++) {
+        if (strcmp(name, alternatives[i].name) == 0) {
+            kl_err_hint(err, "%s", alternatives[i].hint);
         }
     }
     return rc;
@@ -133,7 +133,7 @@ static enum kl_rc refuse_statement(const char *name, struct kl_err *err) {
 
 /* Rejects a statement that PostgreSQL accepts but KalamDB does not support. The error names it by its first words in
  * uppercase, for example "CREATE FUNCTION". */
-static enum kl_rc name_unknown(struct kl_parser *p) {
+static enum kl_rc reject_by_name(struct kl_parser *p) {
     char name[80];
     size_t n = 0;
     struct kl_parser start;
@@ -156,7 +156,7 @@ static enum kl_rc name_unknown(struct kl_parser *p) {
         kl_sql__take(&start, "or replace");
     }
     name[n] = '\0';
-    return refuse_statement(n > 0 ? name : "this statement", p->err);
+    return reject_statement(n > 0 ? name : "this statement", p->err);
 }
 
 /* Reports the error for text that none of KalamDB's parsers recognized: an unsupported statement, a syntax error or an
@@ -166,15 +166,15 @@ static enum kl_rc parse_other(struct kl_parser *p) {
     kl_sql__parser_init(p, p->ctx, p->stmt, p->err);
     p->plan = plan;
     p->arena = plan ? &plan->arena : p->arena;
-    for (size_t i = 0; i < KL_LEN(absent); i++) {
-        if (kl_sql__take(p, absent[i].words)) {
-            if (absent[i].action != ANYONE) {
-                KL_TRY(kl_auth_may(p->ctx->session->role, (enum kl_action)absent[i].action, p->err));
+    for (size_t i = 0; i < KL_LEN(unsupported); i++) {
+        if (kl_sql__take(p, unsupported[i].words)) {
+            if (unsupported[i].action != ANYONE) {
+                KL_TRY(kl_auth_may(p->ctx->session->role, (enum kl_action)unsupported[i].action, p->err));
             }
-            if (strcmp(absent[i].name, "CREATE MATERIALIZED VIEW") == 0) {
+            if (strcmp(unsupported[i].name, "CREATE MATERIALIZED VIEW") == 0) {
                 return kl_fail(p->err, KL_E_UNSUPPORTED, "MATERIALIZED VIEWS are not supported yet");
             }
-            return refuse_statement(absent[i].name, p->err);
+            return reject_statement(unsupported[i].name, p->err);
         }
     }
     /* The statement is unknown, so let PostgreSQL's parser find the position of any syntax error. */
@@ -192,11 +192,11 @@ static enum kl_rc parse_other(struct kl_parser *p) {
     }
     bool nothing = tree->n_stmts == 0;
     pg_query__parse_result__free_unpacked(tree, NULL);
-    return nothing ? kl_fail(p->err, KL_E_EMPTY_SQL, "No SQL statements provided") : name_unknown(p);
+    return nothing ? kl_fail(p->err, KL_E_EMPTY_SQL, "No SQL statements provided") : reject_by_name(p);
 }
 
 /* Adds a syntax summary as the hint of an error that has none, for statements that are not in PostgreSQL's manual. */
-static void hint_form(const struct kl_parser *p) {
+static void hint_syntax(const struct kl_parser *p) {
     static const struct {
         enum kl_plan_kind kind;
         const char *form;
@@ -246,7 +246,7 @@ enum kl_rc kl_sql__bind_command(const struct kl_sql_ctx *ctx, struct kl_slice st
         rc = KL_E_PERMISSION_DENIED;
     }
     if (rc == KL_E_INVALID_SQL) {
-        hint_form(&p);
+        hint_syntax(&p);
     }
     if (rc != KL_OK) {
         kl_plan_unref(p.plan);

@@ -5,7 +5,8 @@
 #include "sql/bind/binder.h"
 #include "sql/command/parse.h"
 
-#define REFUSED_MAX 1000 /* maximum number of rows that COPY may reject; limited because they are kept in memory */
+#define REJECTED_ROWS_MAX                                                                                              \
+    1000 /* maximum number of rows that COPY may reject; limited because they are kept in memory */
 
 /* ---- options ---- */
 
@@ -31,7 +32,7 @@ static enum kl_rc take_format(struct kl_parser *p, struct kl_plan_copy *c) {
 }
 
 /* Consumes the value of DELIMITER or QUOTE, which must be a single byte other than a line break or a backslash. */
-static enum kl_rc take_sign(struct kl_parser *p, const char *option, char *ret) {
+static enum kl_rc take_char(struct kl_parser *p, const char *option, char *ret) {
     int at = kl_sql__here(p);
     struct kl_slice text;
     kl_sql__take(p, "as");
@@ -48,7 +49,7 @@ static enum kl_rc take_null(struct kl_parser *p, struct kl_plan_copy *c) {
     kl_sql__take(p, "as");
     KL_TRY(kl_sql__take_string(p, &text));
     c->null_text = kl_arena_printf(p->arena, "%.*s", KL_FMT(text));
-    return c->null_text != NULL ? KL_OK : kl_sql__no_room(p->err);
+    return c->null_text != NULL ? KL_OK : kl_sql__no_memory(p->err);
 }
 
 static enum kl_rc take_encoding(struct kl_parser *p, struct kl_plan_copy *c) {
@@ -64,13 +65,13 @@ enum kl_header kl_sql__take_header(struct kl_parser *p) {
     if (kl_sql__take(p, "false") || kl_sql__take(p, "off")) {
         return KL_HEADER_NO;
     }
-    bool said = kl_sql__take(p, "true") || kl_sql__take(p, "on");
-    return !said && kl_sql__take(p, "match") ? KL_HEADER_MATCH : KL_HEADER_YES;
+    bool is_explicit = kl_sql__take(p, "true") || kl_sql__take(p, "on");
+    return !is_explicit && kl_sql__take(p, "match") ? KL_HEADER_MATCH : KL_HEADER_YES;
 }
 
 static enum kl_rc take_on_error(struct kl_parser *p, struct kl_plan_copy *c) {
     if (kl_sql__take(p, "ignore")) {
-        c->may_refuse = c->may_refuse > 0 ? c->may_refuse : REFUSED_MAX;
+        c->max_rejected = c->max_rejected > 0 ? c->max_rejected : REJECTED_ROWS_MAX;
         return KL_OK;
     }
     return kl_sql__need(p, "stop");
@@ -78,8 +79,8 @@ static enum kl_rc take_on_error(struct kl_parser *p, struct kl_plan_copy *c) {
 
 static enum kl_rc take_reject_limit(struct kl_parser *p, struct kl_plan_copy *c) {
     int64_t n;
-    KL_TRY(kl_sql__take_count(p, "REJECT_LIMIT", 1, REFUSED_MAX, &n));
-    c->may_refuse = (unsigned)n;
+    KL_TRY(kl_sql__take_count(p, "REJECT_LIMIT", 1, REJECTED_ROWS_MAX, &n));
+    c->max_rejected = (unsigned)n;
     return KL_OK;
 }
 
@@ -97,10 +98,10 @@ static enum kl_rc take_option(struct kl_parser *p, struct kl_plan_copy *c) {
         return KL_OK;
     }
     if (kl_sql__take(p, "delimiter") || kl_sql__take(p, "delimiters")) {
-        return take_sign(p, "delimiter", &c->delimiter);
+        return take_char(p, "delimiter", &c->delimiter);
     }
     if (kl_sql__take(p, "quote")) {
-        return take_sign(p, "quote", &c->quote);
+        return take_char(p, "quote", &c->quote);
     }
     if (kl_sql__take(p, "null")) {
         return take_null(p, c);
@@ -187,7 +188,7 @@ static enum kl_rc plan_insert(struct kl_parser *p, struct kl_slice target, size_
     }
     kl_buf_printf(&text, ")%s%c", skips_existing ? " ON CONFLICT DO NOTHING" : "", '\0');
     struct kl_query_input in = {.text = text.data, .plain = true};
-    enum kl_rc rc = text.failed ? kl_sql__no_room(p->err) : kl_sql__bind_query(p->ctx, &in, &p->plan->query, p->err);
+    enum kl_rc rc = text.failed ? kl_sql__no_memory(p->err) : kl_sql__bind_query(p->ctx, &in, &p->plan->query, p->err);
     kl_buf_deinit(&text);
     if (rc != KL_OK && p->err->position > 0) {
         p->err->position += (int)(target.ptr - p->stmt.ptr) - (int)(sizeof(start) - 1);
@@ -222,7 +223,7 @@ enum kl_rc kl_sql__parse_copy(struct kl_parser *p) {
     }
     struct kl_plan_copy *c = KL_ARENA_NEW(p->arena, struct kl_plan_copy);
     if (c == NULL) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     KL_TRY(kl_sql__take_table(p, &name));
     if (kl_sql__take_punct(p, '(')) {
@@ -236,7 +237,7 @@ enum kl_rc kl_sql__parse_copy(struct kl_parser *p) {
             p->err, "The server does not read its local files. Use `kalam import FILE TABLE` to upload a file.");
         return KL_E_UNSUPPORTED;
     }
-    KL_TRY(kl_sql__known_table(p, &name, &t));
+    KL_TRY(kl_sql__lookup_table(p, &name, &t));
     kl_sql__start_plan(p, KL_PLAN_COPY);
     c->format = KL_COPY_TEXT;
     p->plan->copy = c;

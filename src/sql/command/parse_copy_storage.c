@@ -17,14 +17,14 @@ static enum kl_rc bind_copied(struct kl_parser *p, struct kl_slice query) {
 
 /* Consumes a parenthesized list of column names, and sets *ret to the text inside the parentheses. */
 static enum kl_rc take_columns(struct kl_parser *p, struct kl_slice *ret) {
-    struct kl_parser look = *p;
+    struct kl_parser ahead = *p;
     struct kl_slice name;
-    KL_TRY(kl_sql__need_punct(&look, '('));
+    KL_TRY(kl_sql__need_punct(&ahead, '('));
     do {
-        KL_TRY(kl_sql__take_name(&look, &name));
-    } while (kl_sql__take_punct(&look, ','));
-    if (look.tok.punct != ')') {
-        return kl_sql__syntax_error(&look);
+        KL_TRY(kl_sql__take_name(&ahead, &name));
+    } while (kl_sql__take_punct(&ahead, ','));
+    if (ahead.tok.punct != ')') {
+        return kl_sql__syntax_error(&ahead);
     }
     return kl_sql__take_parens(p, ret);
 }
@@ -40,9 +40,9 @@ static enum kl_rc take_table(struct kl_parser *p) {
         KL_TRY(take_columns(p, &columns));
     }
     const char *text = kl_arena_printf(p->arena, "SELECT %.*s FROM %.*s", KL_FMT(columns), KL_FMT(table));
-    struct kl_parser own = *p; /* the SELECT is generated text, so its errors are reported at the table name */
-    own.stmt = kl_slice_str(text ? text : "");
-    enum kl_rc rc = text ? bind_copied(&own, own.stmt) : kl_sql__no_room(p->err);
+    struct kl_parser generated = *p; /* the SELECT is generated text, so its errors are reported at the table name */
+    generated.stmt = kl_slice_str(text ? text : "");
+    enum kl_rc rc = text ? bind_copied(&generated, generated.stmt) : kl_sql__no_memory(p->err);
     if (rc != KL_OK && p->err) {
         p->err->position = name.position;
     }
@@ -51,6 +51,7 @@ static enum kl_rc take_table(struct kl_parser *p) {
 
 /* ---- The file and its options ---- */
 
+/* Parses the value of FORMAT, which must agree with the file extension. */
 static enum kl_rc take_format(struct kl_parser *p, struct kl_plan_file *f) {
     int at = kl_sql__here(p);
     struct kl_slice text;
@@ -67,7 +68,7 @@ static enum kl_rc take_format(struct kl_parser *p, struct kl_plan_file *f) {
     if (named == f->format) {
         return KL_OK;
     }
-    return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "FORMAT does not match the file extension %s", f->ending);
+    return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "FORMAT does not match the file extension %s", f->extension);
 }
 
 /* Consumes the value of the COMPRESSION option, which is valid only for Parquet files. */
@@ -145,8 +146,8 @@ static enum kl_rc take_file(struct kl_parser *p, struct kl_plan_file *f) {
     KL_TRY(kl_sql__take_storage_id(p, &f->storage));
     at = kl_sql__here(p);
     KL_TRY(kl_sql__take_string(p, &f->path));
-    if (!kl_data_file_name(f->path, f)) {
-        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "the file name must end in " KL_DATA_ENDINGS);
+    if (!kl_data_file_parse_name(f->path, f)) {
+        return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "the file name must end in " KL_DATA_EXTENSIONS);
     }
     kl_sql__take(p, "with");
     if (kl_sql__take_punct(p, '(')) {
@@ -189,7 +190,7 @@ static enum kl_rc put_source(struct kl_parser *p, const struct kl_table *t, stru
         kl_text_to_sql(kl_slice(&f->delimiter, 1), out);
     }
     kl_buf_puts(out, ")");
-    return out->failed ? kl_sql__no_room(p->err) : KL_OK;
+    return out->failed ? kl_sql__no_memory(p->err) : KL_OK;
 }
 
 static enum kl_rc bind_insert(struct kl_parser *p, struct kl_slice text, int position) {
@@ -220,7 +221,7 @@ static enum kl_rc copy_from(struct kl_parser *p, struct kl_plan_file *f) {
     }
     KL_TRY(kl_sql__plain_text(names, p->arena, &columns, p->err));
     KL_TRY(kl_sql__plain_text(kl_slice(start, (size_t)(p->tok.text.ptr - start)), p->arena, &target, p->err));
-    KL_TRY(kl_sql__known_table(p, &name, &t));
+    KL_TRY(kl_sql__lookup_table(p, &name, &t));
     KL_TRY(kl_sql__need(p, "from"));
     KL_TRY(take_file(p, f));
     if (f->overwrite || f->compression) {
@@ -238,34 +239,34 @@ static enum kl_rc copy_from(struct kl_parser *p, struct kl_plan_file *f) {
 /* ---- Dispatch on the direction ---- */
 
 /* The form of a COPY statement: TO, FROM STORAGE, or another one such as FROM STDIN. */
-enum way { ANOTHER, TO, FROM };
+enum direction { OTHER_FORM, TO, FROM };
 /* Returns the form of the COPY statement by looking ahead, without consuming anything. */
-static enum way find_way(struct kl_parser look) {
-    for (size_t depth = 0; look.tok.kind != KL_TOK_END && look.tok.kind != KL_TOK_BAD; kl_sql__advance(&look)) {
-        depth += look.tok.punct == '(';
-        depth -= look.tok.punct == ')' && depth > 0;
-        if (depth == 0 && kl_sql__at_word(&look, "to")) {
+static enum direction find_direction(struct kl_parser ahead) {
+    for (size_t depth = 0; ahead.tok.kind != KL_TOK_END && ahead.tok.kind != KL_TOK_BAD; kl_sql__advance(&ahead)) {
+        depth += ahead.tok.punct == '(';
+        depth -= ahead.tok.punct == ')' && depth > 0;
+        if (depth == 0 && kl_sql__at_word(&ahead, "to")) {
             return TO;
         }
-        if (depth == 0 && kl_sql__at_word(&look, "from")) {
-            return kl_sql__take(&look, "from storage") ? FROM : ANOTHER;
+        if (depth == 0 && kl_sql__at_word(&ahead, "from")) {
+            return kl_sql__take(&ahead, "from storage") ? FROM : OTHER_FORM;
         }
     }
-    return ANOTHER;
+    return OTHER_FORM;
 }
 
 enum kl_rc kl_sql__parse_copy_storage(struct kl_parser *p) {
     struct kl_plan_file *file = KL_ARENA_NEW(p->arena, struct kl_plan_file);
     struct kl_slice query;
-    enum way way = find_way(*p);
-    if (way == ANOTHER) {
+    enum direction direction = find_direction(*p);
+    if (direction == OTHER_FORM) {
         return KL_E_DECLINED;
     }
     KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_STORAGE_FILES, p->err));
     if (!file) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
-    if (way == FROM) {
+    if (direction == FROM) {
         return copy_from(p, file);
     }
     kl_sql__start_plan(p, KL_PLAN_COPY_TO);

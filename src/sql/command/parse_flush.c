@@ -26,7 +26,7 @@ static enum kl_rc one_table(struct kl_parser *p, const char *statement) {
     }
     KL_TRY(kl_sql__take_table(p, &name));
     KL_TRY(kl_sql__need_end(p));
-    KL_TRY(kl_sql__known_table(p, &name, &t));
+    KL_TRY(kl_sql__lookup_table(p, &name, &t));
     KL_TRY(kl_sql__need_table(p, t, at));
     if (t->type == KL_TABLE_STREAM) {
         return kl_fail_at(p->err, KL_E_UNSUPPORTED, at, "%s is not supported for STREAM tables", statement);
@@ -55,23 +55,24 @@ static enum kl_rc all_tables(struct kl_parser *p) {
     return kl_sql__plan_dup(p->plan, ns, &p->plan->name, p->err);
 }
 
-static enum kl_rc parse(struct kl_parser *p, enum kl_plan_kind kind, const char *of_table, const char *of_all) {
+static enum kl_rc parse_target(
+    struct kl_parser *p, enum kl_plan_kind kind, const char *table_statement, const char *all_statement) {
     bool all = kl_sql__take(p, "all");
     if (!all) {
         KL_TRY(kl_sql__need(p, "table"));
     }
     if (kl_auth_may(p->ctx->session->role, KL_MAY_FLUSH, p->err) != KL_OK) {
-        return kl_fail(
-            p->err, KL_E_PERMISSION_DENIED, "%s requires Service, DBA, or System role", all ? of_all : of_table);
+        return kl_fail(p->err, KL_E_PERMISSION_DENIED, "%s requires Service, DBA, or System role",
+            all ? all_statement : table_statement);
     }
     kl_sql__start_plan(p, kind);
-    return all ? all_tables(p) : one_table(p, of_table);
+    return all ? all_tables(p) : one_table(p, table_statement);
 }
 
 enum kl_rc kl_sql__parse_flush(struct kl_parser *p) {
-    return parse(p, KL_PLAN_FLUSH, "STORAGE FLUSH TABLE", "STORAGE FLUSH ALL");
+    return parse_target(p, KL_PLAN_FLUSH, "STORAGE FLUSH TABLE", "STORAGE FLUSH ALL");
 }
 
 enum kl_rc kl_sql__parse_compact(struct kl_parser *p) {
-    return parse(p, KL_PLAN_COMPACT, "STORAGE COMPACT TABLE", "STORAGE COMPACT ALL");
+    return parse_target(p, KL_PLAN_COMPACT, "STORAGE COMPACT TABLE", "STORAGE COMPACT ALL");
 }

@@ -31,7 +31,7 @@ static void cut_options(struct kl_slice text, struct kl_slice *ret_sql, struct k
 }
 
 /* Consumes one `name = value` subscription option into *live. */
-static enum kl_rc one_option(struct kl_parser *p, struct kl_bound_live *live) {
+static enum kl_rc take_option(struct kl_parser *p, struct kl_bound_live *live) {
     struct kl_slice name;
     int at = kl_sql__here(p);
     int64_t *to;
@@ -70,7 +70,7 @@ static enum kl_rc read_options(struct kl_parser *p, struct kl_slice options, str
     KL_TRY(kl_sql__need_punct(p, '('));
     if (!kl_sql__take_punct(p, ')')) {
         do {
-            KL_TRY(one_option(p, live));
+            KL_TRY(take_option(p, live));
         } while (kl_sql__take_punct(p, ','));
         KL_TRY(kl_sql__need_punct(p, ')'));
     }
@@ -96,7 +96,7 @@ enum kl_rc kl_sql__parse_live(const struct kl_sql_ctx *ctx, struct kl_slice quer
     if (bare) {
         const char *full = kl_arena_printf(arena, "%s%.*s", BARE_PREFIX, KL_FMT(ret->live.sql));
         if (!full) {
-            return kl_sql__no_room(err);
+            return kl_sql__no_memory(err);
         }
         ret->live.sql = kl_slice_str(full);
         ret->shift -= (int)strlen(BARE_PREFIX);

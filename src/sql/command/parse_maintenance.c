@@ -2,10 +2,10 @@
  * return a notice that explains why. */
 #include "sql/command/parse.h"
 
-static enum kl_rc do_nothing(struct kl_parser *p, const char *statement, const char *why) {
-    kl_sql__start_plan(p, KL_PLAN_NOTHING);
+static enum kl_rc plan_no_op(struct kl_parser *p, const char *statement, const char *notice) {
+    kl_sql__start_plan(p, KL_PLAN_NO_OP);
     p->plan->name = kl_slice_str(statement);
-    p->plan->notice = why;
+    p->plan->notice = notice;
     return kl_sql__need_end(p);
 }
 
@@ -26,7 +26,7 @@ static enum kl_rc take_tables(struct kl_parser *p) {
         struct kl_table_name name;
         struct kl_table *t;
         KL_TRY(kl_sql__take_table(p, &name));
-        KL_TRY(kl_sql__known_table(p, &name, &t));
+        KL_TRY(kl_sql__lookup_table(p, &name, &t));
         if (p->tok.punct == '(') {
             KL_TRY(kl_sql__take_parens(p, &ignored));
         }
@@ -36,12 +36,12 @@ static enum kl_rc take_tables(struct kl_parser *p) {
 
 enum kl_rc kl_sql__parse_vacuum(struct kl_parser *p) {
     KL_TRY(take_tables(p));
-    return do_nothing(p, "VACUUM", "the server removes old row versions automatically");
+    return plan_no_op(p, "VACUUM", "the server removes old row versions automatically");
 }
 
 enum kl_rc kl_sql__parse_analyze(struct kl_parser *p) {
     KL_TRY(take_tables(p));
-    return do_nothing(p, "ANALYZE", "the planner does not use statistics");
+    return plan_no_op(p, "ANALYZE", "the planner does not use statistics");
 }
 
 enum kl_rc kl_sql__parse_create_extension(struct kl_parser *p) {
@@ -60,7 +60,7 @@ enum kl_rc kl_sql__parse_create_extension(struct kl_parser *p) {
     kl_sql__take(p, "cascade");
     for (size_t i = 0; i < KL_LEN(known); i++) {
         if (kl_slice_eq_str(name, known[i][0])) {
-            return do_nothing(p, "CREATE EXTENSION", known[i][1]);
+            return plan_no_op(p, "CREATE EXTENSION", known[i][1]);
         }
     }
     kl_fail_at(p->err, KL_E_UNSUPPORTED, at, "extension \"%.*s\" is not available", KL_FMT(kl_slice_head(name, 64)));
@@ -86,13 +86,13 @@ enum kl_rc kl_sql__parse_lock(struct kl_parser *p) {
         mode++;
     }
     kl_sql__take(p, "nowait");
-    KL_TRY(kl_sql__known_table(p, &name, &t));
-    KL_TRY(kl_auth_may_write(kl_auth_role_at(p->ctx->session, t), t, p->err));
+    KL_TRY(kl_sql__lookup_table(p, &name, &t));
+    KL_TRY(kl_auth_may_write(kl_auth_role_for_table(p->ctx->session, t), t, p->err));
     if (!kl_table_is_stored(t)) {
         return kl_fail_at(p->err, KL_E_EXEC, name.position, "LOCK is only supported for USER and SHARED tables");
     }
     if (mode < first_that_stops_writers) {
-        return do_nothing(p, "LOCK TABLE", "this lock mode does not block any statement");
+        return plan_no_op(p, "LOCK TABLE", "this lock mode does not block any statement");
     }
     kl_sql__start_plan(p, KL_PLAN_LOCK);
     kl_sql__plan_set_table(p->plan, t);
@@ -100,9 +100,9 @@ enum kl_rc kl_sql__parse_lock(struct kl_parser *p) {
 }
 
 enum kl_rc kl_sql__take_storage_parameter(struct kl_parser *p) {
-    bool is = kl_sql__at_word(p, "fillfactor") ||
-              (p->tok.kind == KL_TOK_WORD && kl_slice_ieq_str(kl_slice_head(p->tok.text, 11), "autovacuum_"));
-    if (!is) {
+    bool is_parameter = kl_sql__at_word(p, "fillfactor") ||
+                        (p->tok.kind == KL_TOK_WORD && kl_slice_ieq_str(kl_slice_head(p->tok.text, 11), "autovacuum_"));
+    if (!is_parameter) {
         return KL_E_DECLINED;
     }
     kl_sql__advance(p);

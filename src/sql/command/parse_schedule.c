@@ -28,7 +28,7 @@ static enum kl_rc take_every(struct kl_parser *p, struct kl_backup_schedule *s) 
 }
 
 /* Consumes EVERY and the optional AT, KEEP and WITH LOG clauses, up to the end of the statement. */
-static enum kl_rc take_when(struct kl_parser *p, struct kl_backup_schedule *s) {
+static enum kl_rc take_timing(struct kl_parser *p, struct kl_backup_schedule *s) {
     int64_t keep = 0;
     KL_TRY(kl_sql__need(p, "every"));
     KL_TRY(take_every(p, s));
@@ -59,7 +59,7 @@ enum kl_rc kl_sql__parse_create_schedule(struct kl_parser *p) {
     kl_sql__start_plan(p, KL_PLAN_CREATE_BACKUP_SCHEDULE);
     struct kl_backup_schedule *s = KL_ARENA_NEW(p->arena, struct kl_backup_schedule);
     if (s == NULL) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     p->plan->schedule = s;
     s->at_us = -1;
@@ -73,7 +73,7 @@ enum kl_rc kl_sql__parse_create_schedule(struct kl_parser *p) {
     KL_TRY(kl_sql__need(p, "to"));
     KL_TRY(kl_sql__take_backup_location(p));
     s->location = p->plan->text;
-    return take_when(p, s);
+    return take_timing(p, s);
 }
 
 enum kl_rc kl_sql__parse_alter_schedule(struct kl_parser *p) {

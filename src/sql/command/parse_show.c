@@ -4,7 +4,7 @@
 
 /* Checks for the end of the statement, and replaces p->plan with the plan of `sql`. The query is bound as an internal
  * SELECT, which skips the permission check. */
-static enum kl_rc listing(struct kl_parser *p, const char *sql) {
+static enum kl_rc plan_listing(struct kl_parser *p, const char *sql) {
     struct kl_query_input in = {.text = sql, .internal = true};
     struct kl_sql_ctx ctx = *p->ctx;
     struct kl_plan *plan;
@@ -18,9 +18,9 @@ static enum kl_rc listing(struct kl_parser *p, const char *sql) {
 }
 
 /* Calls plan_listing with the query in the buffer `sql`, and frees the buffer. */
-static enum kl_rc listing_of(struct kl_parser *p, struct kl_buf *sql) {
+static enum kl_rc plan_listing_buf(struct kl_parser *p, struct kl_buf *sql) {
     kl_buf_u8(sql, 0);
-    enum kl_rc rc = sql->failed ? kl_sql__no_room(p->err) : listing(p, sql->data);
+    enum kl_rc rc = sql->failed ? kl_sql__no_memory(p->err) : plan_listing(p, sql->data);
     kl_buf_deinit(sql);
     return rc;
 }
@@ -35,7 +35,7 @@ static enum kl_rc show_tables(struct kl_parser *p) {
     struct kl_slice ns;
     struct kl_buf sql = {0};
     if (!kl_sql__take(p, "in") && !kl_sql__take(p, "from")) {
-        return listing(p, "SELECT * FROM system.schemas WHERE is_latest ORDER BY namespace_id, table_name");
+        return plan_listing(p, "SELECT * FROM system.schemas WHERE is_latest ORDER BY namespace_id, table_name");
     }
     kl_sql__take(p, "namespace");
     int at = kl_sql__here(p);
@@ -46,7 +46,7 @@ static enum kl_rc show_tables(struct kl_parser *p) {
     kl_buf_puts(&sql, "SELECT * FROM system.schemas WHERE is_latest AND namespace_id = ");
     kl_text_to_sql(ns, &sql);
     kl_buf_puts(&sql, " ORDER BY table_name");
-    return listing_of(p, &sql);
+    return plan_listing_buf(p, &sql);
 }
 
 /* Parses SHOW INDEXES [FROM table] and plans it as a query on system.indexes. */
@@ -55,7 +55,7 @@ static enum kl_rc show_indexes(struct kl_parser *p) {
     struct kl_table *t;
     struct kl_buf sql = {0};
     if (!kl_sql__take(p, "from") && !kl_sql__take(p, "on") && !kl_sql__take(p, "in")) {
-        return listing(p, "SELECT * FROM system.indexes ORDER BY namespace_id, table_name, index_name");
+        return plan_listing(p, "SELECT * FROM system.indexes ORDER BY namespace_id, table_name, index_name");
     }
     kl_sql__take(p, "table");
     KL_TRY(kl_sql__take_table(p, &name));
@@ -65,7 +65,7 @@ static enum kl_rc show_indexes(struct kl_parser *p) {
     kl_buf_puts(&sql, " AND table_name = ");
     kl_text_to_sql(name.name, &sql);
     kl_buf_puts(&sql, " ORDER BY index_name");
-    return listing_of(p, &sql);
+    return plan_listing_buf(p, &sql);
 }
 
 /* Parses SHOW POLICIES [ON table] and plans it as a query on system.pg_policies. */
@@ -74,22 +74,22 @@ static enum kl_rc show_policies(struct kl_parser *p) {
     struct kl_table *t;
     struct kl_buf sql = {0};
     if (!kl_sql__take(p, "on") && !kl_sql__take(p, "from")) {
-        return listing(p, "SELECT * FROM system.pg_policies ORDER BY schemaname, tablename, policyname");
+        return plan_listing(p, "SELECT * FROM system.pg_policies ORDER BY schemaname, tablename, policyname");
     }
     KL_TRY(kl_sql__take_table(p, &name));
-    KL_TRY(kl_sql__known_table(p, &name, &t));
+    KL_TRY(kl_sql__lookup_table(p, &name, &t));
     kl_buf_puts(&sql, "SELECT * FROM system.pg_policies WHERE schemaname = ");
     kl_text_to_sql(kl_slice_str(t->ns), &sql);
     kl_buf_puts(&sql, " AND tablename = ");
     kl_text_to_sql(kl_slice_str(t->name), &sql);
     kl_buf_puts(&sql, " ORDER BY policyname");
-    return listing_of(p, &sql);
+    return plan_listing_buf(p, &sql);
 }
 
 static enum kl_rc show_topics(struct kl_parser *p) {
     KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_SHOW_TOPICS, p->err));
     KL_TRY(kl_auth_reject_bound(p->ctx->session, "SHOW TOPICS", p->err));
-    return listing(p,
+    return plan_listing(p,
         "SELECT topic_id, partitions, messages, bytes, sources, groups, lag, dead_letter FROM system.topics"
         " ORDER BY topic_id");
 }
@@ -107,7 +107,7 @@ static enum kl_rc describe_topic(struct kl_parser *p) {
     }
     kl_buf_puts(&sql, "SELECT * FROM system.topics WHERE topic_id = ");
     kl_text_to_sql(t->qualified, &sql);
-    return listing_of(p, &sql);
+    return plan_listing_buf(p, &sql);
 }
 
 /* Plans SHOW EXPORTS, which lists only the caller's own exports. */
@@ -117,7 +117,7 @@ static enum kl_rc show_export(struct kl_parser *p) {
                       "WHERE user_id = ");
     kl_text_to_sql(p->ctx->session->user, &sql);
     kl_buf_puts(&sql, " ORDER BY created_at DESC");
-    return listing_of(p, &sql);
+    return plan_listing_buf(p, &sql);
 }
 
 static enum kl_rc show_stats(struct kl_parser *p) {
@@ -126,8 +126,8 @@ static enum kl_rc show_stats(struct kl_parser *p) {
     KL_TRY(kl_sql__need(p, "for table"));
     KL_TRY(kl_sql__take_table(p, &name));
     KL_TRY(kl_sql__need_end(p));
-    KL_TRY(kl_sql__known_table(p, &name, &t));
-    KL_TRY(kl_auth_may_read(kl_auth_role_at(p->ctx->session, t), t, p->err));
+    KL_TRY(kl_sql__lookup_table(p, &name, &t));
+    KL_TRY(kl_auth_may_read(kl_auth_role_for_table(p->ctx->session, t), t, p->err));
     KL_TRY(kl_sql__need_table(p, t, name.position));
     kl_sql__start_plan(p, KL_PLAN_SHOW_STATS);
     kl_sql__plan_set_table(p->plan, t);
@@ -164,7 +164,7 @@ static enum kl_rc show_for_postgres(struct kl_parser *p, struct kl_table *t) {
         sql.failed |= parts[i].failed;
         kl_buf_deinit(&parts[i]);
     }
-    return listing_of(p, &sql);
+    return plan_listing_buf(p, &sql);
 }
 
 /* Parses SHOW CREATE TABLE or VIEW. The result is one row with the relation's name and the statement that creates it,
@@ -199,7 +199,7 @@ static enum kl_rc show_create(struct kl_parser *p) {
     kl_buf_puts(&sql, " AS create_statement");
     sql.failed |= ddl.failed;
     kl_buf_deinit(&ddl);
-    return listing_of(p, &sql);
+    return plan_listing_buf(p, &sql);
 }
 
 /* Plans SHOW for one of the PostgreSQL settings that cannot be changed with SET in KalamDB. Returns KL_E_DECLINED for
@@ -221,7 +221,7 @@ static enum kl_rc show_setting(struct kl_parser *p) {
             kl_buf_puts(&sql, "SELECT ");
             kl_text_to_sql(known[i].value ? kl_slice_str(known[i].value) : p->ctx->session->ns, &sql);
             kl_buf_printf(&sql, " AS \"%s\"", known[i].name);
-            return listing_of(p, &sql);
+            return plan_listing_buf(p, &sql);
         }
     }
     return KL_E_DECLINED;
@@ -229,12 +229,12 @@ static enum kl_rc show_setting(struct kl_parser *p) {
 
 static enum kl_rc show_schedules(struct kl_parser *p) {
     KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_BACKUP, p->err));
-    return listing(p, "SELECT * FROM system.backup_schedules ORDER BY name");
+    return plan_listing(p, "SELECT * FROM system.backup_schedules ORDER BY name");
 }
 
 static enum kl_rc show_all(struct kl_parser *p) {
     KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_SHOW_ALL, p->err));
-    return listing(p, "SELECT name, value AS setting, description FROM system.settings ORDER BY name");
+    return plan_listing(p, "SELECT name, value AS setting, description FROM system.settings ORDER BY name");
 }
 
 enum kl_rc kl_sql__parse_show(struct kl_parser *p) {
@@ -252,7 +252,7 @@ enum kl_rc kl_sql__parse_show(struct kl_parser *p) {
         {"manifest", "SELECT * FROM system.manifest ORDER BY cache_key", NULL}};
     for (size_t i = 0; i < KL_LEN(known); i++) {
         if (kl_sql__take(p, known[i].words)) {
-            return known[i].parse ? known[i].parse(p) : listing(p, known[i].sql);
+            return known[i].parse ? known[i].parse(p) : plan_listing(p, known[i].sql);
         }
     }
     if (p->tok.kind == KL_TOK_END) {

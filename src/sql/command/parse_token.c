@@ -81,10 +81,10 @@ enum kl_rc kl_sql__take_name(struct kl_parser *p, struct kl_slice *ret) {
     }
     *ret = kl_sql__name(&p->tok, p->arena);
     kl_sql__advance(p);
-    return ret->ptr ? KL_OK : kl_sql__no_room(p->err);
+    return ret->ptr ? KL_OK : kl_sql__no_memory(p->err);
 }
 
-enum kl_rc kl_sql__refuse_keyword(struct kl_parser *p) {
+enum kl_rc kl_sql__reject_keyword(struct kl_parser *p) {
     struct kl_slice word = p->tok.text;
     bool qualifies = p->scan.cur < p->scan.end && *p->scan.cur == '.';
     if (p->tok.kind != KL_TOK_WORD || qualifies || !kl_name_is_keyword(word)) {
@@ -103,11 +103,11 @@ enum kl_rc kl_sql__take_spelled_name(struct kl_parser *p, struct kl_slice *ret) 
     }
     *ret = kl_sql__spelled_name(&p->tok, p->arena);
     kl_sql__advance(p);
-    return ret->ptr ? KL_OK : kl_sql__no_room(p->err);
+    return ret->ptr ? KL_OK : kl_sql__no_memory(p->err);
 }
 
 enum kl_rc kl_sql__take_new_column(struct kl_parser *p, struct kl_slice *ret) {
-    KL_TRY(kl_sql__refuse_keyword(p));
+    KL_TRY(kl_sql__reject_keyword(p));
     return kl_sql__take_spelled_name(p, ret);
 }
 
@@ -128,13 +128,13 @@ enum kl_rc kl_sql__take_string(struct kl_parser *p, struct kl_slice *ret) {
     enum kl_rc rc = kl_sql__string(&p->tok, p->arena, &s);
     if (rc != KL_OK) {
         if (rc == KL_E_TOO_LARGE) {
-            return kl_sql__no_room(p->err);
+            return kl_sql__no_memory(p->err);
         }
         return kl_fail_at(p->err, rc, kl_sql__here(p), "invalid escape sequence in string");
     }
     *ret = kl_arena_dup(p->arena, s);
     kl_sql__advance(p);
-    return ret->ptr ? KL_OK : kl_sql__no_room(p->err);
+    return ret->ptr ? KL_OK : kl_sql__no_memory(p->err);
 }
 
 enum kl_rc kl_sql__take_text(struct kl_parser *p, struct kl_slice *ret) {
@@ -146,7 +146,7 @@ enum kl_rc kl_sql__take_text(struct kl_parser *p, struct kl_slice *ret) {
     }
     *ret = kl_arena_dup(p->arena, p->tok.kind == KL_TOK_IDENT ? kl_sql__tok_body(&p->tok) : p->tok.text);
     kl_sql__advance(p);
-    return ret->ptr ? KL_OK : kl_sql__no_room(p->err);
+    return ret->ptr ? KL_OK : kl_sql__no_memory(p->err);
 }
 
 /* Looks up the value of the current token, which must be a parameter. Fails if no value was supplied for it. */
@@ -161,11 +161,11 @@ static enum kl_rc find_param(struct kl_parser *p, const struct kl_val **ret) {
     return KL_OK;
 }
 
-enum kl_rc kl_sql__take_count(struct kl_parser *p, const char *what, int64_t min, int64_t max, int64_t *ret) {
+enum kl_rc kl_sql__take_count(struct kl_parser *p, const char *label, int64_t min, int64_t max, int64_t *ret) {
     int at = kl_sql__here(p);
-    bool negative = kl_sql__take_op(p, "-"), given = p->tok.kind == KL_TOK_PARAM;
+    bool negative = kl_sql__take_op(p, "-"), is_param = p->tok.kind == KL_TOK_PARAM;
     struct kl_buf text = {0};
-    if (given) {
+    if (is_param) {
         const struct kl_val *v;
         KL_TRY(find_param(p, &v));
         kl_val_to_text(v, &text);
@@ -180,8 +180,8 @@ enum kl_rc kl_sql__take_count(struct kl_parser *p, const char *what, int64_t min
         *ret = -*ret;
     }
     if (!ok || *ret < min || *ret > max) {
-        return kl_fail_at(p->err, given ? KL_E_INVALID_PARAMETER : KL_E_INVALID_SQL, at,
-            "%s must be a number from %lld to %lld", what, (long long)min, (long long)max);
+        return kl_fail_at(p->err, is_param ? KL_E_INVALID_PARAMETER : KL_E_INVALID_SQL, at,
+            "%s must be a number from %lld to %lld", label, (long long)min, (long long)max);
     }
     kl_sql__advance(p);
     return KL_OK;
@@ -203,7 +203,7 @@ static enum kl_rc take_relation(struct kl_parser *p, bool is_new, struct kl_tabl
     if (t != NULL && kl_slice_ieq_str(ret->name, t->name)) {
         ret->name = kl_arena_dup(p->arena, kl_slice_str(t->name));
     }
-    return ret->ns.ptr && ret->name.ptr ? KL_OK : kl_sql__no_room(p->err);
+    return ret->ns.ptr && ret->name.ptr ? KL_OK : kl_sql__no_memory(p->err);
 }
 
 enum kl_rc kl_sql__take_table(struct kl_parser *p, struct kl_table_name *ret) { return take_relation(p, false, ret); }
@@ -213,7 +213,7 @@ enum kl_rc kl_sql__take_new_table(struct kl_parser *p, struct kl_table_name *ret
 
 void kl_sql__start_plan(struct kl_parser *p, enum kl_plan_kind kind) { p->plan->kind = kind; }
 
-enum kl_rc kl_sql__known_table(struct kl_parser *p, const struct kl_table_name *name, struct kl_table **ret) {
+enum kl_rc kl_sql__lookup_table(struct kl_parser *p, const struct kl_table_name *name, struct kl_table **ret) {
     struct kl_rel_name rel = {.ns = name->ns, .name = name->name, .position = name->position};
     return kl_sql__find_table(p->ctx, &rel, ret, p->err);
 }
@@ -221,7 +221,7 @@ enum kl_rc kl_sql__known_table(struct kl_parser *p, const struct kl_table_name *
 enum kl_rc kl_sql__table_label(struct kl_parser *p, const struct kl_table_name *name, struct kl_slice *ret) {
     char *s = kl_arena_printf(p->arena, "%.*s.%.*s", KL_FMT(name->ns), KL_FMT(name->name));
     *ret = kl_slice_str(s);
-    return s ? KL_OK : kl_sql__no_room(p->err);
+    return s ? KL_OK : kl_sql__no_memory(p->err);
 }
 
 enum kl_rc kl_sql__bad_table(struct kl_parser *p, int position, const char *fmt, ...) {
@@ -247,7 +247,7 @@ enum kl_rc kl_sql__take_param(struct kl_parser *p, struct kl_slice *ret) {
     }
     *ret = kl_arena_dup(p->arena, kl_val_slice(v));
     kl_sql__advance(p);
-    return ret->ptr ? KL_OK : kl_sql__no_room(p->err);
+    return ret->ptr ? KL_OK : kl_sql__no_memory(p->err);
 }
 
 enum kl_rc kl_sql__need_table(struct kl_parser *p, const struct kl_table *t, int position) {

@@ -24,12 +24,12 @@
 #define MAX_LIMIT 1000
 #define MAX_DELAY_S 604800
 
-static enum kl_rc start(struct kl_parser *p, enum kl_plan_kind kind, enum kl_action action) {
+static enum kl_rc start_topic_plan(struct kl_parser *p, enum kl_plan_kind kind, enum kl_action action) {
     KL_TRY(kl_auth_may(p->ctx->session->role, action, p->err));
     kl_sql__start_plan(p, kind);
     p->plan->topic = KL_ARENA_NEW(p->arena, struct kl_plan_topic);
     if (!p->plan->topic) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     p->plan->topic->partition = -1;
     return KL_OK;
@@ -79,7 +79,7 @@ static enum kl_rc take_dead_letter(struct kl_parser *p, const char **ret) {
 
 /* Consumes one `name = value` topic option into *o, and records in the plan that it was specified. */
 static enum kl_rc take_option(struct kl_parser *p, struct kl_topic_options *o) {
-    unsigned *given = &p->plan->topic->given;
+    unsigned *specified = &p->plan->topic->specified;
     struct kl_slice name;
     int at = kl_sql__here(p);
     int64_t n;
@@ -88,25 +88,25 @@ static enum kl_rc take_option(struct kl_parser *p, struct kl_topic_options *o) {
     if (kl_slice_eq(name, KL_S("retention_seconds"))) {
         KL_TRY(kl_sql__take_count(p, "retention_seconds", 0, INT32_MAX, &n));
         o->retention_seconds = (uint64_t)n;
-        *given |= KL_TOPIC_RETENTION_SECONDS;
+        *specified |= KL_TOPIC_RETENTION_SECONDS;
     } else if (kl_slice_eq(name, KL_S("retention_bytes"))) {
         KL_TRY(kl_sql__take_count(p, "retention_bytes", 0, INT64_MAX, &n));
         o->retention_bytes = (uint64_t)n;
-        *given |= KL_TOPIC_RETENTION_BYTES;
+        *specified |= KL_TOPIC_RETENTION_BYTES;
     } else if (kl_slice_eq(name, KL_S("visibility_timeout_seconds"))) {
         KL_TRY(kl_sql__take_count(p, "visibility_timeout_seconds", 1, KL_TOPIC_VISIBILITY_MAX, &n));
         o->visibility_seconds = (uint32_t)n;
-        *given |= KL_TOPIC_VISIBILITY;
+        *specified |= KL_TOPIC_VISIBILITY;
     } else if (kl_slice_eq(name, KL_S("max_deliveries"))) {
         KL_TRY(kl_sql__take_count(p, "max_deliveries", 0, 1000000, &n));
         o->max_deliveries = (uint32_t)n;
-        *given |= KL_TOPIC_MAX_DELIVERIES;
+        *specified |= KL_TOPIC_MAX_DELIVERIES;
     } else if (kl_slice_eq(name, KL_S("user_queries"))) {
         KL_TRY(kl_sql__take_count(p, "user_queries", 0, KL_TOPIC_USER_QUERIES_MAX, &n));
         o->user_queries = (uint32_t)n;
-        *given |= KL_TOPIC_USER_QUERIES;
+        *specified |= KL_TOPIC_USER_QUERIES;
     } else if (kl_slice_eq(name, KL_S("dead_letter"))) {
-        *given |= KL_TOPIC_DEAD_LETTER;
+        *specified |= KL_TOPIC_DEAD_LETTER;
         return take_dead_letter(p, &o->dead_letter);
     } else {
         return kl_fail_at(p->err, KL_E_INVALID_SQL, at,
@@ -135,7 +135,7 @@ static enum kl_rc take_standing_query(struct kl_parser *p, struct kl_slice *ret)
 
 enum kl_rc kl_sql__parse_create_topic(struct kl_parser *p) {
     int64_t partitions = 1;
-    KL_TRY(start(p, KL_PLAN_CREATE_TOPIC, KL_MAY_TOPIC_DDL));
+    KL_TRY(start_topic_plan(p, KL_PLAN_CREATE_TOPIC, KL_MAY_TOPIC_DDL));
     struct kl_plan_topic *t = p->plan->topic;
     t->options = (struct kl_topic_options){.retention_seconds = DEFAULT_RETENTION_S,
         .retention_bytes = DEFAULT_RETENTION_BYTES,
@@ -185,7 +185,7 @@ static enum kl_rc take_filter(struct kl_parser *p, const struct kl_table *table,
         return rc;
     }
     *ret = kl_arena_dup(p->arena, text).ptr;
-    return *ret ? KL_OK : kl_sql__no_room(p->err);
+    return *ret ? KL_OK : kl_sql__no_memory(p->err);
 }
 
 /* Consumes (payload = 'key' | 'full' | 'diff'), which follows WITH in ADD SOURCE. */
@@ -209,7 +209,7 @@ static enum kl_rc take_payload(struct kl_parser *p, enum kl_payload *ret) {
 static enum kl_rc take_source_table(struct kl_parser *p, struct kl_table **ret) {
     struct kl_table_name name;
     KL_TRY(kl_sql__take_table(p, &name));
-    KL_TRY(kl_sql__known_table(p, &name, ret));
+    KL_TRY(kl_sql__lookup_table(p, &name, ret));
     if ((*ret)->type == KL_TABLE_SYSTEM || (*ret)->type == KL_TABLE_VIEW) {
         return kl_fail_at(p->err, KL_E_INVALID_SQL, name.position,
             "\"%.*s\" cannot be a topic source: it is a view or a system table", KL_FMT((*ret)->qualified));
@@ -245,7 +245,7 @@ static enum kl_rc drop_source(struct kl_parser *p) {
 /* ---- groups ---- */
 
 /* Consumes a position in a topic: LATEST, EARLIEST, TIMESTAMP '...' or [OFFSET] n. */
-static enum kl_rc take_place(struct kl_parser *p, struct kl_plan_topic *t) {
+static enum kl_rc take_position(struct kl_parser *p, struct kl_plan_topic *t) {
     int64_t n;
     if (kl_sql__take(p, "latest")) {
         t->from = KL_FROM_LATEST;
@@ -285,7 +285,7 @@ static enum kl_rc set_group(struct kl_parser *p) {
     t->change = KL_TOPIC_SET_GROUP;
     KL_TRY(take_group(p));
     bool skip = kl_sql__take(p, "skip");
-    KL_TRY(take_place(p, t));
+    KL_TRY(take_position(p, t));
     if (skip && t->from != KL_FROM_OFFSET) {
         return kl_fail_at(
             p->err, KL_E_INVALID_SQL, kl_sql__here(p), "SKIP requires the offset of a single message: SKIP OFFSET n");
@@ -318,7 +318,7 @@ static enum kl_rc alter_queries(struct kl_parser *p) {
     struct kl_table_name topic;
     struct kl_plan_standing *s = KL_ARENA_NEW(p->arena, struct kl_plan_standing);
     if (s == NULL) {
-        return kl_sql__no_room(p->err);
+        return kl_sql__no_memory(p->err);
     }
     KL_TRY(kl_sql__take_table(p, &topic));
     kl_sql__start_plan(p, KL_PLAN_STANDING);
@@ -348,7 +348,7 @@ static enum kl_rc alter_queries(struct kl_parser *p) {
 }
 
 /* Returns true if a qualified topic name is next and is followed by ADD QUERY or DROP QUERY. */
-static bool is_about_queries(struct kl_parser ahead) {
+static bool at_query_clause(struct kl_parser ahead) {
     kl_sql__advance(&ahead);
     bool is_qualified = kl_sql__take_punct(&ahead, '.');
     kl_sql__advance(&ahead);
@@ -359,10 +359,10 @@ static bool is_about_queries(struct kl_parser ahead) {
 
 enum kl_rc kl_sql__parse_alter_topic(struct kl_parser *p) {
     struct kl_topic *topic;
-    if (is_about_queries(*p)) {
+    if (at_query_clause(*p)) {
         return alter_queries(p);
     }
-    KL_TRY(start(p, KL_PLAN_ALTER_TOPIC, KL_MAY_TOPIC_DDL));
+    KL_TRY(start_topic_plan(p, KL_PLAN_ALTER_TOPIC, KL_MAY_TOPIC_DDL));
     KL_TRY(take_topic(p, &topic));
     if (kl_sql__take(p, "add source")) {
         KL_TRY(add_source(p));
@@ -383,7 +383,7 @@ enum kl_rc kl_sql__parse_alter_topic(struct kl_parser *p) {
 }
 
 enum kl_rc kl_sql__parse_drop_topic(struct kl_parser *p) {
-    KL_TRY(start(p, KL_PLAN_DROP_TOPIC, KL_MAY_TOPIC_DDL));
+    KL_TRY(start_topic_plan(p, KL_PLAN_DROP_TOPIC, KL_MAY_TOPIC_DDL));
     p->plan->if_exists = kl_sql__take(p, "if exists");
     KL_TRY(take_topic_name(p));
     return kl_sql__need_end(p);
@@ -391,13 +391,13 @@ enum kl_rc kl_sql__parse_drop_topic(struct kl_parser *p) {
 
 enum kl_rc kl_sql__parse_clear_topic(struct kl_parser *p) {
     struct kl_topic *topic;
-    KL_TRY(start(p, KL_PLAN_CLEAR_TOPIC, KL_MAY_TOPIC_DDL));
+    KL_TRY(start_topic_plan(p, KL_PLAN_CLEAR_TOPIC, KL_MAY_TOPIC_DDL));
     KL_TRY(take_topic(p, &topic));
     return kl_sql__need_end(p);
 }
 
 /* Consumes one GROUP, CONSUMER or PARTITION clause. Sets *ret_any to false if none is next. */
-static enum kl_rc take_who(struct kl_parser *p, bool *ret_any) {
+static enum kl_rc take_consumer_clause(struct kl_parser *p, bool *ret_any) {
     struct kl_plan_topic *t = p->plan->topic;
     int64_t n;
     *ret_any = true;
@@ -419,14 +419,14 @@ static enum kl_rc take_who(struct kl_parser *p, bool *ret_any) {
 enum kl_rc kl_sql__parse_consume(struct kl_parser *p) {
     struct kl_topic *topic;
     int64_t limit = DEFAULT_LIMIT;
-    KL_TRY(start(p, KL_PLAN_CONSUME, KL_MAY_CONSUME));
+    KL_TRY(start_topic_plan(p, KL_PLAN_CONSUME, KL_MAY_CONSUME));
     KL_TRY(kl_sql__need(p, "from"));
     KL_TRY(take_topic(p, &topic));
     for (bool any = true; any;) {
-        KL_TRY(take_who(p, &any));
+        KL_TRY(take_consumer_clause(p, &any));
         if (!any && (kl_sql__take(p, "from") || kl_sql__take(p, "start"))) {
             any = true;
-            KL_TRY(take_place(p, p->plan->topic));
+            KL_TRY(take_position(p, p->plan->topic));
         } else if (!any && kl_sql__take(p, "limit")) {
             any = true;
             KL_TRY(kl_sql__take_count(p, "LIMIT", 1, MAX_LIMIT, &limit));
@@ -447,7 +447,7 @@ static enum kl_rc take_offset_of_group(struct kl_parser *p) {
     int64_t offset;
     KL_TRY(take_topic(p, &topic));
     for (bool any = true; any;) {
-        KL_TRY(take_who(p, &any));
+        KL_TRY(take_consumer_clause(p, &any));
     }
     if (t->group.len == 0) {
         return kl_fail_at(p->err, KL_E_INVALID_SQL, kl_sql__here(p), "ACK and NACK require GROUP 'name'");
@@ -461,14 +461,14 @@ static enum kl_rc take_offset_of_group(struct kl_parser *p) {
 }
 
 enum kl_rc kl_sql__parse_ack(struct kl_parser *p) {
-    KL_TRY(start(p, KL_PLAN_ACK, KL_MAY_CONSUME));
+    KL_TRY(start_topic_plan(p, KL_PLAN_ACK, KL_MAY_CONSUME));
     KL_TRY(take_offset_of_group(p));
     return kl_sql__need_end(p);
 }
 
 enum kl_rc kl_sql__parse_nack(struct kl_parser *p) {
     int64_t delay = 0;
-    KL_TRY(start(p, KL_PLAN_NACK, KL_MAY_CONSUME));
+    KL_TRY(start_topic_plan(p, KL_PLAN_NACK, KL_MAY_CONSUME));
     KL_TRY(take_offset_of_group(p));
     if (kl_sql__take(p, "delay")) {
         KL_TRY(kl_sql__take_count(p, "DELAY", 0, MAX_DELAY_S, &delay));
@@ -483,7 +483,7 @@ enum kl_rc kl_sql__parse_nack(struct kl_parser *p) {
 
 enum kl_rc kl_sql__parse_publish(struct kl_parser *p) {
     struct kl_topic *topic;
-    KL_TRY(start(p, KL_PLAN_PUBLISH, KL_MAY_CONSUME));
+    KL_TRY(start_topic_plan(p, KL_PLAN_PUBLISH, KL_MAY_CONSUME));
     KL_TRY(kl_sql__need(p, "to"));
     KL_TRY(take_topic(p, &topic));
     if (kl_sql__take(p, "key")) {

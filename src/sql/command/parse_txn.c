@@ -9,7 +9,7 @@
 /* ---- transactions ---- */
 static bool take_work(struct kl_parser *p) { return kl_sql__take(p, "work") || kl_sql__take(p, "transaction"); }
 
-static enum kl_rc isolation(struct kl_parser *p) {
+static enum kl_rc take_isolation_level(struct kl_parser *p) {
     if (kl_sql__take(p, "serializable") || kl_sql__take(p, "repeatable read") || kl_sql__take(p, "read committed") ||
         kl_sql__take(p, "read uncommitted")) {
         return KL_OK;
@@ -19,14 +19,14 @@ static enum kl_rc isolation(struct kl_parser *p) {
 
 /* Consumes transaction modes, such as ISOLATION LEVEL, READ ONLY and DEFERRABLE, up to the end of the statement. Commas
  * between them are optional. */
-static enum kl_rc modes(struct kl_parser *p) {
+static enum kl_rc take_modes(struct kl_parser *p) {
     bool any = false;
     while (p->tok.kind != KL_TOK_END && p->tok.punct != ';') {
         if (any) {
             kl_sql__take_punct(p, ',');
         }
         if (kl_sql__take(p, "isolation level")) {
-            KL_TRY(isolation(p));
+            KL_TRY(take_isolation_level(p));
         } else if (kl_sql__take(p, "read only")) {
             p->plan->read_only = true;
         } else if (kl_sql__take(p, "read write")) {
@@ -42,17 +42,17 @@ static enum kl_rc modes(struct kl_parser *p) {
 enum kl_rc kl_sql__parse_begin(struct kl_parser *p) {
     kl_sql__start_plan(p, KL_PLAN_BEGIN);
     take_work(p);
-    return modes(p);
+    return take_modes(p);
 }
 
 enum kl_rc kl_sql__parse_start(struct kl_parser *p) {
     KL_TRY(kl_sql__need(p, "transaction"));
     kl_sql__start_plan(p, KL_PLAN_BEGIN);
-    return modes(p);
+    return take_modes(p);
 }
 
 /* Parses [SAVEPOINT] name, and starts a plan of this kind. */
-static enum kl_rc savepoint(struct kl_parser *p, enum kl_plan_kind kind) {
+static enum kl_rc parse_savepoint_name(struct kl_parser *p, enum kl_plan_kind kind) {
     kl_sql__start_plan(p, kind);
     if (kind != KL_PLAN_SAVEPOINT) {
         kl_sql__take(p, "savepoint");
@@ -62,30 +62,32 @@ static enum kl_rc savepoint(struct kl_parser *p, enum kl_plan_kind kind) {
 }
 
 /* Parses the rest of COMMIT or ROLLBACK, including ROLLBACK TO. `verb` names the statement in error messages. */
-static enum kl_rc finish(struct kl_parser *p, enum kl_plan_kind kind, const char *verb) {
-    char what[40];
+static enum kl_rc parse_commit_or_rollback(struct kl_parser *p, enum kl_plan_kind kind, const char *verb) {
+    char feature[40];
     kl_sql__start_plan(p, kind);
     if (kl_sql__take(p, "prepared")) {
-        snprintf(what, sizeof(what), "%s PREPARED", verb);
-        return kl_sql__unavailable(p->err, what);
+        snprintf(feature, sizeof(feature), "%s PREPARED", verb);
+        return kl_sql__unavailable(p->err, feature);
     }
     take_work(p);
     if (kind == KL_PLAN_ROLLBACK && kl_sql__take(p, "to")) {
-        return savepoint(p, KL_PLAN_ROLLBACK_TO);
+        return parse_savepoint_name(p, KL_PLAN_ROLLBACK_TO);
     }
     if (kl_sql__take(p, "and chain")) {
-        snprintf(what, sizeof(what), "%s AND CHAIN", verb);
-        return kl_sql__unavailable(p->err, what);
+        snprintf(feature, sizeof(feature), "%s AND CHAIN", verb);
+        return kl_sql__unavailable(p->err, feature);
     }
     kl_sql__take(p, "and no chain");
     return kl_sql__need_end(p);
 }
 
-enum kl_rc kl_sql__parse_commit(struct kl_parser *p) { return finish(p, KL_PLAN_COMMIT, "COMMIT"); }
-enum kl_rc kl_sql__parse_rollback(struct kl_parser *p) { return finish(p, KL_PLAN_ROLLBACK, "ROLLBACK"); }
+enum kl_rc kl_sql__parse_commit(struct kl_parser *p) { return parse_commit_or_rollback(p, KL_PLAN_COMMIT, "COMMIT"); }
+enum kl_rc kl_sql__parse_rollback(struct kl_parser *p) {
+    return parse_commit_or_rollback(p, KL_PLAN_ROLLBACK, "ROLLBACK");
+}
 
-enum kl_rc kl_sql__parse_savepoint(struct kl_parser *p) { return savepoint(p, KL_PLAN_SAVEPOINT); }
-enum kl_rc kl_sql__parse_release(struct kl_parser *p) { return savepoint(p, KL_PLAN_RELEASE); }
+enum kl_rc kl_sql__parse_savepoint(struct kl_parser *p) { return parse_savepoint_name(p, KL_PLAN_SAVEPOINT); }
+enum kl_rc kl_sql__parse_release(struct kl_parser *p) { return parse_savepoint_name(p, KL_PLAN_RELEASE); }
 
 /* ---- SET ---- */
 #define MAX_TIMEOUT_MS 2147483647
@@ -95,7 +97,7 @@ enum kl_rc kl_sql__parse_release(struct kl_parser *p) { return savepoint(p, KL_P
 static const struct {
     const char *name;
     const char *values[6];
-} fixed[] = {
+} fixed_settings[] = {
     {"client_encoding", {"utf8", "unicode"}},
     {"names", {"utf8", "unicode"}},
     {"timezone", {"utc", "gmt", "etc/utc", "z", "0"}},
@@ -124,16 +126,16 @@ static bool same_value(struct kl_slice a, const char *b) {
 /* Accepts SET if `name` is a fixed setting and `value` is one of its accepted values. Otherwise fails with
  * KL_E_UNSUPPORTED. */
 static enum kl_rc set_fixed(struct kl_parser *p, struct kl_slice name, struct kl_slice value, int at) {
-    size_t known = KL_LEN(fixed);
-    for (size_t i = 0; i < KL_LEN(fixed); i++) {
-        known = kl_slice_eq_str(name, fixed[i].name) ? i : known;
+    size_t known = KL_LEN(fixed_settings);
+    for (size_t i = 0; i < KL_LEN(fixed_settings); i++) {
+        known = kl_slice_eq_str(name, fixed_settings[i].name) ? i : known;
     }
     if (kl_slice_eq_str(name, "search_path")) {
         enum kl_rc rc = kl_fail_at(p->err, KL_E_UNSUPPORTED, at, "SET search_path is not available in this version");
         kl_err_hint(p->err, "Run USE namespace to choose where unqualified names are resolved.");
         return rc;
     }
-    if (known == KL_LEN(fixed)) {
+    if (known == KL_LEN(fixed_settings)) {
         enum kl_rc rc = kl_fail_at(
             p->err, KL_E_UNSUPPORTED, at, "SET %.*s is not available in this version", KL_FMT(kl_slice_head(name, 60)));
         bool is_caller = kl_slice_eq_str(name, "role") || kl_slice_eq(kl_slice_head(name, 11), KL_S("request.jwt"));
@@ -142,13 +144,13 @@ static enum kl_rc set_fixed(struct kl_parser *p, struct kl_slice name, struct kl
                       : "Only statement_timeout can be set.");
         return rc;
     }
-    for (size_t v = 0; v < KL_LEN(fixed[known].values) && fixed[known].values[v]; v++) {
-        if (same_value(value, fixed[known].values[v])) {
+    for (size_t v = 0; v < KL_LEN(fixed_settings[known].values) && fixed_settings[known].values[v]; v++) {
+        if (same_value(value, fixed_settings[known].values[v])) {
             return KL_OK;
         }
     }
     return kl_fail_at(p->err, KL_E_UNSUPPORTED, at, "%.*s is always %s, not \"%.*s\"", KL_FMT(name),
-        fixed[known].values[0], KL_FMT(kl_slice_head(value, 60)));
+        fixed_settings[known].values[0], KL_FMT(kl_slice_head(value, 60)));
 }
 
 /* Converts a timeout such as 1500, '5s' or '2 min' to milliseconds, the default unit. Returns false if it is invalid or
@@ -191,7 +193,7 @@ static enum kl_rc set_timeout(struct kl_parser *p, struct kl_slice value, int at
     }
     char *text = kl_arena_printf(p->arena, "%lld", (long long)ms);
     p->plan->text = kl_slice_str(text);
-    return text ? KL_OK : kl_sql__no_room(p->err);
+    return text ? KL_OK : kl_sql__no_memory(p->err);
 }
 
 /* Consumes the value of a setting: a word, a string or a number. A comma-separated list is joined into one string. */
@@ -213,7 +215,7 @@ static enum kl_rc set_value(struct kl_parser *p, struct kl_slice *ret) {
         }
     } while (rc == KL_OK && kl_sql__take_punct(p, ','));
     if (rc == KL_OK) {
-        rc = all.failed ? kl_sql__no_room(p->err) : kl_sql__plan_dup(p->plan, kl_buf_view(&all), ret, p->err);
+        rc = all.failed ? kl_sql__no_memory(p->err) : kl_sql__plan_dup(p->plan, kl_buf_view(&all), ret, p->err);
     }
     kl_buf_deinit(&all);
     return rc;
@@ -228,7 +230,7 @@ static enum kl_rc set_transaction(struct kl_parser *p) {
         }
         kl_sql__take_punct(p, ',');
         if (kl_sql__take(p, "isolation level")) {
-            KL_TRY(isolation(p));
+            KL_TRY(take_isolation_level(p));
         } else if (!kl_sql__take(p, "deferrable") && !kl_sql__take(p, "not deferrable")) {
             return kl_sql__syntax_error(p);
         }
@@ -258,7 +260,7 @@ static enum kl_rc set_name(struct kl_parser *p, bool *ret_special) {
         char *both = kl_arena_printf(p->arena, "%.*s.%.*s", KL_FMT(p->plan->name), KL_FMT(part));
         p->plan->name = kl_slice_str(both);
         if (!both) {
-            return kl_sql__no_room(p->err);
+            return kl_sql__no_memory(p->err);
         }
     }
     return KL_OK;
@@ -271,9 +273,9 @@ static enum kl_rc set_default(struct kl_parser *p, int at) {
     if (kl_slice_eq_str(p->plan->name, "statement_timeout")) {
         return KL_OK;
     }
-    for (size_t i = 0; i < KL_LEN(fixed); i++) {
-        if (kl_slice_eq_str(p->plan->name, fixed[i].name)) {
-            p->plan->text = kl_slice_str(fixed[i].values[0]);
+    for (size_t i = 0; i < KL_LEN(fixed_settings); i++) {
+        if (kl_slice_eq_str(p->plan->name, fixed_settings[i].name)) {
+            p->plan->text = kl_slice_str(fixed_settings[i].values[0]);
             return KL_OK;
         }
     }

@@ -8,13 +8,13 @@
  * affected. */
 #include "sql/command/parse_undo.h"
 
-#include "sql/command/moment.h"
+#include "sql/command/parse_time.h"
 #include "sql/plan/undo.h"
 
 static enum kl_rc start_undo_plan(struct kl_parser *p, enum kl_plan_kind kind) {
     kl_sql__start_plan(p, kind);
     p->plan->undo = KL_ARENA_NEW(p->arena, struct kl_plan_undo);
-    return p->plan->undo != NULL ? KL_OK : kl_sql__no_room(p->err);
+    return p->plan->undo != NULL ? KL_OK : kl_sql__no_memory(p->err);
 }
 
 static enum kl_rc take_change(struct kl_parser *p) {
@@ -35,7 +35,7 @@ enum kl_rc kl_sql__parse_undo(struct kl_parser *p) {
         return kl_fail_at(p->err, KL_E_INVALID_INPUT, at, "a token name cannot be empty");
     }
     if (kl_sql__take(p, "since")) {
-        KL_TRY(kl_sql__take_moment(p, &u->since_us));
+        KL_TRY(kl_sql__take_timestamp(p, &u->since_us));
     }
     return kl_sql__need_end(p);
 }

@@ -19,7 +19,7 @@ static const char *here(const struct kl_parser *p) {
     return p->tok.kind == KL_TOK_END ? p->stmt.ptr + p->stmt.len : p->tok.text.ptr;
 }
 
-static struct kl_slice since(const struct kl_parser *p, const char *from) {
+static struct kl_slice text_since(const struct kl_parser *p, const char *from) {
     return kl_slice(from, (size_t)(here(p) - from));
 }
 
@@ -43,9 +43,9 @@ static void skip_name(struct kl_parser *p) {
     } while (kl_sql__take_punct(p, '.'));
 }
 
-static bool looks_at(const struct kl_parser *p, const char *words) {
-    struct kl_parser look = *p;
-    return kl_sql__take(&look, words);
+static bool at_words(const struct kl_parser *p, const char *words) {
+    struct kl_parser ahead = *p;
+    return kl_sql__take(&ahead, words);
 }
 
 /* Appends a statement that consists of x->head and the parts. The parts are separated by newlines, because one may end
@@ -63,7 +63,7 @@ static enum kl_rc add(struct pieces *x, const struct kl_slice *parts, size_t n) 
     }
     x->all[x->n] = text.failed ? KL_SLICE_NONE : kl_arena_dup(x->p.arena, kl_buf_view(&text));
     kl_buf_deinit(&text);
-    return x->all[x->n++].ptr != NULL ? KL_OK : kl_sql__no_room(x->p.err);
+    return x->all[x->n++].ptr != NULL ? KL_OK : kl_sql__no_memory(x->p.err);
 }
 #define ADD(x, ...) add(x, (const struct kl_slice[]){__VA_ARGS__}, KL_LEN(((const struct kl_slice[]){__VA_ARGS__})))
 
@@ -80,7 +80,7 @@ static enum kl_rc split_names(struct pieces *x) {
         const char *from = here(p);
         kl_sql__take(p, "only");
         skip_name(p);
-        KL_TRY(ADD(x, since(p, from), tail));
+        KL_TRY(ADD(x, text_since(p, from), tail));
     } while (kl_sql__take_punct(p, ','));
     return KL_OK;
 }
@@ -90,7 +90,7 @@ static enum kl_rc split_names(struct pieces *x) {
 /* Returns true if the next clause is UNIQUE, CHECK, REFERENCES or PRIMARY KEY, which become constraints of the
  * table. */
 static bool at_constraint(const struct kl_parser *p) {
-    return looks_at(p, "unique") || looks_at(p, "check") || looks_at(p, "references") || looks_at(p, "primary key");
+    return at_words(p, "unique") || at_words(p, "check") || at_words(p, "references") || at_words(p, "primary key");
 }
 
 static void skip_clause(struct kl_parser *p) {
@@ -102,7 +102,7 @@ static void skip_clause(struct kl_parser *p) {
         }
         ends = at_end(p) || at_constraint(p);
         for (size_t i = 0; i < KL_LEN(begin); i++) {
-            ends = ends || looks_at(p, begin[i]);
+            ends = ends || at_words(p, begin[i]);
         }
     }
 }
@@ -111,10 +111,10 @@ static void skip_clause(struct kl_parser *p) {
  * is the text "CONSTRAINT name", or empty. */
 static enum kl_rc add_constraint(struct pieces *x, struct kl_slice label, struct kl_slice column) {
     struct kl_parser *p = &x->p;
-    bool key = looks_at(p, "primary key"), unique = looks_at(p, "unique"), check = looks_at(p, "check");
+    bool key = at_words(p, "primary key"), unique = at_words(p, "unique"), check = at_words(p, "check");
     const char *from = here(p);
     skip_clause(p);
-    struct kl_slice clause = since(p, from);
+    struct kl_slice clause = text_since(p, from);
     if (check) {
         return ADD(x, KL_S("ADD"), label, clause);
     }
@@ -128,7 +128,7 @@ static enum kl_rc add_constraint(struct pieces *x, struct kl_slice label, struct
  * column itself, and the second appends one statement for each table constraint. */
 static enum kl_rc split_column(struct pieces *x) {
     struct kl_parser *p = &x->p;
-    struct kl_slice column = p->tok.text, own[16] = {KL_S("ADD COLUMN")};
+    struct kl_slice column = p->tok.text, clauses[16] = {KL_S("ADD COLUMN")};
     const struct kl_parser start = *p;
     for (int constraints = 0; constraints < 2; constraints++) {
         size_t n = 1;
@@ -140,19 +140,19 @@ static enum kl_rc split_column(struct pieces *x) {
             }
             bool is_constraint = n > 1 && at_constraint(p);
             if (is_constraint && constraints) {
-                KL_TRY(add_constraint(x, since(p, from), column));
+                KL_TRY(add_constraint(x, text_since(p, from), column));
                 continue;
             }
             skip_clause(p);
-            if (!is_constraint && n == KL_LEN(own)) {
+            if (!is_constraint && n == KL_LEN(clauses)) {
                 return kl_sql__syntax_error(p);
             }
             if (!is_constraint) {
-                own[n++] = since(p, from);
+                clauses[n++] = text_since(p, from);
             }
         }
         if (!constraints) {
-            KL_TRY(add(x, own, n));
+            KL_TRY(add(x, clauses, n));
         }
     }
     return KL_OK;
@@ -162,16 +162,16 @@ static enum kl_rc split_operation(struct pieces *x) {
     struct kl_parser *p = &x->p;
     const char *from = here(p);
     if (kl_sql__take(p, "add")) {
-        bool is_column = kl_sql__take(p, "column") || !(at_constraint(p) || looks_at(p, "constraint") ||
-                                                          looks_at(p, "foreign key") || looks_at(p, "exclude"));
-        if (is_column && !looks_at(p, "if not exists")) {
+        bool is_column = kl_sql__take(p, "column") || !(at_constraint(p) || at_words(p, "constraint") ||
+                                                          at_words(p, "foreign key") || at_words(p, "exclude"));
+        if (is_column && !at_words(p, "if not exists")) {
             return split_column(x);
         }
     }
     while (!at_end(p)) {
         skip(p);
     }
-    return ADD(x, since(p, from));
+    return ADD(x, text_since(p, from));
 }
 
 static enum kl_rc split_operations(struct pieces *x) {
@@ -202,7 +202,7 @@ enum kl_rc kl_sql_pieces(
         kl_sql__take(p, "only");
         skip_name(p);
     }
-    x.head = since(p, stmt.ptr);
+    x.head = text_since(p, stmt.ptr);
     if (alters) {
         KL_TRY(split_operations(&x));
     } else {
@@ -213,7 +213,7 @@ enum kl_rc kl_sql_pieces(
     }
     *ret = KL_ARENA_ARRAY(arena, struct kl_slice, x.n);
     if (*ret == NULL) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     memcpy(*ret, all, x.n * sizeof(*all));
     *ret_n = x.n;

@@ -227,7 +227,7 @@ static void put_policy(struct kl_buf *out, const struct kl_table *t, const struc
 /* Prints the row-level security settings and the policies. Restrictive policies come first, so that running only some
  * of the statements never grants more access than running all of them. */
 static void put_row_security(struct kl_buf *out, const struct kl_table *t) {
-    if (t->options.row_security != KL_ROW_SECURITY_UNSAID) {
+    if (t->options.row_security != KL_ROW_SECURITY_UNSET) {
         kl_buf_puts(out, ";\nALTER TABLE ");
         put_table(out, t);
         kl_buf_printf(

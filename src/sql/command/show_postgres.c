@@ -46,21 +46,21 @@ static void put_sql(struct kl_buf *out, struct kl_slice sql) {
     struct kl_parser p;
     const char *copied = sql.ptr;
     for (kl_sql__parser_init(&p, NULL, sql, NULL); p.tok.kind != KL_TOK_END && p.tok.kind != KL_TOK_BAD;) {
-        struct kl_parser look = p;
-        const char *instead = NULL;
+        struct kl_parser ahead = p;
+        const char *replacement = NULL;
         bool is_default = p.tok.kind == KL_TOK_IDENT ? kl_slice_eq_str(kl_sql__tok_body(&p.tok), "default")
                                                      : kl_sql__at_word(&p, "default");
         bool is_user = kl_sql__at_word(&p, "current_user") || kl_sql__at_word(&p, "current_user_id");
-        kl_sql__advance(&look);
-        if (is_default && look.tok.punct == '.') {
-            instead = "public.";
-        } else if (is_user && kl_sql__take_punct(&look, '(') && look.tok.punct == ')') {
-            instead = "current_user";
+        kl_sql__advance(&ahead);
+        if (is_default && ahead.tok.punct == '.') {
+            replacement = "public.";
+        } else if (is_user && kl_sql__take_punct(&ahead, '(') && ahead.tok.punct == ')') {
+            replacement = "current_user";
         }
-        if (instead) {
-            kl_buf_printf(out, "%.*s%s", (int)(p.tok.text.ptr - copied), copied, instead);
-            copied = look.tok.text.ptr + 1;
-            p = look;
+        if (replacement) {
+            kl_buf_printf(out, "%.*s%s", (int)(p.tok.text.ptr - copied), copied, replacement);
+            copied = ahead.tok.text.ptr + 1;
+            p = ahead;
         }
         kl_sql__advance(&p);
     }
@@ -95,7 +95,7 @@ static void put_type(struct kl_buf *out, const struct kl_column *c) {
     }
 }
 
-static bool counts(const struct kl_column *c) {
+static bool is_identity(const struct kl_column *c) {
     return c->def.kind == KL_DEFAULT_SEQUENCE ||
            (c->def.kind == KL_DEFAULT_SNOWFLAKE && c->type.id == KL_T_BIGINT && !c->nullable);
 }
@@ -126,7 +126,7 @@ static void put_literal(struct kl_buf *out, const struct kl_val *v) {
  * put_expressions instead. */
 static void put_default(struct kl_buf *out, const struct kl_column *c) {
     enum kl_default_kind kind = c->def.kind;
-    if (counts(c)) {
+    if (is_identity(c)) {
         put_identity(out, c);
     } else if (kind == KL_DEFAULT_LITERAL && !c->def.value.null) {
         kl_buf_puts(out, " DEFAULT ");
@@ -144,6 +144,7 @@ static void put_default(struct kl_buf *out, const struct kl_column *c) {
 
 /* ---- the table ---- */
 
+/* Appends SQL comments about the table's properties that PostgreSQL cannot represent. */
 static void put_remarks(struct kl_buf *out, const struct kl_table *t) {
     if (t->type == KL_TABLE_STREAM) {
         kl_buf_printf(out,
@@ -178,7 +179,7 @@ static void put_definition(struct kl_buf *out, const struct kl_table *t) {
 
 /* Prints a setval() call that makes the column's sequence, which all users now share, continue after the highest
  * existing ID. */
-static void put_counter(struct kl_buf *out, const struct kl_table *t, const struct kl_column *c) {
+static void put_setval(struct kl_buf *out, const struct kl_table *t, const struct kl_column *c) {
     struct kl_buf name = {0};
     put_table(&name, "", t);
     kl_buf_puts(out, "SELECT setval(pg_get_serial_sequence(");
@@ -254,8 +255,8 @@ static void put_keys(struct kl_buf *out, const struct kl_table *t) {
         }
     }
     for (size_t i = 0; i < t->n_cols; i++) {
-        if (counts(&t->cols[i])) {
-            put_counter(out, t, &t->cols[i]);
+        if (is_identity(&t->cols[i])) {
+            put_setval(out, t, &t->cols[i]);
         }
     }
     if (has_owners(t) || kl_table_has_row_security(t) || t->options.row_security == KL_ROW_SECURITY_DISABLED) {

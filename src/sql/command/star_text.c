@@ -49,7 +49,7 @@ static enum kl_rc write_select(
     struct writer *w, const struct kl_withs *outer, const PgQuery__SelectStmt *s, struct kl_err *err) {
     struct kl_withs withs = {.outer = outer,
         .with = s->with_clause,
-        .n_seen = s->with_clause ? s->with_clause->n_ctes : 0,
+        .n_visible = s->with_clause ? s->with_clause->n_ctes : 0,
         .depth = outer->depth + 1,
         .steps = outer->steps};
     if (s->op > PG_QUERY__SET_OPERATION__SETOP_NONE && s->larg && s->rarg) {
@@ -85,25 +85,25 @@ static enum kl_rc write_text(
     struct writer *w, struct kl_arena *arena, const PgQuery__Node *n, struct kl_slice *text, struct kl_err *err) {
     size_t steps = 10000;
     struct kl_withs none = {.steps = &steps};
-    struct kl_err why = {0};
-    enum kl_rc rc = write_select(w, &none, n->select_stmt, &why);
+    struct kl_err select_err = {0};
+    enum kl_rc rc = write_select(w, &none, n->select_stmt, &select_err);
     if (rc == KL_E_UNSUPPORTED || (rc == KL_OK && !w->any)) {
         return KL_OK;
     }
     if (rc != KL_OK) {
-        return kl_fail(err, rc, "%s", why.msg);
+        return kl_fail(err, rc, "%s", select_err.msg);
     }
     kl_buf_slice(&w->out, kl_slice(w->text.ptr + w->done, w->text.len - w->done));
     struct kl_slice written = w->out.failed ? KL_SLICE_NONE : kl_arena_dup(arena, kl_buf_view(&w->out));
     if (!written.ptr) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     *text = written;
     return KL_OK;
 }
 
 /* Rebinds plan->query from the expanded text, because DuckDB's * orders the columns that USING merges differently. */
-static enum kl_rc bind_again(struct kl_parser *p, struct kl_slice text) {
+static enum kl_rc rebind_query(struct kl_parser *p, struct kl_slice text) {
     struct kl_query_input in = {.text = text.ptr, .plain = true, .declared = true};
     struct kl_plan *query;
     enum kl_rc rc = kl_sql__bind_query(p->ctx, &in, &query, p->err);
@@ -118,7 +118,7 @@ static enum kl_rc bind_again(struct kl_parser *p, struct kl_slice text) {
     return KL_OK;
 }
 
-enum kl_rc kl_sql__write_out_stars(struct kl_parser *p, struct kl_slice *text) {
+enum kl_rc kl_sql__expand_stars(struct kl_parser *p, struct kl_slice *text) {
     PgQuery__ParseResult *tree;
     KL_TRY(kl_pg__parse(text->ptr, false, &tree, p->err));
     struct writer w = {.b = {.ctx = p->ctx, .eb = {.arena = p->arena}}, .text = *text};
@@ -128,5 +128,5 @@ enum kl_rc kl_sql__write_out_stars(struct kl_parser *p, struct kl_slice *text) {
         n && n->node_case == PG_QUERY__NODE__NODE_SELECT_STMT ? write_text(&w, p->arena, n, text, p->err) : KL_OK;
     kl_buf_deinit(&w.out);
     pg_query__parse_result__free_unpacked(tree, NULL);
-    return rc == KL_OK && text->ptr != w.text.ptr ? bind_again(p, *text) : rc;
+    return rc == KL_OK && text->ptr != w.text.ptr ? rebind_query(p, *text) : rc;
 }

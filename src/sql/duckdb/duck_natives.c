@@ -92,7 +92,8 @@ static enum kl_rc run(const struct kl_duck_native *f, const struct kl_duck_query
     size_t n, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
     const struct kl_expr *self = f->self;
     struct kl_expr call = *self;
-    struct kl_steps steps = query ? kl_steps_until(query->until) : kl_steps_brief(); /* while a statement is prepared */
+    struct kl_steps steps =
+        query ? kl_steps_with_deadline(query->until) : kl_steps_brief(); /* while a statement is prepared */
     const struct kl_session nobody = {0}, *session = query && query->session ? query->session : &nobody;
     struct kl_eval ev = {.arena = arena, .session = session, .steps = &steps};
     if (query != NULL) {
@@ -194,7 +195,7 @@ static void make(void) {
         if (!f->fn || has_own(f->name)) {
             continue;
         }
-        size_t least = kl_func__least_args(f->args), named = strlen(f->args);
+        size_t least = kl_func__min_args(f->args), named = strlen(f->args);
         bool repeats = strchr(f->args, '*') != NULL;
         named -= (strchr(f->args, '|') != NULL) + repeats;
         if (repeats) { /* its last letter once, and then as often as it comes */

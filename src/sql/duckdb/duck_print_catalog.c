@@ -19,7 +19,7 @@
 static void open_call(struct kl_dp *p, const struct kl_pg_function *fn) {
     p->reads_catalog = true;
     p->plan->uses |= KL_USES_SESSION;
-    kl_buf_printf(p->out, KL_DP_CATALOG_CALL "(%zu", kl_sql__pg_function_place(fn));
+    kl_buf_printf(p->out, KL_DP_CATALOG_CALL "(%zu", kl_sql__pg_function_index(fn));
 }
 
 static void close_as(struct kl_dp *p, struct kl_type t) {

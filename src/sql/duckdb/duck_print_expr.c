@@ -245,7 +245,7 @@ static enum kl_rc meeting(struct kl_dp *p, PgQuery__Node *n) {
 
 enum kl_rc kl_dp__node(struct kl_dp *p, PgQuery__Node *n) {
     const struct kl_enum_scope enums = kl_dp__enum_scope(p);
-    KL_TRY(kl_sql__with_enums(&enums, (const PgQuery__Node **)&n, p->err));
+    KL_TRY(kl_sql__rewrite_enums(&enums, (const PgQuery__Node **)&n, p->err));
     if (p->inferred) {
         kl_dp__infer_params(p, n);
     }

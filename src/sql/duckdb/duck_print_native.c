@@ -21,7 +21,7 @@ static bool is_searched(char letter) { return letter == 'V' || letter == 'Q'; }
 static bool resolve(const char *name, const struct kl_type *types, size_t n, struct native_call *ret) {
     for (size_t i = 0; i < kl_func__count; i++) {
         const struct kl_func *f = &kl_func__table[i];
-        bool ok = f->fn && strcmp(f->name, name) == 0 && n >= kl_func__least_args(f->args);
+        bool ok = f->fn && strcmp(f->name, name) == 0 && n >= kl_func__min_args(f->args);
         for (size_t a = 0; ok && a < n; a++) {
             char letter = kl_func__letter(f->args, a);
             ret->letters[a] = kl_dp__choice(letter, types[a]);
@@ -82,7 +82,7 @@ bool kl_dp__has_native(const char *name, size_t n) {
     bool found = false;
     for (size_t i = 0; i < kl_func__count && !found; i++) {
         const struct kl_func *f = &kl_func__table[i];
-        found = f->fn && strcmp(f->name, name) == 0 && n >= kl_func__least_args(f->args) && n <= KL_DUCK_NATIVE_ARGS;
+        found = f->fn && strcmp(f->name, name) == 0 && n >= kl_func__min_args(f->args) && n <= KL_DUCK_NATIVE_ARGS;
         for (size_t a = 0; found && a < n; a++) {
             found = kl_dp__choice(kl_func__letter(f->args, a), KL_TYPE(NULL)) != '\0';
         }

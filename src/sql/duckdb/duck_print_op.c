@@ -513,7 +513,7 @@ static enum kl_rc like(struct kl_dp *p, PgQuery__AExpr *e, const char *word) {
 /* ~~ is LIKE, and ~~* ILIKE. */
 static enum kl_rc op_or_like(struct kl_dp *p, PgQuery__AExpr *e) {
     const char *name = e->lexpr ? kl_dp__operator_name(e->name, e->n_name) : NULL;
-    PgQuery__AExprKind kind = name ? kl_sql__kind_of(name) : PG_QUERY__A__EXPR__KIND__AEXPR_OP;
+    PgQuery__AExprKind kind = name ? kl_sql__operator_kind(name) : PG_QUERY__A__EXPR__KIND__AEXPR_OP;
     return kind == PG_QUERY__A__EXPR__KIND__AEXPR_LIKE    ? like(p, e, "LIKE")
            : kind == PG_QUERY__A__EXPR__KIND__AEXPR_ILIKE ? like(p, e, "ILIKE")
                                                           : op(p, e);
@@ -591,7 +591,7 @@ static enum kl_rc between(struct kl_dp *p, PgQuery__AExpr *e, bool negate, bool 
 static enum kl_rc any_element(struct kl_dp *p, PgQuery__AExpr *e, bool all) {
     PgQuery__AArrayExpr *a = e->rexpr->a_array_expr;
     PgQuery__AExpr one = *e;
-    one.kind = kl_sql__kind_of(kl_dp__operator_name(e->name, e->n_name));
+    one.kind = kl_sql__operator_kind(kl_dp__operator_name(e->name, e->n_name));
     kl_dp__puts(p, "(");
     for (size_t i = 0; i < a->n_elements; i++) {
         one.rexpr = a->elements[i];
@@ -605,7 +605,7 @@ static enum kl_rc any_element(struct kl_dp *p, PgQuery__AExpr *e, bool all) {
 /* x LIKE ANY (array), of an array that is not written out. One answer decides, else a NULL leaves it open. */
 static enum kl_rc any_pattern(struct kl_dp *p, PgQuery__AExpr *e, bool all) {
     const char *name = kl_dp__operator_name(e->name, e->n_name);
-    PgQuery__AExprKind kind = name ? kl_sql__kind_of(name) : PG_QUERY__A__EXPR__KIND__AEXPR_OP;
+    PgQuery__AExprKind kind = name ? kl_sql__operator_kind(name) : PG_QUERY__A__EXPR__KIND__AEXPR_OP;
     if (kind != PG_QUERY__A__EXPR__KIND__AEXPR_LIKE && kind != PG_QUERY__A__EXPR__KIND__AEXPR_ILIKE) {
         return kl_dp__no_operator(p, name, e->location);
     }

@@ -1,4 +1,4 @@
-/* Which columns of scans stand behind a column of a relation (docs/adr/069).
+/* Which columns of scans stand behind a column of a relation (ADR 069).
  *
  * The statement is a graph. Its nodes, origins, are columns. An edge from x to y says: where only rows count whose x
  * passes a test that NULL fails, only those count whose y passes it. Edges come from equalities, and from set

@@ -7,7 +7,7 @@
 
 void kl_dp__expect(const struct kl_dp *p, const PgQuery__Node *n, struct kl_type t) {
     if (p->inferred && kl_dp__open_param(p, n)) {
-        kl_expr_note_type(p->inferred, (unsigned)n->param_ref->number - 1, t);
+        kl_expr_infer_type(p->inferred, (unsigned)n->param_ref->number - 1, t);
     }
 }
 

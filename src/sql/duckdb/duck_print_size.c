@@ -1,4 +1,4 @@
-/* Counts the size that a query will have inside DuckDB, before DuckDB sees it (docs/adr/085).
+/* Counts the size that a query will have inside DuckDB, before DuckDB sees it (ADR 085).
  *
  * A short text can expand to a huge plan, because DuckDB copies its parts: the columns behind a star, the query of a
  * WITH item, the expression behind an alias, a condition for each branch of a set operation. The printer adds every

@@ -133,10 +133,10 @@ void kl_agg__reset(struct kl_aggregator *a) {
     a->seen = (struct kl_key_table){.arena = &a->arena, .n_keys = 2};
 }
 
-enum kl_rc kl_agg__full(struct kl_aggregator *a, struct kl_err *err) {
+enum kl_rc kl_agg__out_of_memory(struct kl_aggregator *a, struct kl_err *err) {
     struct kl_budget *budget = a->ev->budget;
-    if (budget != NULL && budget->most != UINT64_MAX) {
-        return kl_eval_spend(a->ev, budget->most + 1);
+    if (budget != NULL && budget->limit != UINT64_MAX) {
+        return kl_eval_spend(a->ev, budget->limit + 1);
     }
     kl_fail(err, KL_E_TOO_LARGE, "the groups, aggregates or windows of this query exceed its memory limit");
     kl_err_hint(err, "Add a WHERE clause, or select fewer columns.");
@@ -144,40 +144,41 @@ enum kl_rc kl_agg__full(struct kl_aggregator *a, struct kl_err *err) {
 }
 
 /* Ensures that the buffer has space for `more` additional bytes. Returns false if the arena is full. */
-static bool reserve(struct kl_agg_room *room, struct kl_arena *arena, size_t more) {
-    if (room->bytes != NULL && more <= room->cap - room->len) {
+static bool reserve(struct kl_agg_buffer *buffer, struct kl_arena *arena, size_t more) {
+    if (buffer->bytes != NULL && more <= buffer->cap - buffer->len) {
         return true;
     }
-    size_t cap = KL_MAX(room->len + more, 2 * room->cap);
+    size_t cap = KL_MAX(buffer->len + more, 2 * buffer->cap);
     char *bytes = kl_arena_alloc(arena, cap);
     if (bytes != NULL) {
-        room->bytes = room->len > 0 ? memcpy(bytes, room->bytes, room->len) : bytes;
-        room->cap = cap;
+        buffer->bytes = buffer->len > 0 ? memcpy(bytes, buffer->bytes, buffer->len) : bytes;
+        buffer->cap = cap;
     }
     return bytes != NULL;
 }
 
-static bool append(struct kl_agg_room *room, struct kl_arena *arena, const void *p, size_t n) {
-    if (!reserve(room, arena, n)) {
+static bool append(struct kl_agg_buffer *buffer, struct kl_arena *arena, const void *p, size_t n) {
+    if (!reserve(buffer, arena, n)) {
         return false;
     }
     if (n > 0) {
-        memcpy(room->bytes + room->len, p, n);
+        memcpy(buffer->bytes + buffer->len, p, n);
     }
-    room->len += n;
+    buffer->len += n;
     return true;
 }
 
-struct kl_val *kl_agg__keep(struct kl_agg_room *room, struct kl_arena *arena, const struct kl_val *vals, size_t n) {
+struct kl_val *kl_agg__copy_values(
+    struct kl_agg_buffer *buffer, struct kl_arena *arena, const struct kl_val *vals, size_t n) {
     size_t size = n * sizeof(*vals);
     for (size_t i = 0; i < n; i++) {
         size += kl_val_borrowed(&vals[i]);
     }
-    room->len = 0;
-    if (!reserve(room, arena, size)) {
+    buffer->len = 0;
+    if (!reserve(buffer, arena, size)) {
         return NULL;
     }
-    struct kl_val *copy = (struct kl_val *)room->bytes;
+    struct kl_val *copy = (struct kl_val *)buffer->bytes;
     char *bytes = (char *)(copy + n);
     for (size_t i = 0; i < n; i++) {
         size_t len = kl_val_borrowed(&vals[i]);
@@ -238,15 +239,15 @@ static enum kl_rc write_piece(struct kl_aggregator *a, const struct kl_agg *agg,
         kl_func__put_json(&a->piece, &second);
     }
     if (a->piece.failed) {
-        return kl_agg__full(a, err);
+        return kl_agg__out_of_memory(a, err);
     }
     return kl_eval_charge(a->ev, a->piece.len, err);
 }
 
 /* Appends a piece to the result. The first piece omits its separator and, for arrays and JSON, gets the opening bracket
  * instead. Returns false if the arena is full. */
-static bool join(
-    struct kl_aggregator *a, const struct kl_agg *agg, const struct piece *p, bool first, struct kl_agg_room *to) {
+static bool append_piece(
+    struct kl_aggregator *a, const struct kl_agg *agg, const struct piece *p, bool first, struct kl_agg_buffer *to) {
     struct kl_slice text = first ? kl_slice_from(p->text, p->separator_len) : p->text;
     bool opens = first && agg->kind != KL_AGG_STRING;
     return reserve(to, &a->arena, text.len + 2) &&
@@ -262,22 +263,22 @@ static enum kl_rc add_piece(struct kl_aggregator *a, const struct kl_agg *agg, s
     KL_TRY(write_piece(a, agg, v, &now.separator_len, err));
     now.text = kl_buf_view(&a->piece);
     if (agg->n_order == 0) {
-        return join(a, agg, &now, s->count == 1, &s->room) ? KL_OK : kl_agg__full(a, err);
+        return append_piece(a, agg, &now, s->count == 1, &s->buffer) ? KL_OK : kl_agg__out_of_memory(a, err);
     }
     struct piece *p = kl_arena_alloc(&a->arena, sizeof(*p) + agg->n_order * sizeof(p->keys[0]));
     now.text = kl_arena_dup(&a->arena, now.text);
     if (p == NULL || now.text.ptr == NULL) {
-        return kl_agg__full(a, err);
+        return kl_agg__out_of_memory(a, err);
     }
     *p = now;
     for (size_t i = 0; i < agg->n_order; i++) {
         struct kl_val key;
         KL_TRY(kl_expr_eval(agg->order[i].expr, a->ev, &key, err));
         if (!kl_val_dup(&a->arena, &key, &p->keys[i])) {
-            return kl_agg__full(a, err);
+            return kl_agg__out_of_memory(a, err);
         }
     }
-    return append(&s->room, &a->arena, &p, sizeof(p)) ? KL_OK : kl_agg__full(a, err);
+    return append(&s->buffer, &a->arena, &p, sizeof(p)) ? KL_OK : kl_agg__out_of_memory(a, err);
 }
 
 static int compare_pieces(const void *left, const void *right, void *ctx) {
@@ -290,19 +291,19 @@ static int compare_pieces(const void *left, const void *right, void *ctx) {
 /* Produces the result of a concatenating aggregate: sorts and joins the stored pieces if it has ORDER BY, and adds the
  * closing bracket. Returns false if the arena is full. */
 static bool finish_text(struct kl_aggregator *a, const struct kl_agg *agg, struct kl_agg_state *s, struct kl_val *ret) {
-    struct kl_agg_room text = s->room;
+    struct kl_agg_buffer text = s->buffer;
     bool ok = true;
     if (agg->n_order > 0) {
-        struct piece **pieces = (struct piece **)s->room.bytes;
+        struct piece **pieces = (struct piece **)s->buffer.bytes;
         size_t len = 2;
         qsort_r(pieces, s->count, sizeof(*pieces), compare_pieces, (void *)agg);
         for (size_t i = 0; i < s->count; i++) {
             len += pieces[i]->text.len;
         }
-        text = (struct kl_agg_room){0};
+        text = (struct kl_agg_buffer){0};
         ok = reserve(&text, &a->arena, len);
         for (size_t i = 0; ok && i < s->count; i++) {
-            ok = join(a, agg, pieces[i], i == 0, &text);
+            ok = append_piece(a, agg, pieces[i], i == 0, &text);
         }
     }
     ok = ok && append(&text, &a->arena, agg->kind == KL_AGG_JSON_OBJECT ? "}" : "]", agg->kind != KL_AGG_STRING);
@@ -322,11 +323,11 @@ static enum kl_rc add_extreme(
             return KL_OK;
         }
     }
-    const struct kl_val *kept = kl_val_borrowed(v) > 0 ? kl_agg__keep(&s->room, &a->arena, v, 1) : v;
-    if (kept == NULL) {
-        return kl_agg__full(a, err);
+    const struct kl_val *stored = kl_val_borrowed(v) > 0 ? kl_agg__copy_values(&s->buffer, &a->arena, v, 1) : v;
+    if (stored == NULL) {
+        return kl_agg__out_of_memory(a, err);
     }
-    s->value = *kept;
+    s->value = *stored;
     return KL_OK;
 }
 
@@ -362,8 +363,8 @@ enum kl_rc kl_agg__add_one(
     KL_TRY(agg->arg->eval(agg->arg, a->ev, &v, err));
     counts = !v.null || agg->kind >= KL_AGG_ARRAY;
     if (counts && agg->distinct &&
-        !kl_key_table_enter(&a->seen, (struct kl_val[]){kl_val_i64((intptr_t)s), v}, &counts)) {
-        return kl_agg__full(a, err);
+        !kl_key_table_find_or_add(&a->seen, (struct kl_val[]){kl_val_i64((intptr_t)s), v}, &counts)) {
+        return kl_agg__out_of_memory(a, err);
     }
     if (!counts) {
         return KL_OK;
@@ -383,8 +384,8 @@ enum kl_rc kl_agg__add_one(
         return add_extreme(a, false, s, &v, err);
     case KL_AGG_PERCENTILE_CONT:
     case KL_AGG_PERCENTILE_DISC:
-        if (!kl_val_dup(&a->arena, &v, &s->value) || !append(&s->room, &a->arena, &s->value, sizeof(v))) {
-            return kl_agg__full(a, err);
+        if (!kl_val_dup(&a->arena, &v, &s->value) || !append(&s->buffer, &a->arena, &s->value, sizeof(v))) {
+            return kl_agg__out_of_memory(a, err);
         }
         return KL_OK;
     default:
@@ -419,7 +420,7 @@ static int compare_values(const void *left, const void *right, void *order) {
 /* Sorts the collected values and computes percentile_disc(), or percentile_cont() by linear interpolation. */
 static enum kl_rc finish_percentile(
     struct kl_aggregator *a, const struct kl_agg *agg, struct kl_agg_state *s, struct kl_val *ret, struct kl_err *err) {
-    struct kl_val *values = (struct kl_val *)s->room.bytes, fraction;
+    struct kl_val *values = (struct kl_val *)s->buffer.bytes, fraction;
     KL_TRY(kl_expr_eval(agg->second, a->ev, &fraction, err));
     if (fraction.null) {
         *ret = kl_val_null(agg->type.id);
@@ -449,7 +450,7 @@ enum kl_rc kl_agg__finish(
             ret[i] = kl_val_null(agg->type.id);
         } else if (agg->kind >= KL_AGG_STRING) {
             if (!finish_text(a, agg, s, &ret[i])) {
-                return kl_agg__full(a, err);
+                return kl_agg__out_of_memory(a, err);
             }
         } else if (agg->kind >= KL_AGG_PERCENTILE_CONT) {
             KL_TRY(finish_percentile(a, agg, s, &ret[i], err));

@@ -7,7 +7,7 @@
 #include "sql/expr/node.h"
 
 /* A growable byte buffer in an arena. It can be appended to, or overwritten without allocating again. */
-struct kl_agg_room {
+struct kl_agg_buffer {
     char *bytes;
     size_t len, cap;
 };
@@ -18,7 +18,7 @@ struct kl_agg_state {
     struct kl_val value; /* running result; a sum of integers is held as a decimal */
     /* Holds the bytes that `value` borrows, the text being concatenated, or (with ORDER BY) pointers to the pieces of
      * that text. */
-    struct kl_agg_room room;
+    struct kl_agg_buffer buffer;
 };
 
 /* The aggregates of a query, and the memory for the states of all groups. The struct must not be moved after
@@ -42,7 +42,7 @@ enum kl_rc kl_agg__add(struct kl_aggregator *a, struct kl_agg_state *states, str
 enum kl_rc kl_agg__add_one(
     struct kl_aggregator *a, const struct kl_agg *agg, struct kl_agg_state *state, struct kl_err *err);
 /* Returns true if all aggregates can be computed with kl_agg__add_batch. */
-bool kl_agg__takes_batches(const struct kl_aggregator *a);
+bool kl_agg__supports_batches(const struct kl_aggregator *a);
 /* Adds all rows of a batch to the states. `row` must be ev->row, and is overwritten. */
 enum kl_rc kl_agg__add_batch(struct kl_aggregator *a, struct kl_agg_state *states, struct kl_row_batch *b,
     struct kl_val *row, struct kl_err *err);
@@ -52,15 +52,17 @@ enum kl_rc kl_agg__finish(struct kl_aggregator *a, struct kl_agg_state *states, 
 
 /* Returns the error for a full arena: KL_E_COSTLY if another executor can take over the query, otherwise
  * KL_E_TOO_LARGE. */
-enum kl_rc kl_agg__full(struct kl_aggregator *a, struct kl_err *err);
+enum kl_rc kl_agg__out_of_memory(struct kl_aggregator *a, struct kl_err *err);
 /* Replaces the contents of the buffer with a deep copy of n values. Returns the copy, or NULL if the arena is full. */
-struct kl_val *kl_agg__keep(struct kl_agg_room *room, struct kl_arena *arena, const struct kl_val *vals, size_t n);
+struct kl_val *kl_agg__copy_values(
+    struct kl_agg_buffer *buffer, struct kl_arena *arena, const struct kl_val *vals, size_t n);
 
 /* Returns true if the aggregate simply counts rows: COUNT(*), or COUNT of a column or constant that is never NULL. */
 static inline bool kl_agg_counts_rows(const struct kl_agg *a) {
-    bool of_all = a->kind == KL_AGG_COUNT && (a->arg->kind == KL_EXPR_KIND_SLOT || kl_expr__is_const(a->arg)) &&
-                  !kl_expr_nullable(a->arg);
-    return (a->kind == KL_AGG_COUNT_STAR || of_all) && a->filter == NULL && !a->distinct;
+    bool counts_non_null = a->kind == KL_AGG_COUNT &&
+                           (a->arg->kind == KL_EXPR_KIND_SLOT || kl_expr__is_const(a->arg)) &&
+                           !kl_expr_nullable(a->arg);
+    return (a->kind == KL_AGG_COUNT_STAR || counts_non_null) && a->filter == NULL && !a->distinct;
 }
 
 #endif

@@ -5,18 +5,18 @@
 
 #include <math.h>
 
-bool kl_agg__takes_batches(const struct kl_aggregator *a) {
-    bool takes = true;
-    for (size_t i = 0; takes && i < a->n; i++) {
+bool kl_agg__supports_batches(const struct kl_aggregator *a) {
+    bool supported = true;
+    for (size_t i = 0; supported && i < a->n; i++) {
         const struct kl_agg *agg = &a->aggs[i];
-        takes = agg->kind <= KL_AGG_BOOL_OR && agg->filter == NULL && agg->n_order == 0 &&
-                (agg->arg == NULL || agg->arg->kind == KL_EXPR_KIND_SLOT);
+        supported = agg->kind <= KL_AGG_BOOL_OR && agg->filter == NULL && agg->n_order == 0 &&
+                    (agg->arg == NULL || agg->arg->kind == KL_EXPR_KIND_SLOT);
     }
-    return takes;
+    return supported;
 }
 
 struct values {
-    const struct kl_column_vector *of;
+    const struct kl_column_vector *vector;
     const uint16_t *rows; /* positions of the non-NULL rows */
     size_t n;
 };
@@ -24,7 +24,7 @@ struct values {
 /* Adds the values to the running sum in one loop. Returns false, leaving the state unchanged, if the sum might overflow
  * and the rows must be added one by one. */
 static bool add_up(const struct kl_agg *agg, const struct values *v, struct kl_agg_state *s) {
-    const struct kl_column_vector *c = v->of;
+    const struct kl_column_vector *c = v->vector;
     if (c->form == KL_CELL_REAL) {
         double sum = s->value.d;
         for (size_t i = 0; i < v->n; i++) {
@@ -67,12 +67,12 @@ static bool add_up(const struct kl_agg *agg, const struct values *v, struct kl_a
  * all other values. */
 static void keep_extreme(struct values *v, bool least) {
     size_t first = 0;
-    if (v->of->form == KL_CELL_INT) {
-        FIND_EXTREME(int64_t, v->of->ints, least ? x < best : x > best)
-    } else if (v->of->form == KL_CELL_REAL) {
-        FIND_EXTREME(double, v->of->reals, least ? !(x >= best) && !isnan(x) : !(x <= best) && !isnan(best))
-    } else if (v->of->form == KL_CELL_DECIMAL) {
-        FIND_EXTREME(__int128, v->of->decimals, least ? x < best : x > best)
+    if (v->vector->form == KL_CELL_INT) {
+        FIND_EXTREME(int64_t, v->vector->ints, least ? x < best : x > best)
+    } else if (v->vector->form == KL_CELL_REAL) {
+        FIND_EXTREME(double, v->vector->reals, least ? !(x >= best) && !isnan(x) : !(x <= best) && !isnan(best))
+    } else if (v->vector->form == KL_CELL_DECIMAL) {
+        FIND_EXTREME(__int128, v->vector->decimals, least ? x < best : x > best)
     } else {
         return;
     }
@@ -93,7 +93,7 @@ static enum kl_rc add_values(struct kl_aggregator *a, const struct kl_agg *agg, 
         keep_extreme(v, agg->kind == KL_AGG_MIN || agg->kind == KL_AGG_BOOL_AND);
     }
     for (size_t i = 0; i < v->n; i++) {
-        kl_column_vector_get(v->of, v->rows[i], slot);
+        kl_column_vector_get(v->vector, v->rows[i], slot);
         KL_TRY(kl_agg__add_one(a, agg, s, err));
     }
     return KL_OK;
@@ -109,12 +109,12 @@ enum kl_rc kl_agg__add_batch(struct kl_aggregator *a, struct kl_agg_state *state
             states[k].count += b->n;
             continue;
         }
-        KL_TRY(b->vector(b, agg->arg->index, &v.of, err));
-        if (v.of->nulls != NULL) {
-            v = (struct values){v.of, present, 0};
+        KL_TRY(b->vector(b, agg->arg->index, &v.vector, err));
+        if (v.vector->nulls != NULL) {
+            v = (struct values){v.vector, present, 0};
             for (size_t i = 0; i < b->n; i++) {
                 present[v.n] = b->rows[i];
-                v.n += !v.of->nulls[b->rows[i]];
+                v.n += !v.vector->nulls[b->rows[i]];
             }
         }
         KL_TRY(add_values(a, agg, &states[k], &v, &row[agg->arg->index], err));

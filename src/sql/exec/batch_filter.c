@@ -145,31 +145,31 @@ enum kl_rc kl_batch_keep_until(struct kl_row_batch *b, size_t slot, const struct
 
 /* ---- compiling expressions into tests ---- */
 
-struct making {
+struct builder {
     struct kl_batch_filter *f;
     struct kl_eval ev; /* copy of the caller's context that allocates from the filter's arena */
     size_t first, n_tests;
     const struct kl_batch_test **end; /* tail of the list f->tests */
 };
 
-static struct kl_batch_test *new_test(struct making *m, struct kl_batch_test t) {
-    struct kl_batch_test *made = m->n_tests++ < MAX_TESTS ? KL_ARENA_NEW(&m->f->arena, struct kl_batch_test) : NULL;
-    if (made != NULL) {
-        *made = t;
+static struct kl_batch_test *new_test(struct builder *m, struct kl_batch_test t) {
+    struct kl_batch_test *test = m->n_tests++ < MAX_TESTS ? KL_ARENA_NEW(&m->f->arena, struct kl_batch_test) : NULL;
+    if (test != NULL) {
+        *test = t;
     }
-    return made;
+    return test;
 }
 
 /* Returns the batch slot that e reads directly, or -1 if e is anything else. Ignores a cast of an integer to BIGINT,
  * which does not change the value. */
-static int slot_of(const struct making *m, const struct kl_expr *e) {
+static int slot_of(const struct builder *m, const struct kl_expr *e) {
     if (e->kind == KL_EXPR_KIND_CAST && e->type.id == KL_T_BIGINT && kl_type_is_integer(e->args[0]->type.id)) {
         e = e->args[0];
     }
     return e->kind == KL_EXPR_KIND_SLOT && e->index >= m->first ? (int)(e->index - m->first) : -1;
 }
 
-static bool is_fixed(const struct making *m, const struct kl_expr *e) {
+static bool is_fixed(const struct builder *m, const struct kl_expr *e) {
     if (e->flags & (KL_EXPR_VOLATILE | KL_EXPR_SUBQUERY | KL_EXPR_QUERY)) {
         return false;
     }
@@ -194,7 +194,7 @@ static void match_scale(struct kl_val *v, struct kl_type column) {
 /* Builds a test that compares a column with a fixed value, or returns NULL if that is not possible. A value that fails
  * to evaluate also yields NULL, so that the error is raised by the first row that needs it. */
 static struct kl_batch_test *comparison(
-    struct making *m, const struct kl_expr *column, const struct kl_expr *value, unsigned keeps, bool negate) {
+    struct builder *m, const struct kl_expr *column, const struct kl_expr *value, unsigned keeps, bool negate) {
     struct kl_batch_test t = {.keeps = negate ? ANY_VALUE & ~keeps : keeps};
     struct kl_err ignored = {0};
     int slot = slot_of(m, column);
@@ -210,7 +210,7 @@ static struct kl_batch_test *comparison(
     return t.cmp != NULL ? new_test(m, t) : NULL;
 }
 
-static struct kl_batch_test *test_of_cmp(struct making *m, const struct kl_expr *e, bool negate) {
+static struct kl_batch_test *test_of_cmp(struct builder *m, const struct kl_expr *e, bool negate) {
     static const uint8_t keeps[] = {[KL_OP_EQ] = EQUAL,
         [KL_OP_NE] = LESS | GREATER,
         [KL_OP_LT] = LESS,
@@ -218,7 +218,7 @@ static struct kl_batch_test *test_of_cmp(struct making *m, const struct kl_expr 
         [KL_OP_GT] = GREATER,
         [KL_OP_GE] = GREATER | EQUAL};
     unsigned k = keeps[e->op], mirrored = (k & EQUAL) | (k & LESS) << 2 | (k & GREATER) >> 2;
-    if (m->ev.turns_us != NULL && kl_expr__knows_turn(e)) {
+    if (m->ev.until_change_us != NULL && kl_expr__tracks_clock(e)) {
         /* This comparison must run for each row, to update until_change_us. */
         return NULL;
     }
@@ -227,7 +227,7 @@ static struct kl_batch_test *test_of_cmp(struct making *m, const struct kl_expr 
 }
 
 /* Builds the test for an IS condition on a slot. Returns NULL if the operand is not a slot of the batch. */
-static struct kl_batch_test *test_of_is(struct making *m, const struct kl_expr *of, unsigned is, bool negate) {
+static struct kl_batch_test *test_of_is(struct builder *m, const struct kl_expr *operand, unsigned is, bool negate) {
     static const uint8_t keeps[] = {[KL_EXPR_IS_NULL] = IS_NULL,
         [KL_EXPR_IS_NOT_NULL] = ANY_VALUE,
         [KL_EXPR_IS_UNKNOWN] = IS_NULL,
@@ -236,20 +236,20 @@ static struct kl_batch_test *test_of_is(struct making *m, const struct kl_expr *
         [KL_EXPR_IS_NOT_TRUE] = LESS | IS_NULL,
         [KL_EXPR_IS_FALSE] = LESS,
         [KL_EXPR_IS_NOT_FALSE] = EQUAL | IS_NULL};
-    int slot = slot_of(m, of);
+    int slot = slot_of(m, operand);
     struct kl_batch_test t = {.slot = (size_t)slot, .keeps = negate ? ~(unsigned)keeps[is] : keeps[is]};
-    if (of->type.id == KL_T_BOOLEAN) {
+    if (operand->type.id == KL_T_BOOLEAN) {
         t.value = kl_val_bool(true);
-        t.cmp = kl_expr__cmp_fn(of->type, of->type);
+        t.cmp = kl_expr__cmp_fn(operand->type, operand->type);
     }
     return slot >= 0 ? new_test(m, t) : NULL;
 }
 
-static struct kl_batch_test *test_of(struct making *m, const struct kl_expr *e, bool negate, unsigned depth);
+static struct kl_batch_test *test_of(struct builder *m, const struct kl_expr *e, bool negate, unsigned depth);
 
 /* Builds the test for AND, OR, BETWEEN or IN, with one part per argument except the left operand of BETWEEN and IN.
  * Returns NULL if any part cannot be vectorized. */
-static struct kl_batch_test *test_of_parts(struct making *m, const struct kl_expr *e, bool negate, unsigned depth) {
+static struct kl_batch_test *test_of_parts(struct builder *m, const struct kl_expr *e, bool negate, unsigned depth) {
     bool logic = e->kind == KL_EXPR_KIND_LOGIC, in = e->kind == KL_EXPR_KIND_IN;
     negate ^= !logic && e->negate;
     bool any = (logic ? e->op == KL_EXPR_OR : in) != negate;
@@ -272,7 +272,7 @@ static struct kl_batch_test *test_of_parts(struct making *m, const struct kl_exp
 
 /* Builds a test that retains the rows for which e is true, or for which it is false if `negate` is set. Returns NULL if
  * e cannot be vectorized. */
-static struct kl_batch_test *test_of(struct making *m, const struct kl_expr *e, bool negate, unsigned depth) {
+static struct kl_batch_test *test_of(struct builder *m, const struct kl_expr *e, bool negate, unsigned depth) {
     if (depth > MAX_DEPTH) {
         return NULL;
     }
@@ -296,7 +296,7 @@ static struct kl_batch_test *test_of(struct making *m, const struct kl_expr *e, 
 
 /* Splits a condition at its ANDs, and adds each part to the filter either as a vectorized test or as a remaining
  * condition. */
-static void add_condition(struct making *m, const struct kl_expr *e) {
+static void add_condition(struct builder *m, const struct kl_expr *e) {
     struct kl_batch_filter *f = m->f;
     if (e->kind == KL_EXPR_KIND_LOGIC && e->op == KL_EXPR_AND) {
         for (uint32_t i = 0; i < e->n_args; i++) {
@@ -316,7 +316,7 @@ static void add_condition(struct making *m, const struct kl_expr *e) {
 
 void kl_batch_filter_init(
     struct kl_batch_filter *f, const struct kl_expr *condition, size_t first, struct kl_eval *ev) {
-    struct making m = {.f = f, .ev = *ev, .first = first, .end = &f->tests};
+    struct builder m = {.f = f, .ev = *ev, .first = first, .end = &f->tests};
     *f = (struct kl_batch_filter){0};
     kl_arena_init(&f->arena, (size_t)1 << 20);
     m.ev.arena = &f->arena;

@@ -1,4 +1,4 @@
-/* Evaluates conditions over batches of rows. See types/row_batch.h and docs/adr/069. */
+/* Evaluates conditions over batches of rows. See types/row_batch.h and ADR 069. */
 #ifndef KL_SQL_EXEC_BATCH_FILTER_H
 #define KL_SQL_EXEC_BATCH_FILTER_H
 
@@ -28,27 +28,27 @@ enum kl_rc kl_batch_keep_until(
 /* ---- batch_reader.c ---- */
 /* Reads the rows of a source that satisfy a condition, in batches whenever the source provides them. */
 struct kl_batch_reader;
-struct kl_batch_reading {
+struct kl_batch_reader_options {
     struct kl_source *source; /* must implement batch(); remains owned by the caller */
     const struct kl_expr *condition;
     struct kl_eval *ev;
     struct kl_val *row; /* must equal ev->row; the source's slots start at row[first] */
     /* Offset and number of the source's slots. The condition reads only the first source->n_first of them. */
     size_t first, n_slots;
-    size_t n_often;     /* number of leading slots that are read for every matching row; the others are rarely read */
-    bool may_pass_more; /* if true, rows that fail the condition may be returned, because the caller tests it again */
-    const struct kl_until *until; /* deadline and cancellation to check; if NULL, ev->steps is charged instead */
-    uint64_t *struck;             /* optional counter of the rows that were filtered out of batches */
+    size_t n_eager_slots; /* number of leading slots that are read for every matching row; the others are rarely read */
+    bool caller_rechecks; /* if true, rows that fail the condition may be returned, because the caller tests it again */
+    const struct kl_deadline *until; /* deadline and cancellation to check; if NULL, ev->steps is charged instead */
+    uint64_t *n_filtered;            /* optional counter of the rows that were filtered out of batches */
 };
 /* The number of rows to read from a source before creating a batch reader. Most scans with a LIMIT end sooner. */
 #define KL_BATCHES_AFTER 128
 /* Returns true if a scan that has read rows_read rows from the source should switch to batches. */
-static inline bool kl_batches_begin(const struct kl_source *s, uint64_t rows_read, const struct kl_eval *ev) {
+static inline bool kl_should_use_batches(const struct kl_source *s, uint64_t rows_read, const struct kl_eval *ev) {
     return s->batch != NULL && kl_eval_pick(ev, 2, rows_read >= KL_BATCHES_AFTER);
 }
 
 /* Creates a reader with a copy of the options. The caller frees it with kl_batch_reader_free. */
-struct kl_batch_reader *kl_batch_reader_new(const struct kl_batch_reading *o);
+struct kl_batch_reader *kl_batch_reader_new(const struct kl_batch_reader_options *o);
 void kl_batch_reader_free(struct kl_batch_reader *r); /* Frees the reader, but not its source. Accepts NULL. */
 /* Advances to the next row that satisfies the condition and fills its first slots, like the source's next(). Returns
  * KL_E_END after the last row. */

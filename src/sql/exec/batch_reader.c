@@ -12,11 +12,11 @@
 #define FEW_ROWS 16 /* for a batch of at most this many rows, building column vectors is not worthwhile */
 
 struct kl_batch_reader {
-    struct kl_batch_reading o;
+    struct kl_batch_reader_options o;
     struct kl_batch_filter filter;
     struct kl_row_batch *batch; /* current batch, or NULL if the current row came from the source's next() */
     size_t i, at;               /* index of the next row in batch->rows; vector position of the current row */
-    size_t alone;               /* number of rows to read with next() before trying a batch again */
+    size_t n_single_rows;       /* number of rows to read with next() before trying a batch again */
     uint64_t seen;
     const struct kl_order_key *key; /* set by kl_batch_reader_stop_at; if NULL, no rows are skipped by sort key */
     const struct kl_val *last;
@@ -24,7 +24,7 @@ struct kl_batch_reader {
     const struct kl_column_vector *vectors[];
 };
 
-struct kl_batch_reader *kl_batch_reader_new(const struct kl_batch_reading *o) {
+struct kl_batch_reader *kl_batch_reader_new(const struct kl_batch_reader_options *o) {
     struct kl_batch_reader *r = kl_xcalloc(1, sizeof(*r) + o->n_slots * sizeof(*r->vectors));
     r->o = *o;
     kl_batch_filter_init(&r->filter, o->condition, o->first, o->ev);
@@ -44,7 +44,7 @@ void kl_batch_reader_stop_at(struct kl_batch_reader *r, const struct kl_order_ke
 }
 
 static enum kl_rc check_time(const struct kl_batch_reader *r, struct kl_err *err) {
-    return r->o.until != NULL ? kl_until_check(r->o.until, err) : kl_eval_charge(r->o.ev, BATCH_STEPS, err);
+    return r->o.until != NULL ? kl_deadline_check(r->o.until, err) : kl_eval_charge(r->o.ev, BATCH_STEPS, err);
 }
 
 static bool has_rows_left(const struct kl_batch_reader *r) { return r->batch != NULL && r->i < r->batch->n; }
@@ -57,7 +57,7 @@ static enum kl_rc next_batch(struct kl_batch_reader *r, struct kl_err *err) {
     KL_TRY(check_time(r, err));
     enum kl_rc rc = r->o.source->batch(r->o.source, &b, err);
     if (rc == KL_E_DECLINED) {
-        r->alone = CHECK_EVERY;
+        r->n_single_rows = CHECK_EVERY;
         return KL_OK;
     }
     KL_TRY(rc);
@@ -66,8 +66,8 @@ static enum kl_rc next_batch(struct kl_batch_reader *r, struct kl_err *err) {
         KL_TRY(kl_batch_keep_until(b, r->key->expr->index - r->o.first, r->key, r->last, err));
     }
     KL_TRY(kl_batch_filter_apply(&r->filter, b, err));
-    if (r->o.struck != NULL) {
-        *r->o.struck += n - b->n;
+    if (r->o.n_filtered != NULL) {
+        *r->o.n_filtered += n - b->n;
     }
     memset(r->vectors, 0, r->o.n_slots * sizeof(*r->vectors));
     r->batch = b;
@@ -81,7 +81,7 @@ enum kl_rc kl_batch_reader_fill(struct kl_batch_reader *r, size_t from, size_t t
     if (b == NULL) {
         return r->o.source->fill(r->o.source, from, to, row, err);
     }
-    for (size_t often = b->n > FEW_ROWS ? KL_MIN(to, r->o.n_often) : 0; from < often; from++) {
+    for (size_t n_eager = b->n > FEW_ROWS ? KL_MIN(to, r->o.n_eager_slots) : 0; from < n_eager; from++) {
         if (r->vectors[from] == NULL) {
             KL_TRY(b->vector(b, from, &r->vectors[from], err));
         }
@@ -92,14 +92,14 @@ enum kl_rc kl_batch_reader_fill(struct kl_batch_reader *r, size_t from, size_t t
 
 static enum kl_rc next_row(struct kl_batch_reader *r, struct kl_err *err) {
     struct kl_source *s = r->o.source;
-    while (r->alone == 0 && !has_rows_left(r)) {
+    while (r->n_single_rows == 0 && !has_rows_left(r)) {
         KL_TRY(next_batch(r, err));
     }
     if (++r->seen % CHECK_EVERY == 0) {
         KL_TRY(check_time(r, err));
     }
     if (r->batch == NULL) {
-        r->alone--;
+        r->n_single_rows--;
         return s->next(s, r->o.row + r->o.first, err);
     }
     r->at = r->batch->rows[r->i++];
@@ -121,7 +121,7 @@ enum kl_rc kl_batch_reader_next(struct kl_batch_reader *r, struct kl_err *err) {
     for (;;) {
         bool passes;
         KL_TRY(next_row(r, err));
-        if (r->o.may_pass_more || (r->batch != NULL && r->filter.n_rest == 0)) {
+        if (r->o.caller_rechecks || (r->batch != NULL && r->filter.n_rest == 0)) {
             return KL_OK;
         }
         struct kl_arena_mark mark = kl_arena_mark(r->o.ev->arena);
@@ -134,7 +134,7 @@ enum kl_rc kl_batch_reader_next(struct kl_batch_reader *r, struct kl_err *err) {
 }
 
 enum kl_rc kl_batch_reader_batch(struct kl_batch_reader *r, struct kl_row_batch **ret, struct kl_err *err) {
-    if (r->filter.n_rest > 0 || r->alone > 0) {
+    if (r->filter.n_rest > 0 || r->n_single_rows > 0) {
         return KL_E_DECLINED;
     }
     if (!has_rows_left(r)) {

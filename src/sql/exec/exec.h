@@ -65,7 +65,7 @@ struct kl_select {
     const struct kl_stages *stages;
     struct kl_order_key *order; /* sort keys; rows with equal keys stay in source order */
     size_t n_order;
-    size_t n_order_asked; /* number of ORDER BY keys, even if n_order is 0 because the source is already sorted */
+    size_t n_order_requested; /* number of ORDER BY keys, even if n_order is 0 because the source is already sorted */
     /* number of leading sort keys by which the source is already sorted (kl_access_path.n_ordered) */
     size_t n_presorted;
     /* LIMIT and OFFSET, or NULL if absent. Neither reads a row. A NULL value means no limit, and a negative value fails
@@ -77,26 +77,26 @@ struct kl_select {
     size_t n_steps;
     /* Another join order of this query that starts with a different relation, or NULL. The order is chosen at run time,
      * from row counts. */
-    const struct kl_select *other;
+    const struct kl_select *alternative;
 };
 /* Costs of basic operations. The unit is one row of an in-memory scan, about 0.08 us. */
-enum kl_price {
-    KL_PRICE_ROW = 1,   /* scanning one row, natively or in DuckDB */
-    KL_PRICE_ENTRY = 2, /* reading the next entry of an in-memory index, and its row */
-    KL_PRICE_STORED_ENTRY = 5,
-    KL_PRICE_LOOKUP = 5, /* one lookup in an in-memory index */
-    KL_PRICE_STORED_LOOKUP = 60,
-    KL_PRICE_DUCKDB = 4000, /* starting a query in DuckDB */
+enum kl_cost {
+    KL_COST_ROW = 1,   /* scanning one row, natively or in DuckDB */
+    KL_COST_ENTRY = 2, /* reading the next entry of an in-memory index, and its row */
+    KL_COST_STORED_ENTRY = 5,
+    KL_COST_LOOKUP = 5, /* one lookup in an in-memory index */
+    KL_COST_STORED_LOOKUP = 60,
+    KL_COST_DUCKDB = 4000, /* starting a query in DuckDB */
 };
 struct kl_select_limits {
-    struct kl_until until; /* deadline and cancellation, checked every few hundred rows */
-    size_t max_sort_bytes; /* memory limit for ORDER BY (0 means 256 MiB); exceeding it fails with KL_E_TOO_LARGE */
+    struct kl_deadline until; /* deadline and cancellation, checked every few hundred rows */
+    size_t max_sort_bytes;    /* memory limit for ORDER BY (0 means 256 MiB); exceeding it fails with KL_E_TOO_LARGE */
     /* The maximum number of rows to scan, or 0 for no limit. A longer scan fails with KL_E_COSTLY before anything is
      * sent to the sink, so that the caller can run the query elsewhere. */
     uint64_t max_scan_rows;
     /* One of the source's ranges, or NULL. With ORDER BY and LIMIT, the executor narrows it to the values that can
      * still make it into the result. */
-    struct kl_range_values *first;
+    struct kl_range_values *top_n_range;
 };
 /* Runs a query: reads the source until it ends or the limit is reached, and calls the sink's begin, row and end. Does
  * not close the source. With ORDER BY and LIMIT, at most limit + offset rows are held in memory. The executor sets
@@ -117,7 +117,7 @@ enum kl_rc kl_sql_query_values(const struct kl_bound *outer, struct kl_plan *que
 enum kl_rc kl_sql__derive_row(
     const struct kl_plan *plan, struct kl_val *vals, struct kl_arena *arena, struct kl_err *err);
 /* Returns KL_E_EXEC if the LIMIT or OFFSET of a DuckDB plan is negative. */
-enum kl_rc kl_sql__check_counts(const struct kl_plan *plan, const struct kl_val *vals, struct kl_err *err);
+enum kl_rc kl_sql__check_limit_offset(const struct kl_plan *plan, const struct kl_val *vals, struct kl_err *err);
 /* Casts the literals of a VALUES list to their column types at bind time, to take that work off the writer thread. vals
  * holds `rows` rows of `width` values. A value that cannot be cast is left unchanged, and kl_sql_insert_row reports the
  * error later. */
@@ -130,11 +130,11 @@ void kl_sql__convert_cells(
 enum kl_rc kl_sql_insert_row(
     const struct kl_bound *b, size_t r, struct kl_eval *ev, struct kl_val *vals, struct kl_err *err);
 /* Returns true if row r of an INSERT omits the column or specifies DEFAULT for it. */
-bool kl_sql_leaves_default(const struct kl_bound *b, size_t r, unsigned col);
+bool kl_sql_uses_default(const struct kl_bound *b, size_t r, unsigned col);
 /* Builds a row of an INSERT from an output row of write->query, where input[i] is the value for targets[i]. `number` is
  * the 1-based row number for error messages. */
-enum kl_rc kl_sql_insert_given(const struct kl_bound *b, const struct kl_val *given, size_t number, struct kl_eval *ev,
-    struct kl_val *vals, struct kl_err *err);
+enum kl_rc kl_sql_insert_query_row(const struct kl_bound *b, const struct kl_val *input, size_t number,
+    struct kl_eval *ev, struct kl_val *vals, struct kl_err *err);
 /* Evaluates the table's CHECK constraints on the new row in ev->row. Returns KL_E_CONSTRAINT if one is violated. */
 enum kl_rc kl_sql_check_row(const struct kl_bound *b, struct kl_eval *ev, struct kl_err *err);
 /* Applies ON CONFLICT DO UPDATE in the same manner as kl_sql_update_row. ev->row holds the old columns, _seq, and the
@@ -143,7 +143,7 @@ enum kl_rc kl_sql_conflict_row(const struct kl_bound *b, struct kl_eval *ev, str
     bool *ret_changed, struct kl_err *err);
 /* Applies an UPDATE whose new values come from an output row of write->query, where input[i] is the value for
  * set_cols[i]. */
-enum kl_rc kl_sql_update_given(const struct kl_bound *b, const struct kl_val *given, struct kl_eval *ev,
+enum kl_rc kl_sql_update_query_row(const struct kl_bound *b, const struct kl_val *input, struct kl_eval *ev,
     struct kl_val *vals, bool *ret_changed, struct kl_err *err);
 /* Applies the assignments of an UPDATE to a row that matched the filter. ev->row holds the old slots, and vals must
  * start as a copy of the old columns. Sets *ret_changed to whether any value differs. Changing a primary key column is

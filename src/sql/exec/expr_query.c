@@ -10,8 +10,8 @@
 
 #define TEST_STEPS 50
 #define RUN_STEPS 100     /* CPU steps (struct kl_steps) for starting one run */
-#define SURPRISE 4        /* the join order is chosen again if a run costs this many times the estimate */
-#define PRICING_PRICE 200 /* approximate cost of choosing a join order */
+#define REPLAN_FACTOR 4   /* the join order is chosen again if a run costs this many times the estimate */
+#define PLANNING_COST 200 /* approximate cost of choosing a join order */
 
 /* ---- running nested queries ---- */
 
@@ -19,49 +19,50 @@
  *
  * The join order is chosen for the values of the first run, and again after a run that cost far more than expected. An
  * order that relies on LIMIT ending it early runs speculatively, with the cost of the safe order as its budget, just as
- * a top-level query does (docs/adr/065). If it exceeds that budget, the safe order is used from then on. */
+ * a top-level query does (ADR 065). If it exceeds that budget, the safe order is used from then on. */
 
-struct waiting {
+struct buffering_sink {
     struct kl_sink sink;
     struct kl_eval *ev;
     size_t width;
-    struct kl_kept rows;
+    struct kl_materialized rows;
 };
 
-static enum kl_rc keep_waiting(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
-    struct waiting *w = KL_CONTAINER_OF(sink, struct waiting, sink);
-    return kl_kept_add(&w->rows, vals, w->width, 0) ? KL_OK : kl_joins__no_room(w->ev, err);
+static enum kl_rc buffer_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
+    struct buffering_sink *w = KL_CONTAINER_OF(sink, struct buffering_sink, sink);
+    return kl_materialized_add(&w->rows, vals, w->width, 0) ? KL_OK : kl_joins__out_of_memory(w->ev, err);
 }
 
 /* Runs the chosen join order speculatively, and forwards its rows only if it finishes within the cost of the safe
  * order. Sets *ret_exceeded if it did not, but the statement still has budget left; the sink has then received
  * nothing. */
-static enum kl_rc run_bet(
-    const struct kl_query_order *order, struct kl_eval *ev, struct kl_sink *sink, bool *ret_lost, struct kl_err *err) {
-    struct waiting w = {.sink = kl_joins__sink(keep_waiting), .ev = ev, .width = order->select->n_output};
+static enum kl_rc run_speculatively(const struct kl_query_order *order, struct kl_eval *ev, struct kl_sink *sink,
+    bool *ret_exceeded, struct kl_err *err) {
+    struct buffering_sink w = {.sink = kl_joins__sink(buffer_row), .ev = ev, .width = order->select->n_output};
     struct kl_budget *budget = ev->budget;
-    uint64_t most = budget->most, own = KL_MIN(most, budget->spent + order->safe_price);
-    budget->most = own;
-    kl_kept_init(&w.rows, ev->joins->arena.charge);
-    enum kl_rc rc = kl_joins__run_steps(order->select, ev->given != NULL, ev, &w.sink, NULL, err);
-    budget->most = most;
-    *ret_lost = rc == KL_E_COSTLY && budget->spent <= most;
-    for (const struct kl_kept_row *row = w.rows.first; rc == KL_OK && row != NULL; row = row->next) {
+    uint64_t statement_limit = budget->limit, run_limit = KL_MIN(statement_limit, budget->spent + order->safe_cost);
+    budget->limit = run_limit;
+    kl_materialized_init(&w.rows, ev->joins->arena.charge);
+    enum kl_rc rc = kl_joins__run_steps(order->select, ev->outer_params != NULL, ev, &w.sink, NULL, err);
+    budget->limit = statement_limit;
+    *ret_exceeded = rc == KL_E_COSTLY && budget->spent <= statement_limit;
+    for (const struct kl_materialized_row *row = w.rows.first; rc == KL_OK && row != NULL; row = row->next) {
         rc = sink->row(sink, row->vals, err);
     }
-    kl_kept_deinit(&w.rows);
+    kl_materialized_deinit(&w.rows);
     return rc;
 }
 
 static void choose_order(const struct kl_select *query, struct kl_eval *ev, struct kl_query_order *ret) {
-    struct kl_query_price best, safe;
-    kl_joins_price(query, ev, &best, &safe);
-    bool is_bet = best.select != safe.select && query->limit != NULL && !(ev->joins->plan->uses & KL_USES_SEQUENCE);
-    uint64_t safe_price = (uint64_t)safe.full + KL_PRICE_STORED_LOOKUP;
+    struct kl_query_cost best, safe;
+    kl_joins_estimate_cost(query, ev, &best, &safe);
+    bool is_speculative =
+        best.select != safe.select && query->limit != NULL && !(ev->joins->plan->uses & KL_USES_SEQUENCE);
+    uint64_t safe_cost = (uint64_t)safe.worst_case + KL_COST_STORED_LOOKUP;
     *ret = (struct kl_query_order){.select = best.select,
-        .safe = is_bet ? safe.select : NULL,
-        .safe_price = kl_eval_pick(ev, 2, 1) == 1 ? safe_price : (uint64_t)1 << kl_eval_pick(ev, 10, 0),
-        .expected = (uint64_t)best.full};
+        .safe = is_speculative ? safe.select : NULL,
+        .safe_cost = kl_eval_pick(ev, 2, 1) == 1 ? safe_cost : (uint64_t)1 << kl_eval_pick(ev, 10, 0),
+        .expected_cost = (uint64_t)best.worst_case};
 }
 
 /* Runs a nested query in its chosen join order, and falls back to the safe order if a speculative run exceeds its
@@ -69,55 +70,56 @@ static void choose_order(const struct kl_select *query, struct kl_eval *ev, stru
 static enum kl_rc run_chosen(
     struct kl_query_order *order, struct kl_eval *ev, struct kl_sink *sink, struct kl_err *err) {
     if (order->safe != NULL) {
-        bool lost;
-        enum kl_rc rc = run_bet(order, ev, sink, &lost, err);
-        if (!lost) {
+        bool exceeded;
+        enum kl_rc rc = run_speculatively(order, ev, sink, &exceeded, err);
+        if (!exceeded) {
             return rc;
         }
         kl_err_clear(err);
-        *order = (struct kl_query_order){.select = order->safe, .expected = order->safe_price};
+        *order = (struct kl_query_order){.select = order->safe, .expected_cost = order->safe_cost};
     }
     uint64_t before = ev->budget->spent;
-    enum kl_rc rc = kl_joins__run_steps(order->select, ev->given != NULL, ev, sink, NULL, err);
-    if (ev->budget->spent - before > SURPRISE * order->expected + PRICING_PRICE) {
+    enum kl_rc rc = kl_joins__run_steps(order->select, ev->outer_params != NULL, ev, sink, NULL, err);
+    if (ev->budget->spent - before > REPLAN_FACTOR * order->expected_cost + PLANNING_COST) {
         order->select = NULL;
     }
     return rc;
 }
 
-enum kl_rc kl_joins__run_inner(const struct kl_select *query, struct kl_query_order *order, const struct kl_val *given,
-    const struct kl_eval *ev, struct kl_sink *sink, struct kl_err *err) {
+enum kl_rc kl_joins__run_inner(const struct kl_select *query, struct kl_query_order *order,
+    const struct kl_val *outer_params, const struct kl_eval *ev, struct kl_sink *sink, struct kl_err *err) {
     struct kl_eval inner = *ev;
     inner.row = inner.results = NULL;
-    inner.given = given;
+    inner.outer_params = outer_params;
     inner.sets = &ev->joins->sets;
-    KL_TRY(kl_eval_spend(&inner, KL_PRICE_ROW));
+    KL_TRY(kl_eval_spend(&inner, KL_COST_ROW));
     KL_TRY(kl_eval_charge(&inner, RUN_STEPS, err));
-    if (query->other != NULL && order->select == NULL) {
+    if (query->alternative != NULL && order->select == NULL) {
         choose_order(query, &inner, order);
     }
-    enum kl_rc rc = query->other != NULL ? run_chosen(order, &inner, sink, err)
-                                         : kl_joins__run_steps(query, given != NULL, &inner, sink, NULL, err);
+    enum kl_rc rc = query->alternative != NULL
+                        ? run_chosen(order, &inner, sink, err)
+                        : kl_joins__run_steps(query, outer_params != NULL, &inner, sink, NULL, err);
     return rc == KL_E_END ? KL_OK : rc;
 }
 
 /* ---- subqueries in expressions ---- */
 
 /* The state of one evaluation of a subquery node. */
-struct asking {
+struct evaluation {
     struct kl_sink sink;
     const struct kl_expr_query *q;
     struct kl_query_run_state *state;
     struct kl_eval *ev;
     struct kl_val *pair; /* for ANY and ALL: the left values, followed by space for one row of the subquery */
-    struct kl_val answer;
+    struct kl_val result;
     uint64_t n_rows;
 };
 
 static struct kl_query_run_state *state_of(const struct kl_expr *e, struct kl_joins *j) {
-    struct kl_query_run_state **s = &j->answers[e->query->number];
+    struct kl_query_run_state **s = &j->query_states[e->query->number];
     if (*s == NULL && (*s = kl_arena_calloc(&j->arena, 1, sizeof(**s) + e->n_args * sizeof((*s)->args[0]))) != NULL) {
-        kl_kept_init(&(*s)->kept, j->arena.charge);
+        kl_materialized_init(&(*s)->materialized, j->arena.charge);
     }
     return *s;
 }
@@ -128,11 +130,11 @@ static bool compares(const struct kl_expr_query *q) { return q->kind == KL_QUERY
 
 /* Compares the left values with one row of the subquery. ANY is true if any comparison is true, and ALL is false if any
  * is false. Otherwise, both are NULL if any comparison is NULL. */
-static enum kl_rc compare_row(struct asking *a, const struct kl_val *vals, struct kl_err *err) {
+static enum kl_rc compare_row(struct evaluation *a, const struct kl_val *vals, struct kl_err *err) {
     const struct kl_val *outer = a->ev->row;
     struct kl_arena_mark mark = kl_arena_mark(a->ev->arena);
     struct kl_val holds;
-    KL_TRY(kl_eval_spend(a->ev, KL_PRICE_ROW));
+    KL_TRY(kl_eval_spend(a->ev, KL_COST_ROW));
     KL_TRY(kl_eval_charge(a->ev, TEST_STEPS, err));
     memcpy(a->pair + a->q->n_left, vals, a->q->n_left * sizeof(*vals));
     a->ev->row = a->pair;
@@ -142,24 +144,27 @@ static enum kl_rc compare_row(struct asking *a, const struct kl_val *vals, struc
     kl_arena_rewind(a->ev->arena, mark);
     bool decides = !holds.null && holds.b == (a->q->kind == KL_QUERY_ANY);
     if (holds.null || decides) {
-        a->answer = holds;
+        a->result = holds;
     }
     return decides ? KL_E_END : KL_OK;
 }
 
-static enum kl_rc take_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
-    struct asking *a = KL_CONTAINER_OF(sink, struct asking, sink);
+/* Consumes one row of a subquery. Returns KL_E_END as soon as the result is known. */
+static enum kl_rc process_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
+    struct evaluation *a = KL_CONTAINER_OF(sink, struct evaluation, sink);
     if (compares(a->q)) {
         return compare_row(a, vals, err);
     }
     if (a->q->kind == KL_QUERY_EXISTS) {
-        a->answer = kl_val_bool(true);
+        a->result = kl_val_bool(true);
         return KL_E_END;
     }
     if (a->n_rows++ > 0) {
         return kl_fail(err, KL_E_EXEC, "more than one row returned by a subquery used as an expression");
     }
-    return vals->null || kl_val_dup(&a->state->kept.arena, vals, &a->answer) ? KL_OK : kl_joins__no_room(a->ev, err);
+    return vals->null || kl_val_dup(&a->state->materialized.arena, vals, &a->result)
+               ? KL_OK
+               : kl_joins__out_of_memory(a->ev, err);
 }
 
 /* ---- ANY and ALL over materialized rows ---- */
@@ -171,14 +176,14 @@ static bool hash_row(const struct kl_val *vals, size_t n, uint64_t *ret) {
         if (vals[i].null) {
             return false;
         }
-        *ret = kl_kept_hash(*ret, &vals[i]);
+        *ret = kl_materialized_hash(*ret, &vals[i]);
     }
     return true;
 }
 
 /* Materializes one row of the subquery. All rows that contain a NULL get the hash 0. */
-static enum kl_rc keep_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
-    struct asking *a = KL_CONTAINER_OF(sink, struct asking, sink);
+static enum kl_rc materialize_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
+    struct evaluation *a = KL_CONTAINER_OF(sink, struct evaluation, sink);
     uint64_t hash = 0;
     if (a->q->is_set && !hash_row(vals, a->q->n_left, &hash)) {
         if (a->state->has_null && a->q->n_left == 1) {
@@ -187,27 +192,29 @@ static enum kl_rc keep_row(struct kl_sink *sink, const struct kl_val *vals, stru
         a->state->has_null = true;
         hash = 0;
     }
-    KL_TRY(kl_eval_spend(a->ev, KL_PRICE_ROW));
-    return kl_kept_add(&a->state->kept, vals, a->q->n_left, hash) ? KL_OK : kl_joins__no_room(a->ev, err);
+    KL_TRY(kl_eval_spend(a->ev, KL_COST_ROW));
+    return kl_materialized_add(&a->state->materialized, vals, a->q->n_left, hash) ? KL_OK
+                                                                                  : kl_joins__out_of_memory(a->ev, err);
 }
 
-static enum kl_rc keep_rows(struct asking *a, struct kl_err *err) {
+static enum kl_rc materialize_rows(struct evaluation *a, struct kl_err *err) {
     struct kl_query_run_state *s = a->state;
-    if (s->is_known) {
+    if (s->is_cached) {
         return KL_OK;
     }
     struct kl_arena_mark mark = kl_arena_mark(a->ev->arena);
-    a->sink = kl_joins__sink(keep_row);
-    kl_kept_clear(&s->kept);
+    a->sink = kl_joins__sink(materialize_row);
+    kl_materialized_clear(&s->materialized);
     s->has_null = false;
     KL_TRY(kl_joins__run_inner(a->q->select, &s->order, NULL, a->ev, &a->sink, err));
     kl_arena_rewind(a->ev->arena, mark);
-    s->is_known = kl_kept_index(&s->kept);
-    return s->is_known ? KL_OK : kl_joins__no_room(a->ev, err);
+    s->is_cached = kl_materialized_build_index(&s->materialized);
+    return s->is_cached ? KL_OK : kl_joins__out_of_memory(a->ev, err);
 }
 
-static enum kl_rc compare_hashed(struct asking *a, uint64_t hash, struct kl_err *err) {
-    for (const struct kl_kept_row *row = kl_kept_find(&a->state->kept, hash); row != NULL; row = row->next) {
+static enum kl_rc compare_hashed(struct evaluation *a, uint64_t hash, struct kl_err *err) {
+    for (const struct kl_materialized_row *row = kl_materialized_find(&a->state->materialized, hash); row != NULL;
+         row = row->next) {
         if (row->hash == hash) {
             KL_TRY(compare_row(a, row->vals, err));
         } else {
@@ -219,8 +226,8 @@ static enum kl_rc compare_hashed(struct asking *a, uint64_t hash, struct kl_err 
 
 /* Evaluates ANY or ALL against the materialized rows, using the hash index if possible. Returns KL_E_END if a row
  * decided the result. */
-static enum kl_rc compare_kept(struct asking *a, struct kl_err *err) {
-    const struct kl_kept *k = &a->state->kept;
+static enum kl_rc compare_materialized(struct evaluation *a, struct kl_err *err) {
+    const struct kl_materialized *k = &a->state->materialized;
     uint64_t hash = 0;
     if (!a->q->is_set || hash_row(a->pair, a->q->n_left, &hash)) {
         KL_TRY(compare_hashed(a, hash, err));
@@ -228,11 +235,11 @@ static enum kl_rc compare_kept(struct asking *a, struct kl_err *err) {
     }
     /* If a left value is NULL, no row can be equal, but a comparison may still yield NULL. */
     if (a->q->n_left == 1) {
-        a->answer = k->n > 0 ? kl_val_null(KL_T_BOOLEAN) : a->answer;
+        a->result = k->n > 0 ? kl_val_null(KL_T_BOOLEAN) : a->result;
         return KL_OK;
     }
-    for (size_t i = 0; i < k->n_buckets && !a->answer.null; i++) {
-        for (const struct kl_kept_row *row = k->buckets[i]; row != NULL; row = row->next) {
+    for (size_t i = 0; i < k->n_buckets && !a->result.null; i++) {
+        for (const struct kl_materialized_row *row = k->buckets[i]; row != NULL; row = row->next) {
             KL_TRY(compare_row(a, row->vals, err));
         }
     }
@@ -243,21 +250,21 @@ static int compare_values(const void *a, const void *b) { return kl_val_cmp(a, b
 
 enum kl_rc kl_query_keys(const struct kl_expr *e, struct kl_eval *ev, struct kl_type type, struct kl_arena *arena,
     struct kl_range_values *ret, struct kl_err *err) {
-    struct asking a = {.q = e->query, .state = state_of(e, ev->joins), .ev = ev};
+    struct evaluation a = {.q = e->query, .state = state_of(e, ev->joins), .ev = ev};
     KL_ASSERT(a.q->is_set && a.q->n_left == 1);
     if (a.state == NULL) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
-    KL_TRY(keep_rows(&a, err));
-    const struct kl_kept *k = &a.state->kept;
+    KL_TRY(materialize_rows(&a, err));
+    const struct kl_materialized *k = &a.state->materialized;
     struct kl_val *keys = KL_ARENA_ARRAY(arena, struct kl_val, k->n + 1);
     size_t n = 0;
     if (keys == NULL) {
-        return kl_joins__no_room(ev, err);
+        return kl_joins__out_of_memory(ev, err);
     }
-    KL_TRY(kl_eval_spend(ev, k->n * KL_PRICE_ROW));
+    KL_TRY(kl_eval_spend(ev, k->n * KL_COST_ROW));
     for (size_t i = 0; i < k->n_buckets; i++) {
-        for (const struct kl_kept_row *row = k->buckets[i]; row != NULL; row = row->next) {
+        for (const struct kl_materialized_row *row = k->buckets[i]; row != NULL; row = row->next) {
             /* Skip a value that cannot be cast, because it equals no value of the target type. */
             n += !row->vals->null && kl_val_cast(row->vals, type, KL_CAST_EXPLICIT, arena, &keys[n], NULL) == KL_OK;
         }
@@ -276,27 +283,29 @@ enum kl_rc kl_query_keys(const struct kl_expr *e, struct kl_eval *ev, struct kl_
 
 /* ---- evaluating the subquery node ---- */
 
-static bool is_remembered(const struct kl_expr *e, const struct kl_query_run_state *s, const struct kl_val *args) {
-    bool same = s->is_known && (e->n_args == 0 || !(e->flags & KL_EXPR_VOLATILE));
+static bool has_cached_result(const struct kl_expr *e, const struct kl_query_run_state *s, const struct kl_val *args) {
+    bool same = s->is_cached && (e->n_args == 0 || !(e->flags & KL_EXPR_VOLATILE));
     for (size_t i = 0; same && i < e->n_args; i++) {
         same = kl_val_same(&s->args[i], &args[i]) && s->args[i].scale == args[i].scale;
     }
     return same;
 }
 
-static enum kl_rc run_for(const struct kl_expr *e, struct asking *a, const struct kl_val *args, struct kl_err *err) {
+/* Runs a subquery, and caches its result together with the outer parameters. */
+static enum kl_rc run_and_cache(
+    const struct kl_expr *e, struct evaluation *a, const struct kl_val *args, struct kl_err *err) {
     struct kl_query_run_state *s = a->state;
-    s->is_known = false;
-    kl_kept_clear(&s->kept);
+    s->is_cached = false;
+    kl_materialized_clear(&s->materialized);
     for (size_t i = 0; i < e->n_args; i++) {
-        if (!kl_val_dup(&s->kept.arena, &args[i], &s->args[i])) {
-            return kl_sql__no_room(err);
+        if (!kl_val_dup(&s->materialized.arena, &args[i], &s->args[i])) {
+            return kl_sql__no_memory(err);
         }
     }
-    a->sink = kl_joins__sink(take_row);
-    KL_TRY(kl_joins__run_inner(a->q->select, &s->order, a->q->n_given > 0 ? args : NULL, a->ev, &a->sink, err));
-    s->answer = a->answer;
-    s->is_known = true;
+    a->sink = kl_joins__sink(process_row);
+    KL_TRY(kl_joins__run_inner(a->q->select, &s->order, a->q->n_outer_params > 0 ? args : NULL, a->ev, &a->sink, err));
+    s->result = a->result;
+    s->is_cached = true;
     return KL_OK;
 }
 
@@ -305,32 +314,32 @@ enum kl_rc kl_query_eval(const struct kl_expr *e, struct kl_eval *ev, struct kl_
     if (ev->joins == NULL) {
         return kl_fail(err, KL_E_INTERNAL, "a subquery is evaluated outside of its statement");
     }
-    struct asking a = {.q = q, .state = state_of(e, ev->joins), .ev = ev};
+    struct evaluation a = {.q = q, .state = state_of(e, ev->joins), .ev = ev};
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
     struct kl_val *args = kl_arena_alloc(ev->arena, (e->n_args + q->n_left) * sizeof(*args));
     if (a.state == NULL || args == NULL) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     for (size_t i = 0; i < e->n_args; i++) {
         KL_TRY(kl_expr_eval(e->args[i], ev, &args[i], err));
     }
-    a.pair = args + q->n_given;
-    a.answer = q->kind == KL_QUERY_VALUE ? kl_val_null(e->type.id) : kl_val_bool(q->kind == KL_QUERY_ALL);
-    if (compares(q) && q->n_given == 0) {
-        KL_TRY(keep_rows(&a, err));
-        enum kl_rc rc = compare_kept(&a, err);
+    a.pair = args + q->n_outer_params;
+    a.result = q->kind == KL_QUERY_VALUE ? kl_val_null(e->type.id) : kl_val_bool(q->kind == KL_QUERY_ALL);
+    if (compares(q) && q->n_outer_params == 0) {
+        KL_TRY(materialize_rows(&a, err));
+        enum kl_rc rc = compare_materialized(&a, err);
         if (rc != KL_OK && rc != KL_E_END) {
             return rc;
         }
     } else {
-        if (!is_remembered(e, a.state, args)) {
-            KL_TRY(run_for(e, &a, args, err));
+        if (!has_cached_result(e, a.state, args)) {
+            KL_TRY(run_and_cache(e, &a, args, err));
         }
-        a.answer = a.state->answer;
+        a.result = a.state->result;
     }
     kl_arena_rewind(ev->arena, mark);
-    *ret = a.answer;
+    *ret = a.result;
     /* Copy a correlated result, because the next run frees its bytes, possibly while they are still in use. */
-    bool stays = q->n_given == 0 || kl_val_borrowed(ret) == 0;
-    return stays || kl_val_dup(ev->arena, &a.answer, ret) ? KL_OK : kl_sql__no_room(err);
+    bool is_stable = q->n_outer_params == 0 || kl_val_borrowed(ret) == 0;
+    return is_stable || kl_val_dup(ev->arena, &a.result, ret) ? KL_OK : kl_sql__no_memory(err);
 }

@@ -13,7 +13,7 @@
 
 struct group {
     struct group *next;
-    struct kl_agg_room row; /* the group's representative row, followed by its ORDER BY keys for DISTINCT ON */
+    struct kl_agg_buffer row; /* the group's representative row, followed by its ORDER BY keys for DISTINCT ON */
     struct kl_agg_state states[];
 };
 
@@ -22,17 +22,17 @@ struct stage {
     struct kl_stage_input in;
     const struct kl_grouping *by;
     const struct kl_expr *having;
-    size_t n_kept;   /* number of values in an input row */
-    size_t n_rivals; /* for DISTINCT ON: number of ORDER BY keys that decide which row represents a group */
-    size_t n_batch;  /* number of leading ORDER BY keys whose change ends a batch */
+    size_t n_input;        /* number of values in an input row */
+    size_t n_ranking_keys; /* for DISTINCT ON: number of ORDER BY keys that decide which row represents a group */
+    size_t n_batch;        /* number of leading ORDER BY keys whose change ends a batch */
     struct kl_aggregator aggs;
     struct kl_key_table table;
     struct group *first, **last; /* groups of the current batch that have not been emitted yet */
-    struct kl_agg_room batch;    /* values of the keys that delimit the current batch */
+    struct kl_agg_buffer batch;  /* values of the keys that delimit the current batch */
     struct kl_val *keys;         /* scratch space for the current row's group keys or batch keys */
     /* scratch space for a row and its ORDER BY keys; between batches, holds the next batch's first row */
     struct kl_val *copy;
-    bool has_waiting, ended;
+    bool has_pending_row, ended;
 };
 
 static enum kl_rc eval_order(struct stage *s, size_t n, struct kl_val *ret, struct kl_err *err) {
@@ -48,16 +48,16 @@ static enum kl_rc find_group(struct stage *s, struct group **ret, bool *ret_new,
         const struct kl_expr *key = s->by->keys[i];
         KL_TRY(key->eval(key, s->in.ev, &s->keys[i], err));
     }
-    *ret = kl_key_table_enter(&s->table, s->keys, ret_new);
-    return *ret != NULL ? KL_OK : kl_agg__full(&s->aggs, err);
+    *ret = kl_key_table_find_or_add(&s->table, s->keys, ret_new);
+    return *ret != NULL ? KL_OK : kl_agg__out_of_memory(&s->aggs, err);
 }
 
 /* Sets *ret_other if the current row belongs to the next batch. The first row of a batch defines its keys. */
 static enum kl_rc check_batch(struct stage *s, bool *ret_other, struct kl_err *err) {
     KL_TRY(eval_order(s, s->n_batch, s->keys, err));
     *ret_other = s->batch.bytes != NULL && !kl_keys_equal((struct kl_val *)s->batch.bytes, s->keys, s->n_batch);
-    if (s->batch.bytes == NULL && !kl_agg__keep(&s->batch, &s->aggs.arena, s->keys, s->n_batch)) {
-        return kl_agg__full(&s->aggs, err);
+    if (s->batch.bytes == NULL && !kl_agg__copy_values(&s->batch, &s->aggs.arena, s->keys, s->n_batch)) {
+        return kl_agg__out_of_memory(&s->aggs, err);
     }
     return KL_OK;
 }
@@ -66,7 +66,7 @@ static void begin_batch(struct stage *s) {
     kl_agg__reset(&s->aggs);
     s->table.buckets = NULL;
     s->table.n = s->table.n_buckets = 0;
-    s->batch = (struct kl_agg_room){0};
+    s->batch = (struct kl_agg_buffer){0};
     s->last = &s->first;
 }
 
@@ -80,14 +80,14 @@ static enum kl_rc add_row(struct stage *s, const struct kl_val *row, struct kl_e
         *s->last = g;
         s->last = &g->next;
     }
-    if (s->n_rivals > 0) {
-        KL_TRY(eval_order(s, s->n_rivals, s->copy + s->n_kept, err));
-        keep = keep || kl_order_compare(s->in.sel->order, s->n_rivals, s->copy + s->n_kept,
-                           (struct kl_val *)g->row.bytes + s->n_kept) < 0;
-        row = keep ? memcpy(s->copy, row, s->n_kept * sizeof(*row)) : row;
+    if (s->n_ranking_keys > 0) {
+        KL_TRY(eval_order(s, s->n_ranking_keys, s->copy + s->n_input, err));
+        keep = keep || kl_order_compare(s->in.sel->order, s->n_ranking_keys, s->copy + s->n_input,
+                           (struct kl_val *)g->row.bytes + s->n_input) < 0;
+        row = keep ? memcpy(s->copy, row, s->n_input * sizeof(*row)) : row;
     }
-    if (keep && !kl_agg__keep(&g->row, &s->aggs.arena, row, s->n_kept + s->n_rivals)) {
-        return kl_agg__full(&s->aggs, err);
+    if (keep && !kl_agg__copy_values(&g->row, &s->aggs.arena, row, s->n_input + s->n_ranking_keys)) {
+        return kl_agg__out_of_memory(&s->aggs, err);
     }
     return kl_agg__add(&s->aggs, g->states, err);
 }
@@ -95,12 +95,12 @@ static enum kl_rc add_row(struct stage *s, const struct kl_val *row, struct kl_e
 /* Creates the single group that aggregates without GROUP BY return for empty input. Its slots are NULL, but no
  * expression reads them. */
 static enum kl_rc add_empty_group(struct stage *s, struct kl_val *row, struct kl_err *err) {
-    for (size_t i = 0; i < s->n_kept; i++) {
+    for (size_t i = 0; i < s->n_input; i++) {
         row[i] = kl_val_null(KL_T_NULL);
     }
     s->first = kl_arena_calloc(&s->aggs.arena, 1, s->table.entry_bytes);
-    if (s->first == NULL || !kl_agg__keep(&s->first->row, &s->aggs.arena, row, s->n_kept)) {
-        return kl_agg__full(&s->aggs, err);
+    if (s->first == NULL || !kl_agg__copy_values(&s->first->row, &s->aggs.arena, row, s->n_input)) {
+        return kl_agg__out_of_memory(&s->aggs, err);
     }
     return KL_OK;
 }
@@ -110,21 +110,21 @@ static enum kl_rc add_empty_group(struct stage *s, struct kl_val *row, struct kl
  * unchanged. */
 static enum kl_rc read_batch(struct stage *s, struct kl_val *row, struct kl_err *err) {
     begin_batch(s);
-    if (s->has_waiting) {
-        memcpy(row, s->copy, s->n_kept * sizeof(*row));
+    if (s->has_pending_row) {
+        memcpy(row, s->copy, s->n_input * sizeof(*row));
     }
     for (;;) {
-        enum kl_rc rc = s->has_waiting ? KL_OK : s->in.from->next(s->in.from, row, err);
+        enum kl_rc rc = s->has_pending_row ? KL_OK : s->in.from->next(s->in.from, row, err);
         if (rc == KL_E_END) {
             s->ended = true;
             return s->by->n_keys == 0 && s->first == NULL ? add_empty_group(s, row, err) : KL_OK;
         }
         KL_TRY(rc);
         if (s->n_batch > 0) {
-            KL_TRY(check_batch(s, &s->has_waiting, err));
+            KL_TRY(check_batch(s, &s->has_pending_row, err));
         }
-        if (s->has_waiting) {
-            memcpy(s->copy, row, s->n_kept * sizeof(*row));
+        if (s->has_pending_row) {
+            memcpy(s->copy, row, s->n_input * sizeof(*row));
             return KL_OK;
         }
         KL_TRY(add_row(s, row, err));
@@ -144,9 +144,9 @@ static enum kl_rc next_group(struct kl_source *source, struct kl_val *row, struc
             return KL_E_END;
         }
         s->first = g->next;
-        memcpy(row, g->row.bytes, s->n_kept * sizeof(*row));
+        memcpy(row, g->row.bytes, s->n_input * sizeof(*row));
         KL_TRY(kl_eval_charge(ev, GROUP_STEPS, err));
-        KL_TRY(kl_agg__finish(&s->aggs, g->states, row + s->n_kept, err));
+        KL_TRY(kl_agg__finish(&s->aggs, g->states, row + s->n_input, err));
         struct kl_arena_mark mark = kl_arena_mark(ev->arena);
         KL_TRY(kl_expr_test_row(s->having, ev, &passes, err));
         kl_arena_rewind(ev->arena, mark);
@@ -174,7 +174,7 @@ static void close_stage(struct kl_source *source) {
 
 /* Creates a grouping stage on top of in->from, and replaces in->from with it. Returns NULL if out of memory. */
 static struct stage *new_stage(struct kl_stage_input *in, const struct kl_grouping *by, size_t n_aggs) {
-    size_t n_order = in->sel->n_order_asked;
+    size_t n_order = in->sel->n_order_requested;
     struct stage *s = KL_ARENA_NEW(in->ev->arena, struct stage);
     struct kl_val *vals = KL_ARENA_ARRAY(in->ev->arena, struct kl_val, by->n_keys + in->width + 2 * n_order);
     if (s == NULL || vals == NULL) {
@@ -197,22 +197,22 @@ static struct stage *new_stage(struct kl_stage_input *in, const struct kl_groupi
 enum kl_rc kl_stage__groups(struct kl_stage_input *in, struct kl_err *err) {
     struct stage *s = new_stage(in, &in->sel->stages->groups, in->sel->n_aggs);
     if (s == NULL) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     s->having = in->sel->stages->having;
-    s->n_kept = in->sel->n_slots;
+    s->n_input = in->sel->n_slots;
     return KL_OK;
 }
 
 enum kl_rc kl_stage__distinct(struct kl_stage_input *in, struct kl_err *err) {
     struct stage *s = new_stage(in, &in->sel->stages->distinct, 0);
-    size_t n_order = in->sel->n_order_asked;
+    size_t n_order = in->sel->n_order_requested;
     if (s == NULL) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
-    s->n_kept = in->width;
+    s->n_input = in->width;
     if (s->by->n_order < n_order && in->n_ordered < n_order) {
-        s->n_rivals = n_order;
+        s->n_ranking_keys = n_order;
     } else {
         s->source.next = next_unseen;
         s->table.entry_bytes = 0;

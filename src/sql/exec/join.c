@@ -15,10 +15,10 @@
 #include "sql/exec/reads.h"
 #include "sql/expr/slots.h"
 
-#define ROW_STEPS 100     /* CPU steps (struct kl_steps) per row, so that long joins check their deadline */
-#define KEEP_FROM 64      /* materializing a step is not considered until it has cost this much */
-#define STRUCK_PER_ROW 16 /* filtering this many rows out of a batch costs as much as reading one row */
-#define KEEP_FACTOR 3     /* materializing a row costs this many times as much as reading it */
+#define ROW_STEPS 100           /* CPU steps (struct kl_steps) per row, so that long joins check their deadline */
+#define MATERIALIZE_MIN_COST 64 /* materializing a step is not considered until it has cost this much */
+#define FILTERED_PER_ROW 16     /* filtering this many rows out of a batch costs as much as reading one row */
+#define MATERIALIZE_FACTOR 3    /* materializing a row costs this many times as much as reading it */
 
 struct join {
     struct kl_source source;
@@ -28,7 +28,7 @@ struct join {
     struct kl_val *own_row;         /* private row buffer for join_next_copy */
     bool is_repeated;               /* whether the query may run again in this statement */
     bool has_begun, has_ended;
-    bool has_asked; /* skip() has already started the query's only step */
+    bool step_started; /* skip() has already started the query's only step */
 };
 
 /* One level of the nested loops: a step and the context in which it runs. */
@@ -46,8 +46,8 @@ enum kl_rc kl_joins_init(struct kl_joins *j, const struct kl_plan *plan, struct 
     kl_arena_init(&j->arena, 0);
     j->arena.charge = charge;
     j->steps = KL_ARENA_ARRAY(&j->arena, struct kl_step_run *, plan->n_steps);
-    j->answers = KL_ARENA_ARRAY(&j->arena, struct kl_query_run_state *, plan->n_queries);
-    return j->steps != NULL && j->answers != NULL ? KL_OK : kl_sql__no_room(err);
+    j->query_states = KL_ARENA_ARRAY(&j->arena, struct kl_query_run_state *, plan->n_queries);
+    return j->steps != NULL && j->query_states != NULL ? KL_OK : kl_sql__no_memory(err);
 }
 
 static void end_batches(struct kl_step_run *run) {
@@ -70,20 +70,20 @@ void kl_joins_deinit(struct kl_joins *j) {
         if (run != NULL) {
             close_source(run);
             kl_arena_deinit(&run->arena);
-            kl_kept_deinit(&run->kept);
+            kl_materialized_deinit(&run->materialized);
         }
     }
-    for (size_t i = 0; j->answers != NULL && i < j->plan->n_queries; i++) {
-        if (j->answers[i] != NULL) {
-            kl_kept_deinit(&j->answers[i]->kept);
+    for (size_t i = 0; j->query_states != NULL && i < j->plan->n_queries; i++) {
+        if (j->query_states[i] != NULL) {
+            kl_materialized_deinit(&j->query_states[i]->materialized);
         }
     }
     kl_expr__sets_free(j->sets);
     kl_arena_deinit(&j->arena);
 }
 
-static inline enum kl_rc pay(struct kl_eval *ev, uint64_t price, struct kl_err *err) {
-    KL_TRY(kl_eval_spend(ev, price));
+static inline enum kl_rc charge_cost(struct kl_eval *ev, uint64_t cost, struct kl_err *err) {
+    KL_TRY(kl_eval_spend(ev, cost));
     return kl_eval_charge(ev, ROW_STEPS, err);
 }
 
@@ -109,12 +109,12 @@ static enum kl_rc open_source(const struct loop *l, const struct kl_access_path 
     uint64_t before = l->ev->budget->spent;
     run->ev = *l->ev;
     run->ev.arena = &run->arena;
-    run->row_price = scans ? run->prices.scan : run->prices.entry;
-    KL_TRY(pay(l->ev, run->prices.lookup, err));
-    if (run->source != NULL && run->source->again != NULL) {
+    run->row_cost = scans ? run->costs.scan : run->costs.entry;
+    KL_TRY(charge_cost(l->ev, run->costs.lookup, err));
+    if (run->source != NULL && run->source->rescan != NULL) {
         end_batches(run);
         kl_arena_rewind(&run->arena, run->opened);
-        KL_TRY(run->source->again(run->source, &run->ev, err));
+        KL_TRY(run->source->rescan(run->source, &run->ev, err));
     } else {
         close_source(run);
         kl_arena_reset(&run->arena);
@@ -129,22 +129,22 @@ static enum kl_rc open_source(const struct loop *l, const struct kl_access_path 
 
 /* Reads the next row through a batch reader, creating the reader on first use. Charges the budget for the rows that it
  * filters out. */
-static enum kl_rc next_of_batches(const struct loop *l, const struct kl_expr *wanted, struct kl_err *err) {
+static enum kl_rc next_from_batches(const struct loop *l, const struct kl_expr *condition, struct kl_err *err) {
     struct kl_step_run *run = l->run;
     uint64_t before = run->stats.read;
     if (run->batches == NULL) {
-        run->batches = kl_batch_reader_new(&(struct kl_batch_reading){.source = run->source,
-            .condition = wanted,
+        run->batches = kl_batch_reader_new(&(struct kl_batch_reader_options){.source = run->source,
+            .condition = condition,
             .ev = l->ev,
             .row = l->row,
             .first = l->step->first,
             .n_slots = l->step->n_slots,
-            .n_often = l->step->n_filter_slots,
-            .may_pass_more = true,
-            .struck = &run->stats.read});
+            .n_eager_slots = l->step->n_filter_slots,
+            .caller_rechecks = true,
+            .n_filtered = &run->stats.read});
     }
     enum kl_rc rc = kl_batch_reader_next(run->batches, err);
-    enum kl_rc paid = kl_eval_spend(l->ev, (run->stats.read - before) / STRUCK_PER_ROW);
+    enum kl_rc paid = kl_eval_spend(l->ev, (run->stats.read - before) / FILTERED_PER_ROW);
     if (rc != KL_OK && rc != KL_E_END) {
         return rc;
     }
@@ -152,17 +152,17 @@ static enum kl_rc next_of_batches(const struct loop *l, const struct kl_expr *wa
 }
 
 /* Reads the next row from the step's source and charges its cost. Rows that fail `condition` may be skipped. */
-static inline enum kl_rc next_of_source(const struct loop *l, const struct kl_expr *wanted, struct kl_err *err) {
+static inline enum kl_rc next_from_source(const struct loop *l, const struct kl_expr *condition, struct kl_err *err) {
     struct kl_step_run *run = l->run;
     uint64_t before = l->ev->budget->spent; /* the source itself charges for the rows that it skips */
-    bool in_batches = run->batches != NULL || kl_batches_begin(run->source, run->n_opened_rows++, l->ev);
-    enum kl_rc rc =
-        in_batches ? next_of_batches(l, wanted, err) : run->source->next(run->source, l->row + l->step->first, err);
+    bool in_batches = run->batches != NULL || kl_should_use_batches(run->source, run->n_opened_rows++, l->ev);
+    enum kl_rc rc = in_batches ? next_from_batches(l, condition, err)
+                               : run->source->next(run->source, l->row + l->step->first, err);
     if (rc == KL_OK) {
         run->stats.read++;
-        rc = pay(l->ev, run->row_price, err);
+        rc = charge_cost(l->ev, run->row_cost, err);
     }
-    run->n_ends += rc == KL_E_END;
+    run->n_complete_reads += rc == KL_E_END;
     run->spent += l->ev->budget->spent - before;
     return rc;
 }
@@ -192,7 +192,7 @@ static enum kl_rc hash_keys(const struct loop *l, bool own, uint64_t *ret, struc
         struct kl_val v;
         KL_TRY(kl_expr_eval(own ? l->step->keys[i].own : l->step->keys[i].outer, l->ev, &v, err));
         null = v.null;
-        *ret = kl_kept_hash(*ret, &v);
+        *ret = kl_materialized_hash(*ret, &v);
     }
     kl_arena_rewind(l->ev->arena, mark);
     return null ? KL_E_END : KL_OK;
@@ -201,7 +201,7 @@ static enum kl_rc hash_keys(const struct loop *l, bool own, uint64_t *ret, struc
 /* Materializes the step's current row, unless no outer row can match it. An error in a fixed condition is ignored,
  * because the row may never be needed; if it is, `on` raises the error again. Returns KL_E_DECLINED if a key cannot be
  * evaluated, or KL_E_TOO_LARGE if out of memory. */
-static enum kl_rc keep_row(const struct loop *l, struct kl_err *err) {
+static enum kl_rc materialize_row(const struct loop *l, struct kl_err *err) {
     uint64_t hash;
     bool wanted;
     enum kl_rc rc = test(l->step->fixed, l->ev, &wanted, err);
@@ -218,48 +218,50 @@ static enum kl_rc keep_row(const struct loop *l, struct kl_err *err) {
     if (rc != KL_OK) {
         return kl_joins__is_bad_value(rc) ? KL_E_DECLINED : rc;
     }
-    KL_TRY(kl_eval_spend(l->ev, KEEP_FACTOR - 1));
-    return kl_kept_add(&l->run->kept, l->row + l->step->first, l->step->n_slots, hash) ? KL_OK : KL_E_TOO_LARGE;
+    KL_TRY(kl_eval_spend(l->ev, MATERIALIZE_FACTOR - 1));
+    return kl_materialized_add(&l->run->materialized, l->row + l->step->first, l->step->n_slots, hash) ? KL_OK
+                                                                                                       : KL_E_TOO_LARGE;
 }
 
 /* Returns true if the step's table should be materialized, because continuing to probe it is likely to cost more than
  * reading it once. */
-static bool wants_keeping(const struct loop *l) {
+static bool should_materialize(const struct loop *l) {
     struct kl_step_run *run = l->run;
-    if (run->cannot_keep || !l->step->may_keep) {
+    if (run->cannot_materialize || !l->step->may_materialize) {
         return false;
     }
-    bool wants = run->prices.is_copied || run->scans_often;
-    if (!wants && run->spent >= KEEP_FROM) {
-        uint64_t whole = kl_joins__whole_price(l->step, run, l->ev);
+    bool wants = run->costs.is_copied || run->scans_often;
+    if (!wants && run->spent >= MATERIALIZE_MIN_COST) {
+        uint64_t fixed_path_cost = kl_joins__fixed_path_cost(l->step, run, l->ev);
         /* repeating a full scan never pays off, so materialize sooner */
         bool scans = kl_access_reads_all(l->step->path);
-        wants = run->spent >= whole * (scans ? 1 : KEEP_FACTOR) || run->spent / run->stats.asked >= whole / 2;
+        wants = run->spent >= fixed_path_cost * (scans ? 1 : MATERIALIZE_FACTOR) ||
+                run->spent / run->stats.loops >= fixed_path_cost / 2;
         /* Also count scans and rows, because the table size may be a guess and batched rows add little cost. */
-        wants |= scans && (run->n_ends >= 2 || run->stats.read >= 2 * run->table_rows);
+        wants |= scans && (run->n_complete_reads >= 2 || run->stats.read >= 2 * run->table_rows);
     }
     return kl_eval_pick(l->ev, 4, !wants) == 0;
 }
 
 /* Reads and materializes the step's table. The step keeps using its access path if that fails, or if the keys are so
  * unselective that searching a hash bucket would cost more than the path did. */
-static enum kl_rc keep_table(const struct loop *l, struct kl_err *err) {
+static enum kl_rc materialize_table(const struct loop *l, struct kl_err *err) {
     struct kl_step_run *run = l->run;
-    uint64_t by_path = run->stats.asked > 0 ? run->spent / run->stats.asked : UINT64_MAX;
+    uint64_t by_path = run->stats.loops > 0 ? run->spent / run->stats.loops : UINT64_MAX;
     close_source(run);
     run->from_source = true;
-    enum kl_rc rc = open_source(l, &l->step->whole, err);
-    while (rc == KL_OK && (rc = next_of_source(l, l->step->fixed, err)) == KL_OK) {
-        rc = keep_row(l, err);
+    enum kl_rc rc = open_source(l, &l->step->fixed_path, err);
+    while (rc == KL_OK && (rc = next_from_source(l, l->step->fixed, err)) == KL_OK) {
+        rc = materialize_row(l, err);
     }
     close_source(run);
-    run->stats.is_kept = rc == KL_E_END && kl_kept_index(&run->kept) &&
-                         run->kept.n / KL_MAX(run->kept.n_used, 1) * KL_PRICE_ROW <= by_path;
-    if (run->stats.is_kept) {
+    run->stats.is_materialized = rc == KL_E_END && kl_materialized_build_index(&run->materialized) &&
+                                 run->materialized.n / KL_MAX(run->materialized.n_used, 1) * KL_COST_ROW <= by_path;
+    if (run->stats.is_materialized) {
         return KL_OK;
     }
-    kl_kept_clear(&run->kept);
-    run->cannot_keep = true;
+    kl_materialized_clear(&run->materialized);
+    run->cannot_materialize = true;
     if (rc == KL_E_DECLINED || rc == KL_E_TOO_LARGE) {
         kl_err_clear(err);
         return KL_OK;
@@ -269,15 +271,15 @@ static enum kl_rc keep_table(const struct loop *l, struct kl_err *err) {
 
 /* ---- materializing a query ---- */
 
-struct keeping {
+struct materializing_sink {
     struct kl_sink sink;
     const struct loop *loop;
     bool by_keys;
 };
 
 /* Copies one result row of the step's query into the step's slots, and materializes it. */
-static enum kl_rc keep_query_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
-    const struct keeping *k = KL_CONTAINER_OF(sink, struct keeping, sink);
+static enum kl_rc materialize_query_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
+    const struct materializing_sink *k = KL_CONTAINER_OF(sink, struct materializing_sink, sink);
     const struct loop *l = k->loop;
     struct kl_val *own = l->row + l->step->first;
     for (size_t i = 0; i < l->step->n_slots; i++) {
@@ -286,31 +288,31 @@ static enum kl_rc keep_query_row(struct kl_sink *sink, const struct kl_val *vals
     l->run->stats.read++;
     enum kl_rc rc = KL_OK;
     if (k->by_keys) {
-        rc = keep_row(l, err);
-    } else if (!kl_kept_add(&l->run->kept, own, l->step->n_slots, 0)) {
+        rc = materialize_row(l, err);
+    } else if (!kl_materialized_add(&l->run->materialized, own, l->step->n_slots, 0)) {
         rc = KL_E_TOO_LARGE;
     }
-    return rc == KL_E_TOO_LARGE ? kl_joins__no_room(l->ev, err) : rc;
+    return rc == KL_E_TOO_LARGE ? kl_joins__out_of_memory(l->ev, err) : rc;
 }
 
 static enum kl_rc run_query(const struct loop *l, bool by_keys, struct kl_err *err) {
-    struct keeping k = {kl_joins__sink(keep_query_row), l, by_keys};
-    kl_kept_clear(&l->run->kept);
+    struct materializing_sink k = {kl_joins__sink(materialize_query_row), l, by_keys};
+    kl_materialized_clear(&l->run->materialized);
     const struct kl_step_queries queries = {l->step, l->run, l->ev, l->row + l->step->first, kl_joins__run_inner};
     KL_TRY(kl_joins__run_queries(&queries, &k.sink, err));
-    return !by_keys || kl_kept_index(&l->run->kept) ? KL_OK : kl_joins__no_room(l->ev, err);
+    return !by_keys || kl_materialized_build_index(&l->run->materialized) ? KL_OK : kl_joins__out_of_memory(l->ev, err);
 }
 
 /* Runs the step's query and materializes its rows. If the query is uncorrelated, the rows are reused for all outer
  * rows. */
-static enum kl_rc keep_query(const struct loop *l, struct kl_err *err) {
+static enum kl_rc materialize_query(const struct loop *l, struct kl_err *err) {
     bool once = kl_step_runs_once(l->step), by_keys = once && l->step->n_keys > 0;
     enum kl_rc rc = run_query(l, by_keys, err);
     if (rc == KL_E_DECLINED && by_keys) {
         kl_err_clear(err);
         rc = run_query(l, false, err);
     }
-    l->run->stats.is_kept = once && rc == KL_OK;
+    l->run->stats.is_materialized = once && rc == KL_OK;
     return rc;
 }
 
@@ -322,22 +324,23 @@ static enum kl_rc find_rows(const struct loop *l, bool is_repeated, struct kl_er
     struct kl_step_run *run = l->run;
     run->has_match = run->has_ended = false;
     if (l->ev->reads != NULL && l->step->table != NULL) {
-        kl_reads_note(l->ev, l->step->table, l->step->path, (int)l->step->number);
+        kl_reads_record(l->ev, l->step->table, l->step->path, (int)l->step->number);
     }
-    if (!run->stats.is_kept && l->step->query != NULL) {
-        KL_TRY(keep_query(l, err));
-    } else if (!run->stats.is_kept && is_repeated && wants_keeping(l)) {
-        KL_TRY(keep_table(l, err));
+    if (!run->stats.is_materialized && l->step->query != NULL) {
+        KL_TRY(materialize_query(l, err));
+    } else if (!run->stats.is_materialized && is_repeated && should_materialize(l)) {
+        KL_TRY(materialize_table(l, err));
     }
-    run->stats.asked++;
-    run->from_source = l->step->table != NULL && !run->stats.is_kept;
+    run->stats.loops++;
+    run->from_source = l->step->table != NULL && !run->stats.is_materialized;
     if (run->from_source) {
         return open_source(l, l->step->path, err);
     }
     run->hash = 0;
-    enum kl_rc rc = run->kept.buckets != NULL && run->kept.n > 0 ? hash_keys(l, false, &run->hash, err) : KL_OK;
-    run->next_kept = rc == KL_OK ? kl_kept_find(&run->kept, run->hash) : NULL;
-    return rc == KL_OK || rc == KL_E_END ? pay(l->ev, KL_PRICE_ROW, err) : rc;
+    enum kl_rc rc =
+        run->materialized.buckets != NULL && run->materialized.n > 0 ? hash_keys(l, false, &run->hash, err) : KL_OK;
+    run->next_materialized = rc == KL_OK ? kl_materialized_find(&run->materialized, run->hash) : NULL;
+    return rc == KL_OK || rc == KL_E_END ? charge_cost(l->ev, KL_COST_ROW, err) : rc;
 }
 
 /* Returns true if some conjunct of e reads only outer values and is not true, so that no row can match. */
@@ -355,7 +358,7 @@ static bool is_ruled_out(const struct loop *l, const struct kl_expr *e) {
 
 /* Starts the step for the current outer row. Keys are evaluated before the conditions that may protect them, as in `a.n
  * <> 0 AND b.id = 10 / a.n`. An error in a key is therefore ignored if those conditions reject the outer row. */
-static enum kl_rc ask(const struct loop *l, bool is_repeated, struct kl_err *err) {
+static enum kl_rc start_step(const struct loop *l, bool is_repeated, struct kl_err *err) {
     enum kl_rc rc = find_rows(l, is_repeated, err);
     if (!kl_joins__is_bad_value(rc) || l->step->on == NULL || !is_ruled_out(l, l->step->on)) {
         return rc;
@@ -363,12 +366,12 @@ static enum kl_rc ask(const struct loop *l, bool is_repeated, struct kl_err *err
     kl_err_clear(err);
     close_source(l->run);
     l->run->from_source = false;
-    l->run->next_kept = NULL;
+    l->run->next_materialized = NULL;
     return KL_OK;
 }
 
-static inline enum kl_rc next_of_kept(const struct loop *l, struct kl_err *err) {
-    const struct kl_kept_row *row = l->run->next_kept;
+static inline enum kl_rc next_from_materialized(const struct loop *l, struct kl_err *err) {
+    const struct kl_materialized_row *row = l->run->next_materialized;
     while (row != NULL && row->hash != l->run->hash) {
         KL_TRY(kl_eval_charge(l->ev, 1, err));
         row = row->next;
@@ -376,15 +379,15 @@ static inline enum kl_rc next_of_kept(const struct loop *l, struct kl_err *err) 
     if (row == NULL) {
         return KL_E_END;
     }
-    l->run->next_kept = row->next;
+    l->run->next_materialized = row->next;
     memcpy(l->row + l->step->first, row->vals, l->step->n_slots * sizeof(*row->vals));
-    return pay(l->ev, KL_PRICE_ROW, err);
+    return charge_cost(l->ev, KL_COST_ROW, err);
 }
 
 /* Checks, for ORDER BY with a LIMIT, whether the columns available so far already sort the row after all rows in the
  * full sorter. If so, the row's conditions and later steps can be skipped. Sets *ret_key to the deciding key (n_keys
  * for a tie on all keys), or to SIZE_MAX if the row may still qualify. */
-static enum kl_rc comes_too_late(const struct loop *l, size_t *ret_key, struct kl_err *err) {
+static enum kl_rc check_past_limit(const struct loop *l, size_t *ret_key, struct kl_err *err) {
     const struct kl_sorter *s = l->join->sorter;
     size_t first = l->step->first, n = kl_joins__known_keys(l->join->sel, l->step), i = 0;
     int c = 0;
@@ -409,19 +412,19 @@ static enum kl_rc comes_too_late(const struct loop *l, size_t *ret_key, struct k
 static inline enum kl_rc next_match(const struct loop *l, struct kl_err *err) {
     struct kl_step_run *run = l->run;
     enum kl_rc rc = run->has_ended ? KL_E_END : KL_OK;
-    while (
-        rc == KL_OK && (rc = run->from_source ? next_of_source(l, l->step->on, err) : next_of_kept(l, err)) == KL_OK) {
+    while (rc == KL_OK &&
+           (rc = run->from_source ? next_from_source(l, l->step->on, err) : next_from_materialized(l, err)) == KL_OK) {
         const struct kl_sorter *s = l->join->sorter;
-        size_t late_by = SIZE_MAX;
+        size_t deciding_key = SIZE_MAX;
         bool meets = false;
         if (s != NULL && s->n > 0 && s->n == s->bound) {
-            KL_TRY(comes_too_late(l, &late_by, err));
+            KL_TRY(check_past_limit(l, &deciding_key, err));
         }
-        bool is_late = late_by != SIZE_MAX;
+        bool is_past_limit = deciding_key != SIZE_MAX;
         /* Only the rows that satisfy `on` are presorted, because `on` may fix a sort key that the access path
          * ignores. */
-        bool may_end = is_late && l->step == l->join->sel->steps && late_by < l->join->sel->n_presorted;
-        if (!is_late || may_end) {
+        bool may_end = is_past_limit && l->step == l->join->sel->steps && deciding_key < l->join->sel->n_presorted;
+        if (!is_past_limit || may_end) {
             KL_TRY(test(l->step->on, l->ev, &meets, err));
         }
         if (meets && may_end) {
@@ -458,19 +461,19 @@ static inline enum kl_rc next_row(const struct loop *l, size_t n_wanted, struct 
 /* ---- running all steps ---- */
 
 /* Advances step i to its next row. If `begins` is set, first starts the step for a new outer row. */
-static enum kl_rc move_step(struct join *j, size_t i, bool begins, struct kl_val *row, struct kl_err *err) {
+static enum kl_rc advance_step(struct join *j, size_t i, bool begins, struct kl_val *row, struct kl_err *err) {
     const struct kl_step *step = &j->sel->steps[i];
     struct kl_joins *joins = j->ev.joins;
     struct loop l = {step, joins->steps[step->number], &j->ev, row, j};
     l.run = l.run != NULL ? l.run : kl_joins__step(joins, step);
     if (l.run == NULL) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     /* Only the last step fills its slots lazily, because the slots of earlier steps are shared by many rows. */
     size_t wanted =
         i + 1 < j->sel->n_steps ? step->n_slots : j->source.n_first - KL_MIN(j->source.n_first, step->first);
     int64_t began = joins->is_timed ? kl_clock_mono_ns() : 0;
-    enum kl_rc rc = begins && !j->has_asked ? ask(&l, j->is_repeated || i > 0, err) : KL_OK;
+    enum kl_rc rc = begins && !j->step_started ? start_step(&l, j->is_repeated || i > 0, err) : KL_OK;
     rc = rc == KL_OK ? next_row(&l, KL_MIN(wanted, step->n_slots), err) : rc;
     l.run->stats.ns += joins->is_timed ? kl_clock_mono_ns() - began : 0;
     return rc;
@@ -488,7 +491,7 @@ static enum kl_rc join_next(struct kl_source *source, struct kl_val *row, struct
         return begins ? KL_OK : KL_E_END;
     }
     for (;;) {
-        enum kl_rc rc = move_step(j, i, begins, row, err);
+        enum kl_rc rc = advance_step(j, i, begins, row, err);
         if (rc == KL_OK ? i + 1 == n : rc != KL_E_END || i == 0) {
             j->has_ended = rc != KL_OK;
             return rc;
@@ -524,11 +527,11 @@ static enum kl_rc join_skip(struct kl_source *source, uint64_t n, uint64_t *ret,
     int64_t began = j->ev.joins->is_timed ? kl_clock_mono_ns() : 0;
     *ret = 0;
     j->ev.row = row;
-    j->has_asked = true;
+    j->step_started = true;
     if (l.run == NULL || row == NULL) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
-    KL_TRY(ask(&l, j->is_repeated, err));
+    KL_TRY(start_step(&l, j->is_repeated, err));
     struct kl_source *s = l.run->from_source ? l.run->source : NULL;
     if (s != NULL && s->skip != NULL) {
         KL_TRY(s->skip(s, n, ret, err));
@@ -559,7 +562,7 @@ enum kl_rc kl_joins__run_steps(const struct kl_select *sel, bool is_repeated, st
         j.source.fill = NULL;
         j.own_row = KL_ARENA_ARRAY(ev->arena, struct kl_val, sel->n_slots);
         if (j.own_row == NULL) {
-            return kl_sql__no_room(err);
+            return kl_sql__no_memory(err);
         }
     }
     enum kl_rc rc = kl_select__run(sel, ev, &j.source, sink, limits, &j.sorter, err);
@@ -580,7 +583,7 @@ enum kl_rc kl_joins_run(const struct kl_select *sel, struct kl_eval *ev, struct 
     enum kl_rc rc = kl_joins__run_steps(sel, false, ev, sink, limits, err);
     struct kl_step_run *first = sel->n_steps > 0 ? ev->joins->steps[sel->steps[0].number] : NULL;
     if (first != NULL) {
-        first->stats.gave_up = rc == KL_E_COSTLY;
+        first->stats.abandoned = rc == KL_E_COSTLY;
     }
     return rc;
 }

@@ -11,11 +11,11 @@
 #define KL_SQL_EXEC_JOIN_H
 
 #include "sql/exec/exec.h"
-#include "sql/exec/kept.h"
+#include "sql/exec/materialized.h"
 #include "sql/plan/step.h"
 
 /* The current costs of reading a table for the user who runs the statement. */
-struct kl_table_prices {
+struct kl_table_costs {
     /* costs (enum kl_cost) of one index lookup, of each index entry, and of each scanned row */
     uint64_t lookup, entry, scan;
     bool is_copied; /* opening the table copies all of its rows, regardless of the access path */
@@ -29,7 +29,7 @@ struct kl_opener {
      * and ev until it is restarted. */
     enum kl_rc (*open)(struct kl_opener *o, const struct kl_step *step, const struct kl_access_path *path,
         struct kl_eval *ev, struct kl_source **ret, struct kl_err *err);
-    void (*prices)(struct kl_opener *o, const struct kl_step *step, struct kl_table_prices *ret);
+    void (*costs)(struct kl_opener *o, const struct kl_step *step, struct kl_table_costs *ret);
     /* estimates the number of rows in the step's table */
     uint64_t (*size)(struct kl_opener *o, const struct kl_step *step);
     /* Estimates the number of rows on an access path, using the values in ev. Returns false if no estimate is
@@ -40,24 +40,24 @@ struct kl_opener {
 
 /* Execution statistics of a join step, for EXPLAIN ANALYZE. */
 struct kl_step_stats {
-    uint64_t asked;  /* number of executions, one per outer row */
+    uint64_t loops;  /* number of executions, one per outer row */
     uint64_t read;   /* number of rows read from the step's table or query */
     uint64_t passed; /* number of rows passed to the next step */
     int64_t ns;      /* elapsed nanoseconds, including nested queries */
-    bool is_kept, in_memory;
-    bool gave_up; /* set on the first step of a join order that exhausted its budget */
+    bool is_materialized, in_memory;
+    bool abandoned; /* set on the first step of a join order that exhausted its budget */
 };
 
 /* ---- execution state ---- */
 /* The join order chosen for a nested query. A zeroed struct means that none has been chosen yet. */
 struct kl_query_order {
-    const struct kl_select *select; /* join order in use, or NULL if one must be chosen */
-    const struct kl_select *safe;   /* fallback order, used once a run has cost more than safe_cost; may be NULL */
-    uint64_t expected, safe_price;  /* estimated costs of one run in the chosen order and in the fallback order */
+    const struct kl_select *select;    /* join order in use, or NULL if one must be chosen */
+    const struct kl_select *safe;      /* fallback order, used once a run has cost more than safe_cost; may be NULL */
+    uint64_t expected_cost, safe_cost; /* estimated costs of one run in the chosen order and in the fallback order */
 };
 struct kl_step_run {
     struct kl_step_stats stats;
-    struct kl_table_prices prices;
+    struct kl_table_costs costs;
     struct kl_eval ev;     /* evaluation context of the step's source */
     struct kl_arena arena; /* memory of the step's source */
     struct kl_arena_mark opened;
@@ -65,18 +65,18 @@ struct kl_step_run {
     struct kl_batch_reader *batches; /* reads the source once the scan has switched to batches; otherwise NULL */
     uint64_t n_opened_rows;          /* number of rows read one by one since the source was opened or restarted */
     size_t n_filled;                 /* number of slots that the source's next() fills */
-    uint64_t row_price;
-    uint64_t spent;       /* total cost of reading the table so far */
-    uint64_t whole_price; /* cost of reading the table by step->fixed_path; 0 until it is computed */
-    uint64_t whole_rows;  /* estimated number of rows on step->fixed_path */
-    uint64_t table_rows;  /* estimated number of rows in the table; computed with fixed_path_cost */
-    bool scans_often;     /* the step is expected to run several times, and its only access path is a full scan */
-    uint64_t n_ends;      /* number of times that the source was read to the end */
-    bool cannot_keep;
-    struct kl_kept kept;
+    uint64_t row_cost;
+    uint64_t spent;            /* total cost of reading the table so far */
+    uint64_t fixed_path_cost;  /* cost of reading the table by step->fixed_path; 0 until it is computed */
+    uint64_t fixed_path_rows;  /* estimated number of rows on step->fixed_path */
+    uint64_t table_rows;       /* estimated number of rows in the table; computed with fixed_path_cost */
+    bool scans_often;          /* the step is expected to run several times, and its only access path is a full scan */
+    uint64_t n_complete_reads; /* number of times that the source was read to the end */
+    bool cannot_materialize;
+    struct kl_materialized materialized;
     struct kl_query_order query; /* join order of step->query */
     /* State for the current outer row. */
-    const struct kl_kept_row *next_kept;
+    const struct kl_materialized_row *next_materialized;
     uint64_t hash;
     bool from_source, has_match, has_ended;
 };
@@ -88,7 +88,7 @@ struct kl_joins {
     struct kl_arena arena;      /* holds the per-step and per-subquery state */
     struct kl_step_run **steps; /* indexed by step number; an element is NULL until that step is used */
     /* indexed by subquery number; an element is NULL until that subquery is evaluated */
-    struct kl_query_run_state **answers;
+    struct kl_query_run_state **query_states;
     struct kl_expr_set *sets; /* storage for kl_eval.sets */
 };
 /* Initializes the state for one execution of a plan. Memory is accounted to `charge`, which may be NULL. The caller
@@ -105,17 +105,17 @@ enum kl_rc kl_joins_run(const struct kl_select *sel, struct kl_eval *ev, struct 
 
 /* ---- cost.c ---- */
 /* The estimated cost of running a query once with the values in ev. */
-struct kl_query_price {
+struct kl_query_cost {
     const struct kl_select *select; /* join order that the estimate applies to */
-    double hoped;                   /* cost if the rows that LIMIT needs are found early */
-    double full;                    /* cost if LIMIT does not end the query early */
+    double best_case;               /* cost if the rows that LIMIT needs are found early */
+    double worst_case;              /* cost if LIMIT does not end the query early */
     double rows;                    /* estimated number of result rows */
     double size;                    /* number of rows in the largest table of this query or an enclosing one */
 };
 /* Estimates the cost of sel and of its alternative join orders. Stores the order with the lowest best_case cost in
  * *ret_best, and the order with the lowest worst_case cost in *ret_safe. */
-void kl_joins_price(
-    const struct kl_select *sel, struct kl_eval *ev, struct kl_query_price *ret_best, struct kl_query_price *ret_safe);
+void kl_joins_estimate_cost(
+    const struct kl_select *sel, struct kl_eval *ev, struct kl_query_cost *ret_best, struct kl_query_cost *ret_safe);
 
 /* ---- expr_query.c ---- */
 /* Evaluates a subquery expression (a node of kind KL_EXPR_KIND_QUERY). */

@@ -10,12 +10,12 @@
 /* The execution state of a subquery, including its most recent result. */
 struct kl_query_run_state {
     struct kl_query_order order;
-    bool is_known;
+    bool is_cached;
     bool has_null; /* for an IN set: whether any of its rows contains a NULL */
     /* For ANY and ALL without outer parameters, the subquery's rows. Otherwise only its arena is used, to hold `result`
      * and `args`. */
-    struct kl_kept kept;
-    struct kl_val answer;
+    struct kl_materialized materialized;
+    struct kl_val result;
     struct kl_val args[];
 };
 
@@ -35,7 +35,7 @@ enum kl_rc kl_joins__run_steps(const struct kl_select *sel, bool is_repeated, st
 /* Runs a nested query. The sink may return KL_E_END to stop the query early, which is not an error. outer_params is
  * NULL if the query has no outer parameters. */
 typedef enum kl_rc kl_joins__run_fn(const struct kl_select *query, struct kl_query_order *order,
-    const struct kl_val *given, const struct kl_eval *ev, struct kl_sink *sink, struct kl_err *err);
+    const struct kl_val *outer_params, const struct kl_eval *ev, struct kl_sink *sink, struct kl_err *err);
 kl_joins__run_fn kl_joins__run_inner;
 
 /* ---- step_queries.c ---- */
@@ -46,7 +46,7 @@ struct kl_step_run *kl_joins__step(struct kl_joins *j, const struct kl_step *ste
 struct kl_sink kl_joins__sink(enum kl_rc (*row)(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err));
 /* Returns the error for running out of memory for materialized rows. If the budget is limited, another execution
  * strategy exists, so this exhausts the budget and returns KL_E_COSTLY. Otherwise returns KL_E_TOO_LARGE. */
-enum kl_rc kl_joins__no_room(const struct kl_eval *ev, struct kl_err *err);
+enum kl_rc kl_joins__out_of_memory(const struct kl_eval *ev, struct kl_err *err);
 struct kl_step_queries {
     const struct kl_step *step;
     struct kl_step_run *run;
@@ -69,6 +69,6 @@ static inline size_t kl_joins__known_keys(const struct kl_select *sel, const str
     return n;
 }
 /* Returns the cost of reading the step's table by step->fixed_path, and caches it in `run`. */
-uint64_t kl_joins__whole_price(const struct kl_step *step, struct kl_step_run *run, struct kl_eval *ev);
+uint64_t kl_joins__fixed_path_cost(const struct kl_step *step, struct kl_step_run *run, struct kl_eval *ev);
 
 #endif

@@ -9,7 +9,7 @@ struct kl_key_bucket {
     struct kl_val *keys; /* the entry, or NULL if the bucket is empty */
 };
 
-static bool is_whole(const struct kl_val *v) {
+static bool has_integer_repr(const struct kl_val *v) {
     enum kl_repr repr = kl_type_repr(v->type);
     return repr >= KL_REPR_INT16 && repr <= KL_REPR_INT64;
 }
@@ -17,7 +17,7 @@ static bool is_whole(const struct kl_val *v) {
 static uint64_t hash_keys(const struct kl_val *keys, size_t n) {
     uint64_t h = 0;
     for (size_t i = 0; i < n; i++) {
-        uint64_t one = !keys[i].null && is_whole(&keys[i]) ? (uint64_t)keys[i].i : kl_val_hash(&keys[i]);
+        uint64_t one = !keys[i].null && has_integer_repr(&keys[i]) ? (uint64_t)keys[i].i : kl_val_hash(&keys[i]);
         unsigned __int128 product = (unsigned __int128)(h ^ one ^ 0x2d358dccaa6c78a5u) * 0x9e3779b97f4a7c15u;
         h = (uint64_t)product ^ (uint64_t)(product >> 64);
     }
@@ -29,7 +29,7 @@ bool kl_keys_equal(const struct kl_val *a, const struct kl_val *b, size_t n) {
         bool equal;
         if (a[i].null || b[i].null) {
             equal = a[i].null == b[i].null;
-        } else if (is_whole(&a[i])) {
+        } else if (has_integer_repr(&a[i])) {
             equal = a[i].i == b[i].i;
         } else if (kl_type_is_varlen(a[i].type)) {
             equal = kl_slice_eq(kl_val_slice(&a[i]), kl_val_slice(&b[i]));
@@ -63,7 +63,7 @@ static bool grow(struct kl_key_table *t) {
     return true;
 }
 
-void *kl_key_table_enter(struct kl_key_table *t, const struct kl_val *keys, bool *ret_new) {
+void *kl_key_table_find_or_add(struct kl_key_table *t, const struct kl_val *keys, bool *ret_new) {
     if (t->n * 2 >= t->n_buckets && !grow(t)) {
         return NULL;
     }

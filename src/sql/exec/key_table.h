@@ -16,7 +16,7 @@ struct kl_key_table {
 
 /* Returns the caller's data for a key. If the key is new, copies it, zeroes the data and sets *ret_new. Returns NULL if
  * the arena is full. */
-void *kl_key_table_enter(struct kl_key_table *t, const struct kl_val *keys, bool *ret_new);
+void *kl_key_table_find_or_add(struct kl_key_table *t, const struct kl_val *keys, bool *ret_new);
 /* Returns true if two tuples are equal as keys. Corresponding values must have the same type. */
 bool kl_keys_equal(const struct kl_val *a, const struct kl_val *b, size_t n);
 

@@ -8,9 +8,9 @@
 #include <math.h>
 #include <stdlib.h>
 
-#define FEW_ROWS 48   /* lists of up to this many rows use insertion sort */
-#define TEXT_BYTES 7  /* string bytes per integer; the low byte holds the remaining length, or 8 if more follows */
-#define MOST_DEPTH 16 /* maximum number of radix passes per row; remaining ties use a comparison sort */
+#define FEW_ROWS 48  /* lists of up to this many rows use insertion sort */
+#define TEXT_BYTES 7 /* string bytes per integer; the low byte holds the remaining length, or 8 if more follows */
+#define MAX_DEPTH 16 /* maximum number of radix passes per row; remaining ties use a comparison sort */
 #define SIGN ((uint64_t)1 << 63)
 
 int kl_order_compare(const struct kl_order_key *order, size_t n, const struct kl_val *a, const struct kl_val *b) {
@@ -148,7 +148,7 @@ static void radix_sort(struct kl_order_item *items, size_t n, struct kl_order_it
 
 /* Moves the items whose key is NULL to the front or back of the list, as the key's NULL order requires. Returns their
  * number. */
-static size_t part_nulls(const struct sorting *s, size_t key, struct kl_order_item *items, size_t n) {
+static size_t partition_nulls(const struct sorting *s, size_t key, struct kl_order_item *items, size_t n) {
     bool nulls_first = s->order[key].nulls_first;
     size_t n_front = 0, n_back = 0;
     for (size_t i = 0; i < n; i++) {
@@ -163,7 +163,7 @@ static void sort_level(struct sorting *s, struct level at, struct kl_order_item 
     if (n < 2 || at.key == s->n_keys) {
         return;
     }
-    if (at.depth == MOST_DEPTH) {
+    if (at.depth == MAX_DEPTH) {
         sort_by_comparing(s, items, n);
         return;
     }
@@ -171,7 +171,7 @@ static void sort_level(struct sorting *s, struct level at, struct kl_order_item 
     const struct level next_key = {at.key + 1, 0, at.depth + 1},
                        next_bytes = {at.key, at.offset + TEXT_BYTES, at.depth + 1};
     const uint64_t flip = key->descending ? UINT64_MAX : 0;
-    size_t n_nulls = part_nulls(s, at.key, items, n);
+    size_t n_nulls = partition_nulls(s, at.key, items, n);
     n -= n_nulls;
     sort_level(s, next_key, key->nulls_first ? items : items + n, n_nulls);
     items += key->nulls_first ? n_nulls : 0;
@@ -191,9 +191,9 @@ static void sort_level(struct sorting *s, struct level at, struct kl_order_item 
         for (to = from + 1; to < n && items[to].number == items[from].number;) {
             to++;
         }
-        bool goes_on = to - from > 1 && has_bytes(items[from].keys[at.key].type) &&
-                       (uint8_t)(items[from].number ^ flip) > TEXT_BYTES;
-        sort_level(s, goes_on ? next_bytes : next_key, items + from, to - from);
+        bool has_more_bytes = to - from > 1 && has_bytes(items[from].keys[at.key].type) &&
+                              (uint8_t)(items[from].number ^ flip) > TEXT_BYTES;
+        sort_level(s, has_more_bytes ? next_bytes : next_key, items + from, to - from);
     }
 }
 

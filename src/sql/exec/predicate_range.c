@@ -5,7 +5,7 @@
 
 #include <stdlib.h>
 
-struct work {
+struct range_context {
     struct kl_type type; /* type of the range's column */
     struct kl_eval *ev;
     struct kl_range_values *ret;
@@ -14,7 +14,7 @@ struct work {
 
 /* Evaluates e and casts it to the column's type. Returns KL_E_NOT_FOUND if the cast fails, which means that no value of
  * the column equals it. Sets *ret_exact to whether the cast preserved the value. */
-static enum kl_rc column_value(struct work *w, const struct kl_expr *e, struct kl_val *ret, bool *ret_exact) {
+static enum kl_rc column_value(struct range_context *w, const struct kl_expr *e, struct kl_val *ret, bool *ret_exact) {
     struct kl_val v;
     KL_TRY(kl_expr_eval(e, w->ev, &v, w->err));
     *ret = v;
@@ -43,12 +43,12 @@ static void sort_unique(struct kl_range_values *v) {
 }
 
 /* Evaluates the range's list into distinct, ascending values. NULLs and values that cannot be cast are dropped. */
-static enum kl_rc one_of(struct work *w, const struct kl_predicate_range *d) {
+static enum kl_rc eval_list(struct range_context *w, const struct kl_predicate_range *d) {
     struct kl_range_values *ret = w->ret;
     bool exact;
     ret->in = KL_ARENA_ARRAY(w->ev->arena, struct kl_val, d->n_in);
     if (!ret->in) {
-        return kl_sql__no_room(w->err);
+        return kl_sql__no_memory(w->err);
     }
     for (size_t i = 0; i < d->n_in; i++) {
         enum kl_rc rc = column_value(w, d->in[i], &ret->in[ret->n_in], &exact);
@@ -67,7 +67,8 @@ static enum kl_rc one_of(struct work *w, const struct kl_predicate_range *d) {
 
 /* Evaluates one bound of the range. A bound that cannot be cast to the column's type is dropped, because it could be on
  * either side of the column's values. A bound that was rounded becomes inclusive. */
-static enum kl_rc bound(struct work *w, const struct kl_expr *e, bool excl, struct kl_val *ret, bool *ret_excl) {
+static enum kl_rc eval_bound(
+    struct range_context *w, const struct kl_expr *e, bool excl, struct kl_val *ret, bool *ret_excl) {
     bool exact = false;
     *ret = kl_val_null(w->type.id);
     if (!e) {
@@ -85,23 +86,23 @@ static enum kl_rc bound(struct work *w, const struct kl_expr *e, bool excl, stru
 
 /* Evaluates the range as a list, the loaded set of a policy subquery, or a pair of bounds. Sets the result's column to
  * -1 if nothing restricts it. */
-static enum kl_rc work_out(struct work *w, const struct kl_predicate_range *d) {
+static enum kl_rc eval_range(struct range_context *w, const struct kl_predicate_range *d) {
     struct kl_range_values *ret = w->ret;
     if (d->n_in > 0) {
-        return one_of(w, d);
+        return eval_list(w, d);
     }
     const struct kl_subqueries *s = w->ev->subqueries;
     if (d->in_set && d->in_set->kind == KL_EXPR_KIND_SUBQUERY && s && s->sets &&
-        s->sets->of[d->in_set->index].is_read) {
+        s->sets->items[d->in_set->index].is_loaded) {
         unsigned i = d->in_set->index;
-        if (!kl_set_keys(&s->sets->of[i], s->plan->subqueries[i], w->type, w->ev->arena, ret)) {
-            return kl_sql__no_room(w->err);
+        if (!kl_set_keys(&s->sets->items[i], s->plan->subqueries[i], w->type, w->ev->arena, ret)) {
+            return kl_sql__no_memory(w->err);
         }
         return KL_OK;
     }
     ret->col = d->in_set ? -1 : ret->col;
-    KL_TRY(bound(w, d->lo, d->lo_excl, &ret->lo, &ret->lo_excl));
-    KL_TRY(bound(w, d->hi, d->hi_excl, &ret->hi, &ret->hi_excl));
+    KL_TRY(eval_bound(w, d->lo, d->lo_excl, &ret->lo, &ret->lo_excl));
+    KL_TRY(eval_bound(w, d->hi, d->hi_excl, &ret->hi, &ret->hi_excl));
     if ((d->lo || d->hi) && !ret->none && ret->lo.null && ret->hi.null) {
         ret->col = -1;
     }
@@ -116,8 +117,8 @@ enum kl_rc kl_sql_eval_range(const struct kl_predicate_range *d, const struct kl
     if (ret->col < 0) {
         return KL_OK;
     }
-    struct work w = {.type = t->cols[d->col].type, .ev = ev, .ret = ret, .err = err};
-    enum kl_rc rc = work_out(&w, d);
+    struct range_context w = {.type = t->cols[d->col].type, .ev = ev, .ret = ret, .err = err};
+    enum kl_rc rc = eval_range(&w, d);
     if (rc != KL_OK && rc != KL_E_TOO_LARGE) {
         kl_err_clear(err);
         *ret = (struct kl_range_values){.col = -1};

@@ -9,7 +9,7 @@
 
 /* The maximum number of column sets per table; beyond that, the whole table counts as read. Each one costs the writer
  * thread a lookup for every changed row. */
-#define SHAPES_MAX 8
+#define COLUMN_SETS_MAX 8
 
 /* ---- order-preserving encoding of values ---- */
 
@@ -59,7 +59,7 @@ uint64_t kl_reads__add_to_key(uint64_t key, const struct kl_val *v) {
 }
 
 void kl_reads_locate(
-    const struct kl_read_shape *s, const struct kl_val *vals, int64_t seq, uint64_t *ret_key, uint64_t *ret_at) {
+    const struct kl_read_columns *s, const struct kl_val *vals, int64_t seq, uint64_t *ret_key, uint64_t *ret_at) {
     const struct kl_val seq_val = kl_val_i64(seq);
     *ret_key = 0;
     for (size_t i = 0; i < s->n_cols; i++) {
@@ -76,20 +76,22 @@ void kl_reads_locate(
 
 /* ---- comparing reads ---- */
 
-struct kl_read kl_reads_whole(uint32_t table) {
-    return (struct kl_read){.shape = {.table = table, .range_col = KL_READ_NO_RANGE}, .hi = UINT64_MAX};
+struct kl_read kl_reads_whole_table(uint32_t table) {
+    return (struct kl_read){.columns = {.table = table, .range_col = KL_READ_NO_RANGE}, .hi = UINT64_MAX};
 }
 
-static bool is_whole(const struct kl_read *x) { return x->shape.n_cols == 0 && x->shape.range_col == KL_READ_NO_RANGE; }
+static bool is_whole_table(const struct kl_read *x) {
+    return x->columns.n_cols == 0 && x->columns.range_col == KL_READ_NO_RANGE;
+}
 
 static int compare_numbers(uint64_t a, uint64_t b) { return (a > b) - (a < b); }
 
-static int compare_shapes(const struct kl_read *a, const struct kl_read *b) {
-    return memcmp(&a->shape, &b->shape, sizeof(a->shape));
+static int compare_columns(const struct kl_read *a, const struct kl_read *b) {
+    return memcmp(&a->columns, &b->columns, sizeof(a->columns));
 }
 
 static int compare_keys(const struct kl_read *a, const struct kl_read *b) {
-    int c = compare_shapes(a, b);
+    int c = compare_columns(a, b);
     return c != 0 ? c : compare_numbers(a->key, b->key);
 }
 
@@ -102,7 +104,7 @@ int kl_reads_cmp(const struct kl_read *a, const struct kl_read *b) {
 }
 
 bool kl_reads_cover(const struct kl_read *a, size_t n_a, const struct kl_read *b, size_t n_b) {
-    if (n_a == 1 && is_whole(a)) {
+    if (n_a == 1 && is_whole_table(a)) {
         return true;
     }
     for (size_t i = 0, k = 0; k < n_b; k++) {
@@ -137,7 +139,7 @@ static bool find_column(const struct kl_select *sel, size_t slot, int *ret_step,
     return false;
 }
 
-void kl_reads_end_at(struct kl_reads *r, size_t mark, const struct kl_select *sel, const struct kl_val *last) {
+void kl_reads_narrow_to_limit(struct kl_reads *r, size_t mark, const struct kl_select *sel, const struct kl_val *last) {
     const struct kl_order_key *k = &sel->order[0];
     int step;
     int16_t col;
@@ -153,9 +155,9 @@ void kl_reads_end_at(struct kl_reads *r, size_t mark, const struct kl_select *se
         /* Without steps, the only table was recorded before the run started, so start at 0. */
         struct kl_read *x = &r->all[i];
         if (x->step == step) {
-            x->lo = x->shape.range_col == col ? KL_MAX(x->lo, lo) : lo;
-            x->hi = x->shape.range_col == col ? KL_MIN(x->hi, hi) : hi;
-            x->shape.range_col = col;
+            x->lo = x->columns.range_col == col ? KL_MAX(x->lo, lo) : lo;
+            x->hi = x->columns.range_col == col ? KL_MIN(x->hi, hi) : hi;
+            x->columns.range_col = col;
         }
     }
 }
@@ -167,11 +169,11 @@ static int compare_for_qsort(const void *a, const void *b) { return kl_reads_cmp
 /* Merges the sorted reads of one table into `to`, which may overlap them but must not start after `from`. Returns the
  * number of merged reads. */
 static size_t merge_reads(const struct kl_read *from, size_t n, struct kl_read *to) {
-    uint32_t table = from->shape.table;
-    size_t kept = 0, n_shapes = 0;
+    uint32_t table = from->columns.table;
+    size_t n_merged = 0, n_column_sets = 0;
     for (size_t i = 0; i < n; i++) {
         const struct kl_read x = from[i];
-        struct kl_read *before = kept > 0 ? &to[kept - 1] : NULL;
+        struct kl_read *before = n_merged > 0 ? &to[n_merged - 1] : NULL;
         if (x.lo > x.hi) {
             continue;
         }
@@ -179,35 +181,35 @@ static size_t merge_reads(const struct kl_read *from, size_t n, struct kl_read *
             before->hi = KL_MAX(before->hi, x.hi);
             continue;
         }
-        n_shapes += before == NULL || compare_shapes(before, &x) != 0;
-        if (is_whole(&x) || kept == KL_READS_MAX || n_shapes > SHAPES_MAX) {
-            *to = kl_reads_whole(table);
+        n_column_sets += before == NULL || compare_columns(before, &x) != 0;
+        if (is_whole_table(&x) || n_merged == KL_READS_MAX || n_column_sets > COLUMN_SETS_MAX) {
+            *to = kl_reads_whole_table(table);
             return 1;
         }
-        to[kept++] = x;
+        to[n_merged++] = x;
     }
-    return kept;
+    return n_merged;
 }
 
 void kl_reads_finish(struct kl_reads *r) {
-    size_t kept = 0;
+    size_t n_merged = 0;
     if (r->n > 1) {
         qsort(r->all, r->n, sizeof(*r->all), compare_for_qsort);
     }
     for (size_t from = 0, to; from < r->n; from = to) {
-        for (to = from + 1; to < r->n && r->all[to].shape.table == r->all[from].shape.table; to++) {
+        for (to = from + 1; to < r->n && r->all[to].columns.table == r->all[from].columns.table; to++) {
         }
-        kept += merge_reads(&r->all[from], to - from, &r->all[kept]);
+        n_merged += merge_reads(&r->all[from], to - from, &r->all[n_merged]);
     }
-    r->n = kept;
+    r->n = n_merged;
 }
 
-const struct kl_read *kl_reads_of(const struct kl_reads *r, uint32_t table, size_t *ret_n) {
+const struct kl_read *kl_reads_for_table(const struct kl_reads *r, uint32_t table, size_t *ret_n) {
     size_t from = 0;
-    while (from < r->n && r->all[from].shape.table != table) {
+    while (from < r->n && r->all[from].columns.table != table) {
         from++;
     }
-    for (*ret_n = 0; from + *ret_n < r->n && r->all[from + *ret_n].shape.table == table; ++*ret_n) {
+    for (*ret_n = 0; from + *ret_n < r->n && r->all[from + *ret_n].columns.table == table; ++*ret_n) {
     }
     return *ret_n > 0 ? &r->all[from] : NULL;
 }

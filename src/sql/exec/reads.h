@@ -1,5 +1,5 @@
 /* Tracks the rows on which a query's result depends, so that a live query runs again only when one of them changes
- * (docs/adr/070).
+ * (ADR 070).
  *
  * A *read* describes a set of rows by value: some columns equal specific values, and one more column lies in a range.
  * It is derived from the query's conditions on a table and from the last row within a LIMIT. A read is therefore
@@ -20,7 +20,7 @@
 
 /* The columns that a read constrains. A read without columns covers the whole partition. The struct is compared with
  * memcmp. */
-struct kl_read_shape {
+struct kl_read_columns {
     uint32_t table;
     uint32_t version; /* schema version that the column numbers refer to; 0 if there are no columns */
     uint16_t n_cols;
@@ -28,19 +28,19 @@ struct kl_read_shape {
     int16_t range_col;              /* column that is constrained by a range, KL_COL_SEQ, or KL_READ_NO_RANGE */
 };
 struct kl_read {
-    struct kl_read_shape shape;
+    struct kl_read_columns columns;
     int step;        /* join step that recorded the read; meaningful only before kl_reads_finish */
     uint64_t key;    /* hash of the values of the equality columns */
     uint64_t lo, hi; /* inclusive bounds of range_col, encoded by kl_value_order */
 };
 /* Returns a read that covers every row of the table. */
-struct kl_read kl_reads_whole(uint32_t table);
+struct kl_read kl_reads_whole_table(uint32_t table);
 /* Compares two reads by columns, key, lo and hi. Finished reads are sorted in this order. */
 int kl_reads_cmp(const struct kl_read *a, const struct kl_read *b);
 /* Computes a row's key hash and range position for a set of columns. A read with these columns covers the row if its
  * key equals *ret_key and its range contains *ret_at. vals is indexed by column number. */
 void kl_reads_locate(
-    const struct kl_read_shape *s, const struct kl_val *vals, int64_t seq, uint64_t *ret_key, uint64_t *ret_at);
+    const struct kl_read_columns *s, const struct kl_val *vals, int64_t seq, uint64_t *ret_key, uint64_t *ret_at);
 /* Maps a value to an integer that preserves the order of kl_val_cmp within one type, with NULL last. Different values
  * may map to the same integer. */
 uint64_t kl_value_order(const struct kl_val *v);
@@ -48,7 +48,7 @@ uint64_t kl_value_order(const struct kl_val *v);
 /* ---- recording reads (start with a zeroed struct) ---- */
 struct kl_reads {
     /* Input: rows may start to match as time passes, so bounds that depend on the clock must be ignored. */
-    bool clock_lets_in;
+    bool clock_adds_rows;
     bool has_large_set; /* a subquery's set was too large to be useful, so no further sets are evaluated */
     struct kl_read *all;
     size_t n, cap;
@@ -60,16 +60,16 @@ void kl_reads_deinit(struct kl_reads *r);
 /* Records in ev->reads, which must be set, that the result depends on the rows of t within the path's filter ranges,
  * evaluated with the current values in ev. If path is NULL, the result depends on all rows. `step` is the number of the
  * join step, 0 for the only table of a plan, or otherwise KL_READ_NO_STEP. */
-void kl_reads_note(struct kl_eval *ev, const struct kl_table *t, const struct kl_access_path *path, int step);
+void kl_reads_record(struct kl_eval *ev, const struct kl_table *t, const struct kl_access_path *path, int step);
 /* Narrows the reads of a query that has reached its LIMIT, because rows that sort after the last result row cannot
  * affect the result. The first ORDER BY key must be a slot, and `last` is its value in that row. `mark` is the value of
  * r->n when this run of the query started. */
-void kl_reads_end_at(struct kl_reads *r, size_t mark, const struct kl_select *sel, const struct kl_val *last);
+void kl_reads_narrow_to_limit(struct kl_reads *r, size_t mark, const struct kl_select *sel, const struct kl_val *last);
 /* Sorts the reads and merges overlapping ones. If a table has too many, replaces them with one read of the whole
  * table. */
 void kl_reads_finish(struct kl_reads *r);
 /* Returns the finished reads of one table and stores their number in *ret_n. Returns NULL if there are none. */
-const struct kl_read *kl_reads_of(const struct kl_reads *r, uint32_t table, size_t *ret_n);
+const struct kl_read *kl_reads_for_table(const struct kl_reads *r, uint32_t table, size_t *ret_n);
 /* Returns true if the reads in a are certain to cover every row that those in b cover. Both arrays must be finished and
  * belong to the same table. */
 bool kl_reads_cover(const struct kl_read *a, size_t n_a, const struct kl_read *b, size_t n_b);

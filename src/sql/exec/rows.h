@@ -44,7 +44,7 @@ void kl_sorter__init(
 void kl_sorter__deinit(struct kl_sorter *s);
 /* Counts an arriving row and returns true if the sorter would retain it, in which case the caller must call
  * kl_sorter__add next. Otherwise the row's outputs need not be evaluated. */
-bool kl_sorter__wants(struct kl_sorter *s, const struct kl_val *keys);
+bool kl_sorter__accepts(struct kl_sorter *s, const struct kl_val *keys);
 /* Copies a row into the sorter, evicting the last row if the bound is reached. Returns KL_E_TOO_LARGE if the memory
  * limit is exceeded. */
 enum kl_rc kl_sorter__add(struct kl_sorter *s, const struct kl_val *keys, const struct kl_val *out, struct kl_err *err);

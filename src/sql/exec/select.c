@@ -42,9 +42,9 @@ struct run {
 
 /* Evaluates a LIMIT or OFFSET expression. Stores `fallback` in *ret if it is absent or NULL, and fails if it is
  * negative or not a number. */
-static enum kl_rc count_of(
-    const struct run *r, const struct kl_expr *e, const char *name, uint64_t none, uint64_t *ret, struct kl_err *err) {
-    *ret = none;
+static enum kl_rc eval_count(const struct run *r, const struct kl_expr *e, const char *name, uint64_t fallback,
+    uint64_t *ret, struct kl_err *err) {
+    *ret = fallback;
     if (!e) {
         return KL_OK;
     }
@@ -66,7 +66,7 @@ static enum kl_rc count_of(
 }
 
 /* Returns the number of leading rows that the result needs: OFFSET + LIMIT, or UINT64_MAX for all. */
-static uint64_t wanted(const struct run *r) {
+static uint64_t rows_needed(const struct run *r) {
     uint64_t n;
     return r->limit == UINT64_MAX || __builtin_add_overflow(r->limit, r->offset, &n) ? UINT64_MAX : n;
 }
@@ -79,24 +79,24 @@ static size_t max_bytes(const struct run *r) {
 
 /* Returns true if the scan should switch to batches. They help only if the query filters, sorts, aggregates or has
  * stages. */
-static bool begins_batches(const struct run *r) {
+static bool should_use_batches(const struct run *r) {
     const struct kl_select *sel = r->sel;
     return r->src->batch != NULL && r->limits->max_scan_rows == 0 &&
            (sel->filter != NULL || sel->n_order > 0 || sel->n_aggs > 0 || sel->stages != NULL) &&
-           kl_batches_begin(r->src, r->scanned, r->ev);
+           kl_should_use_batches(r->src, r->scanned, r->ev);
 }
 
 /* Reads the next matching row through a batch reader, creating the reader on first use. */
-static enum kl_rc next_of_batches(struct run *r, struct kl_err *err) {
+static enum kl_rc next_from_batches(struct run *r, struct kl_err *err) {
     const struct kl_select *sel = r->sel;
     if (r->batches == NULL) {
         bool reads_all = !sel->staged || sel->n_aggs > 0 || sel->stages != NULL;
-        r->batches = kl_batch_reader_new(&(struct kl_batch_reading){.source = r->src,
+        r->batches = kl_batch_reader_new(&(struct kl_batch_reader_options){.source = r->src,
             .condition = sel->filter,
             .ev = r->ev,
             .row = r->row,
             .n_slots = sel->n_slots,
-            .n_often = reads_all ? sel->n_slots : sel->n_order_slots,
+            .n_eager_slots = reads_all ? sel->n_slots : sel->n_order_slots,
             .until = &r->limits->until});
     }
     KL_TRY(kl_batch_reader_next(r->batches, err));
@@ -111,11 +111,11 @@ static enum kl_rc next_match(struct run *r, struct kl_err *err) {
         if (r->marked) {
             kl_arena_rewind(r->ev->arena, r->mark);
         }
-        if (r->batches != NULL || begins_batches(r)) {
-            return next_of_batches(r, err);
+        if (r->batches != NULL || should_use_batches(r)) {
+            return next_from_batches(r, err);
         }
         if (r->scanned % CHECK_EVERY == 0) {
-            KL_TRY(kl_until_check(&r->limits->until, err));
+            KL_TRY(kl_deadline_check(&r->limits->until, err));
         }
         enum kl_rc rc = r->src->next(r->src, r->row, err);
         if (rc != KL_OK) {
@@ -166,11 +166,12 @@ static enum kl_rc send(struct run *r, const struct kl_val *vals, struct kl_err *
 
 /* Narrows a live query's reads after the LIMIT was reached. `keys` holds the sort keys of the last result row; it is
  * NULL if the source is already sorted, in which case r->row is that row. */
-static void note_end(const struct run *r, const struct kl_val *keys) {
+static void narrow_reads(const struct run *r, const struct kl_val *keys) {
     const struct kl_select *sel = r->sel;
-    if (r->ev->reads != NULL && sel->stages == NULL && sel->n_order_asked > 0 &&
+    if (r->ev->reads != NULL && sel->stages == NULL && sel->n_order_requested > 0 &&
         sel->order[0].expr->kind == KL_EXPR_KIND_SLOT) {
-        kl_reads_end_at(r->ev->reads, r->first_read, sel, keys != NULL ? keys : &r->row[sel->order[0].expr->index]);
+        kl_reads_narrow_to_limit(
+            r->ev->reads, r->first_read, sel, keys != NULL ? keys : &r->row[sel->order[0].expr->index]);
     }
 }
 
@@ -194,7 +195,7 @@ static enum kl_rc run_stream(struct run *r, struct kl_err *err) {
         return rc;
     }
     if (r->sent > 0 && r->sent == r->limit) {
-        note_end(r, NULL);
+        narrow_reads(r, NULL);
     }
     r->sink->end(r->sink, r->sent);
     return KL_OK;
@@ -202,8 +203,8 @@ static enum kl_rc run_stream(struct run *r, struct kl_err *err) {
 
 /* Narrows the source's range once the sorter is full. A row whose first key sorts after the last retained row cannot be
  * in the result. */
-static void raise_range(const struct run *r, const struct kl_sorter *s) {
-    struct kl_range_values *d = r->limits->first;
+static void narrow_top_n_range(const struct run *r, const struct kl_sorter *s) {
+    struct kl_range_values *d = r->limits->top_n_range;
     const struct kl_order_key *k = r->sel->order;
     if (!d || s->n < s->bound || k->expr->kind != KL_EXPR_KIND_SLOT) {
         return;
@@ -229,10 +230,10 @@ static enum kl_rc fill_sorter(struct run *r, struct kl_sorter *s, struct kl_err 
         if (r->sel->n_presorted > 0 && kl_sorter__is_past(s, r->keys, r->sel->n_presorted)) {
             break;
         }
-        if (!kl_sorter__wants(s, r->keys)) {
+        if (!kl_sorter__accepts(s, r->keys)) {
             if (r->batches != NULL && r->sel->n_presorted == 0) {
                 /* The scan may have switched to batches since the last row was added. */
-                raise_range(r, s);
+                narrow_top_n_range(r, s);
             }
             continue;
         }
@@ -241,7 +242,7 @@ static enum kl_rc fill_sorter(struct run *r, struct kl_sorter *s, struct kl_err 
         KL_TRY(kl_sorter__add(s, r->keys, r->out, err));
         if (ordered && r->sel->n_presorted == 0) {
             /* With presorted input, narrowing would hide the row that ends the scan. */
-            raise_range(r, s);
+            narrow_top_n_range(r, s);
         }
     }
     return rc == KL_E_END ? KL_OK : rc;
@@ -250,12 +251,12 @@ static enum kl_rc fill_sorter(struct run *r, struct kl_sorter *s, struct kl_err 
 static enum kl_rc send_sorted(struct run *r, struct kl_sorter *s, struct kl_err *err) {
     kl_sorter__finish(s);
     if (s->n > 0 && s->n == s->bound) {
-        note_end(r, s->n_keys > 0 ? s->rows[s->n - 1]->vals : NULL);
+        narrow_reads(r, s->n_keys > 0 ? s->rows[s->n - 1]->vals : NULL);
     }
     KL_TRY(begin(r, err));
     for (uint64_t i = r->offset; i < s->n && r->sent < r->limit; i++) {
         if (r->sent % CHECK_EVERY == 0) {
-            KL_TRY(kl_until_check(&r->limits->until, err));
+            KL_TRY(kl_deadline_check(&r->limits->until, err));
         }
         KL_TRY(send(r, s->rows[i]->vals + s->n_keys, err));
     }
@@ -267,7 +268,7 @@ static enum kl_rc send_sorted(struct run *r, struct kl_sorter *s, struct kl_err 
  * preserves arrival order. */
 static enum kl_rc run_sorted(struct run *r, struct kl_err *err) {
     struct kl_sorter s;
-    kl_sorter__init(&s, r->sel, r->limit == 0 ? 0 : wanted(r), max_bytes(r), r->ev->arena->charge);
+    kl_sorter__init(&s, r->sel, r->limit == 0 ? 0 : rows_needed(r), max_bytes(r), r->ev->arena->charge);
     if (r->sorter != NULL && r->sel->stages == NULL) {
         *r->sorter = &s;
     }
@@ -298,7 +299,7 @@ static enum kl_rc next_filled(struct kl_source *s, struct kl_val *row, struct kl
 /* Reads the next matching row as the input of a stage, and charges it to the budget. */
 static enum kl_rc next_for_stage(struct kl_source *s, struct kl_val *row, struct kl_err *err) {
     KL_TRY(next_filled(s, row, err));
-    return kl_eval_spend(KL_CONTAINER_OF(s, struct run, matches)->ev, KL_PRICE_ROW);
+    return kl_eval_spend(KL_CONTAINER_OF(s, struct run, matches)->ev, KL_COST_ROW);
 }
 
 static void close_filled(struct kl_source *s) {}
@@ -315,12 +316,12 @@ static enum kl_rc add_batches(struct run *r, struct kl_aggregator *a, struct kl_
 
 /* Counts rows without reading them, if all aggregates only count rows and the source supports skip(). */
 static enum kl_rc count_unread(struct run *r, struct kl_agg_state *states, struct kl_err *err) {
-    bool may = r->src->skip != NULL;
+    bool can_skip = r->src->skip != NULL;
     uint64_t n = 0;
-    for (size_t i = 0; may && i < r->sel->n_aggs; i++) {
-        may = kl_agg_counts_rows(&r->sel->aggs[i]);
+    for (size_t i = 0; can_skip && i < r->sel->n_aggs; i++) {
+        can_skip = kl_agg_counts_rows(&r->sel->aggs[i]);
     }
-    if (!may) {
+    if (!can_skip) {
         return KL_OK;
     }
     KL_TRY(r->src->skip(r->src, UINT64_MAX, &n, err));
@@ -332,12 +333,12 @@ static enum kl_rc count_unread(struct run *r, struct kl_agg_state *states, struc
 
 /* Aggregates all matching rows and sends the single result row, unless LIMIT or OFFSET excludes it. */
 static enum kl_rc aggregate(struct run *r, struct kl_aggregator *a, struct kl_err *err) {
-    bool takes_batches = r->src->batch != NULL && kl_agg__takes_batches(a);
+    bool supports_batches = r->src->batch != NULL && kl_agg__supports_batches(a);
     struct kl_agg_state *states = KL_ARENA_ARRAY(r->ev->arena, struct kl_agg_state, a->n);
-    enum kl_rc rc = states != NULL ? count_unread(r, states, err) : kl_sql__no_room(err);
+    enum kl_rc rc = states != NULL ? count_unread(r, states, err) : kl_sql__no_memory(err);
     while (rc == KL_OK && (rc = next_filled(&r->matches, r->row, err)) == KL_OK) {
         rc = kl_agg__add(a, states, err);
-        rc = rc == KL_OK && r->batches != NULL && takes_batches ? add_batches(r, a, states, err) : rc;
+        rc = rc == KL_OK && r->batches != NULL && supports_batches ? add_batches(r, a, states, err) : rc;
     }
     if (rc != KL_E_END) {
         return rc;
@@ -374,7 +375,7 @@ static enum kl_rc run_stages(struct run *r, struct kl_err *err) {
         .ev = r->ev,
         .from = &r->matches,
         .width = row_width(r->sel),
-        .n_ordered = r->sel->n_order == 0 ? r->sel->n_order_asked : r->sel->n_presorted,
+        .n_ordered = r->sel->n_order == 0 ? r->sel->n_order_requested : r->sel->n_presorted,
         .max_bytes = max_bytes(r)};
     r->matches = (struct kl_source){.next = next_for_stage, .close = close_filled};
     enum kl_rc rc = stages->grouped ? kl_stage__groups(&in, err) : KL_OK;
@@ -384,7 +385,7 @@ static enum kl_rc run_stages(struct run *r, struct kl_err *err) {
     struct kl_select_limits limits = *r->limits;
     struct run after = *r;
     rest.filter = NULL;
-    limits.first = NULL;
+    limits.top_n_range = NULL;
     after.sel = &rest;
     after.limits = &limits;
     after.src = in.from;
@@ -396,15 +397,15 @@ static enum kl_rc run_stages(struct run *r, struct kl_err *err) {
 }
 
 /* Evaluates LIMIT and OFFSET, allocates the row buffers, and runs the query in the appropriate mode. */
-static enum kl_rc run_shape(struct run *r, struct kl_err *err) {
+static enum kl_rc run_query(struct run *r, struct kl_err *err) {
     const struct kl_select *sel = r->sel;
-    KL_TRY(count_of(r, sel->limit, "LIMIT", UINT64_MAX, &r->limit, err));
-    KL_TRY(count_of(r, sel->offset, "OFFSET", 0, &r->offset, err));
+    KL_TRY(eval_count(r, sel->limit, "LIMIT", UINT64_MAX, &r->limit, err));
+    KL_TRY(eval_count(r, sel->offset, "OFFSET", 0, &r->offset, err));
     r->row = KL_ARENA_ARRAY(r->ev->arena, struct kl_val, row_width(sel) + 1);
     r->keys = KL_ARENA_ARRAY(r->ev->arena, struct kl_val, sel->n_order + 1);
     r->out = KL_ARENA_ARRAY(r->ev->arena, struct kl_val, sel->n_output + 1);
     if (!r->row || !r->keys || !r->out) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     r->ev->row = r->row;
     r->ev->results = r->row + sel->n_slots;
@@ -429,7 +430,7 @@ enum kl_rc kl_select__run(const struct kl_select *sel, struct kl_eval *ev, struc
     struct kl_expr_set *sets = NULL, **outer = ev->sets;
     ev->sets = outer ? outer : &sets;
     r.first_read = ev->reads != NULL ? ev->reads->n : 0;
-    enum kl_rc rc = run_shape(&r, err);
+    enum kl_rc rc = run_query(&r, err);
     kl_batch_reader_free(r.batches);
     ev->row = NULL; /* ev->row and ev->sets point to memory that belongs to this run */
     ev->sets = outer;

@@ -8,7 +8,7 @@
 #define ROW_STEPS 500
 
 struct kl_sets *kl_sets_new(size_t n) {
-    struct kl_sets *s = kl_xcalloc(1, sizeof(*s) + n * sizeof(s->of[0]));
+    struct kl_sets *s = kl_xcalloc(1, sizeof(*s) + n * sizeof(s->items[0]));
     s->refs = 1;
     s->n = n;
     kl_arena_init(&s->arena, SETS_BYTES);
@@ -25,7 +25,7 @@ struct kl_sets *kl_sets_ref(struct kl_sets *s) {
 void kl_sets_unref(struct kl_sets *s) {
     if (s != NULL && atomic_fetch_sub_explicit(&s->refs, 1, memory_order_acq_rel) == 1) {
         for (size_t i = 0; i < s->n; i++) {
-            free(s->of[i].rows);
+            free(s->items[i].rows);
         }
         kl_arena_deinit(&s->arena);
         free(s);
@@ -35,7 +35,7 @@ void kl_sets_unref(struct kl_sets *s) {
 bool kl_sets_equal(const struct kl_sets *a, const struct kl_sets *b) {
     KL_ASSERT(a->n == b->n);
     for (size_t i = 0; a != b && i < a->n; i++) {
-        const struct kl_set *x = &a->of[i], *y = &b->of[i];
+        const struct kl_set *x = &a->items[i], *y = &b->items[i];
         if (x->n != y->n) {
             return false;
         }
@@ -89,7 +89,7 @@ static enum kl_rc read_rows(
     struct kl_arena_mark mark = kl_arena_mark(ev.arena);
     size_t cap = 0;
     ev.row = row;
-    for (uint64_t n = 0; row != NULL && n < in->most; n++) {
+    for (uint64_t n = 0; row != NULL && n < in->max_rows; n++) {
         bool meets = false;
         KL_TRY(kl_eval_charge(&ev, ROW_STEPS, err));
         KL_TRY(in->source->next(in->source, row, err));
@@ -106,7 +106,7 @@ static enum kl_rc read_rows(
 
 enum kl_rc kl_sets_read(
     struct kl_sets *s, size_t index, const struct kl_set_input *in, struct kl_eval *ev, struct kl_err *err) {
-    struct kl_set set = {.is_read = true, .width = in->q->n_slots - 1};
+    struct kl_set set = {.is_loaded = true, .width = in->q->n_slots - 1};
     enum kl_rc rc = read_rows(s, &set, in, *ev, err);
     if (rc != KL_E_END) {
         free(set.rows);
@@ -115,7 +115,7 @@ enum kl_rc kl_sets_read(
     if (set.n > 1 && set.width > 0) {
         qsort_r(set.rows, set.n, set.width * sizeof(*set.rows), compare_rows, (void *)in->q);
     }
-    s->of[index] = set;
+    s->items[index] = set;
     return KL_OK;
 }
 

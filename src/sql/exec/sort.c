@@ -149,7 +149,7 @@ static void make_heap(struct kl_sorter *s) {
 
 /* ---- interface ---- */
 
-bool kl_sorter__wants(struct kl_sorter *s, const struct kl_val *keys) {
+bool kl_sorter__accepts(struct kl_sorter *s, const struct kl_val *keys) {
     s->arrived++;
     if (s->n < s->bound) {
         return true;

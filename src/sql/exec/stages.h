@@ -1,5 +1,5 @@
 /* The stages of a native SELECT between WHERE and ORDER BY: grouping with HAVING, window functions, and DISTINCT
- * (docs/adr/066).
+ * (ADR 066).
  *
  * Each stage is a source that reads from the previous one. All stages fill the same row layout: the query's slots, then
  * the results of its aggregates, then the results of its window functions. A group is represented by its first row. As
@@ -45,8 +45,8 @@ struct kl_window {
     const struct kl_expr *distance;  /* BIGINT argument of LAG, LEAD, NTILE and NTH_VALUE; NULL means 1 */
     const struct kl_order_key *keys; /* PARTITION BY keys, followed by the ORDER BY keys */
     size_t n_keys, n_partition;
-    bool same_keys;   /* whether the keys equal those of the previous window */
-    bool leads_order; /* whether the query's ORDER BY starts with this window's keys */
+    bool same_keys;       /* whether the keys equal those of the previous window */
+    bool is_order_prefix; /* whether the query's ORDER BY starts with this window's keys */
     struct kl_frame_bound start, end;
     unsigned result; /* index of the function's result in ev->results */
 };

@@ -16,9 +16,9 @@ struct queries {
     const struct kl_step *step;
     struct kl_eval *ev;
     struct kl_val *own; /* the step's slots within ev->row */
-    struct kl_val *given;
+    struct kl_val *outer_params;
     kl_joins__run_fn *run_inner;
-    struct kl_kept queue;
+    struct kl_materialized queue;
     struct kl_key_table seen; /* maps each distinct row to a count; allocated from the queue's arena */
 };
 
@@ -27,20 +27,20 @@ struct kl_step_run *kl_joins__step(struct kl_joins *j, const struct kl_step *ste
     if (*run == NULL && (*run = KL_ARENA_NEW(&j->arena, struct kl_step_run)) != NULL) {
         kl_arena_init(&(*run)->arena, KL_STEP_ARENA_BYTES);
         (*run)->arena.charge = j->arena.charge;
-        kl_kept_init(&(*run)->kept, j->arena.charge);
+        kl_materialized_init(&(*run)->materialized, j->arena.charge);
         if (step->table != NULL) {
-            j->opener->prices(j->opener, step, &(*run)->prices);
-            (*run)->stats.in_memory = (*run)->prices.in_memory;
+            j->opener->costs(j->opener, step, &(*run)->costs);
+            (*run)->stats.in_memory = (*run)->costs.in_memory;
         }
     }
     return *run;
 }
 
-enum kl_rc kl_joins__no_room(const struct kl_eval *ev, struct kl_err *err) {
-    if (ev->budget->most == UINT64_MAX) {
-        return kl_sql__no_room(err);
+enum kl_rc kl_joins__out_of_memory(const struct kl_eval *ev, struct kl_err *err) {
+    if (ev->budget->limit == UINT64_MAX) {
+        return kl_sql__no_memory(err);
     }
-    ev->budget->most = 0;
+    ev->budget->limit = 0;
     return KL_E_COSTLY;
 }
 
@@ -57,36 +57,36 @@ struct kl_sink kl_joins__sink(enum kl_rc (*row)(struct kl_sink *s, const struct 
 static enum kl_rc run_one(struct queries *q, const struct kl_select *query, struct kl_query_order *order,
     struct kl_sink *sink, struct kl_err *err) {
     struct kl_arena_mark mark = kl_arena_mark(q->ev->arena);
-    for (size_t i = 0; i < q->step->n_given; i++) {
-        KL_TRY(kl_expr_eval(q->step->given[i], q->ev, &q->given[i], err));
+    for (size_t i = 0; i < q->step->n_outer_params; i++) {
+        KL_TRY(kl_expr_eval(q->step->outer_params[i], q->ev, &q->outer_params[i], err));
     }
-    KL_TRY(q->run_inner(query, order, q->step->n_given > 0 ? q->given : NULL, q->ev, sink, err));
+    KL_TRY(q->run_inner(query, order, q->step->n_outer_params > 0 ? q->outer_params : NULL, q->ev, sink, err));
     kl_arena_rewind(q->ev->arena, mark);
     return KL_OK;
 }
 
 /* ---- WITH items that several steps reference ---- */
 
-static enum kl_rc keep_shared_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
+static enum kl_rc materialize_shared_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
     const struct queries *q = KL_CONTAINER_OF(sink, struct queries, sink);
-    struct kl_kept *rows = &q->ev->joins->steps[q->step->shared->number]->kept;
-    return kl_kept_add(rows, vals, q->step->query->n_output, 0) ? KL_OK : kl_joins__no_room(q->ev, err);
+    struct kl_materialized *rows = &q->ev->joins->steps[q->step->shared->number]->materialized;
+    return kl_materialized_add(rows, vals, q->step->query->n_output, 0) ? KL_OK : kl_joins__out_of_memory(q->ev, err);
 }
 
 /* Sends the rows of a shared WITH item to the sink, running and materializing its query on first use. */
 static enum kl_rc read_shared(struct queries *q, struct kl_err *err) {
     struct kl_step_run *run = kl_joins__step(q->ev->joins, q->step->shared);
     if (run == NULL) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
-    if (!run->stats.is_kept) {
-        kl_kept_clear(&run->kept); /* an abandoned join order may have left partial rows */
-        q->sink.row = keep_shared_row;
+    if (!run->stats.is_materialized) {
+        kl_materialized_clear(&run->materialized); /* an abandoned join order may have left partial rows */
+        q->sink.row = materialize_shared_row;
         KL_TRY(run_one(q, q->step->query, &run->query, &q->sink, err));
-        run->stats.is_kept = true;
+        run->stats.is_materialized = true;
     }
-    for (const struct kl_kept_row *row = run->kept.first; row != NULL; row = row->next) {
-        KL_TRY(kl_eval_spend(q->ev, KL_PRICE_ROW));
+    for (const struct kl_materialized_row *row = run->materialized.first; row != NULL; row = row->next) {
+        KL_TRY(kl_eval_spend(q->ev, KL_COST_ROW));
         KL_TRY(kl_eval_charge(q->ev, LIST_ROW_STEPS, err));
         KL_TRY(q->to->row(q->to, row->vals, err));
     }
@@ -108,7 +108,7 @@ static enum kl_rc array_row(const struct kl_step_list *list, const struct kl_arr
 }
 
 /* Expands (start, stop, step) into the rows of a series, each with its row number. A NULL argument yields no rows. */
-static enum kl_rc spread_series(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
+static enum kl_rc expand_series(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
     const struct queries *q = KL_CONTAINER_OF(sink, struct queries, sink);
     struct kl_val at[3] = {vals[0], vals[1], vals[2]}, next;
     struct kl_eval ev = *q->ev;
@@ -130,7 +130,7 @@ static enum kl_rc spread_series(struct kl_sink *sink, const struct kl_val *vals,
         if (direction > 0 ? at[0].i > at[1].i : at[0].i < at[1].i) {
             break;
         }
-        KL_TRY(kl_eval_spend(q->ev, KL_PRICE_ROW));
+        KL_TRY(kl_eval_spend(q->ev, KL_COST_ROW));
         KL_TRY(kl_eval_charge(q->ev, LIST_ROW_STEPS, err));
         KL_TRY(q->to->row(q->to, (struct kl_val[]){at[0], kl_val_int(KL_T_BIGINT, n)}, err));
     }
@@ -151,7 +151,7 @@ static enum kl_rc json_cell(
 
 /* Expands a JSON array or object into one row per element or member. Any other kind of JSON value than the expected one
  * yields no rows. */
-static enum kl_rc spread_json(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
+static enum kl_rc expand_json(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
     const struct queries *q = KL_CONTAINER_OF(sink, struct queries, sink);
     const struct kl_step_list *list = q->step->list;
     bool is_object = list->kind == KL_LIST_MEMBERS;
@@ -167,7 +167,7 @@ static enum kl_rc spread_json(struct kl_sink *sink, const struct kl_val *vals, s
             KL_TRY(json_cell(is_object && c == 0 ? key : value, list->types[c], q->ev->arena, &row[c], err));
         }
         row[list->width] = kl_val_int(KL_T_BIGINT, n);
-        KL_TRY(kl_eval_spend(q->ev, KL_PRICE_ROW));
+        KL_TRY(kl_eval_spend(q->ev, KL_COST_ROW));
         KL_TRY(kl_eval_charge(q->ev, LIST_ROW_STEPS + value.len, err));
         KL_TRY(q->to->row(q->to, row, err));
         kl_arena_rewind(q->ev->arena, mark);
@@ -176,7 +176,7 @@ static enum kl_rc spread_json(struct kl_sink *sink, const struct kl_val *vals, s
 }
 
 /* Expands the cells of a VALUES list, or one array per column, into numbered rows. */
-static enum kl_rc spread_list(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
+static enum kl_rc expand_list(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
     const struct queries *q = KL_CONTAINER_OF(sink, struct queries, sink);
     const struct kl_step_list *list = q->step->list;
     struct kl_array *arrays = KL_ARENA_ARRAY(q->ev->arena, struct kl_array, list->width);
@@ -184,7 +184,7 @@ static enum kl_rc spread_list(struct kl_sink *sink, const struct kl_val *vals, s
     bool has_arrays = list->kind == KL_LIST_ARRAYS;
     size_t n = has_arrays ? 0 : q->step->query->n_output / list->width;
     if (arrays == NULL || row == NULL) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     for (size_t c = 0; has_arrays && c < list->width; c++) {
         if (!vals[c].null && !kl_sql__read_array(kl_val_slice(&vals[c]), q->ev->arena, &arrays[c])) {
@@ -202,7 +202,7 @@ static enum kl_rc spread_list(struct kl_sink *sink, const struct kl_val *vals, s
             memcpy(row, vals + r * list->width, list->width * sizeof(*row));
         }
         row[list->width] = kl_val_int(KL_T_BIGINT, (int64_t)r + 1);
-        KL_TRY(kl_eval_spend(q->ev, KL_PRICE_ROW));
+        KL_TRY(kl_eval_spend(q->ev, KL_COST_ROW));
         KL_TRY(q->to->row(q->to, row, err));
     }
     return KL_OK;
@@ -212,8 +212,8 @@ static enum kl_rc spread_list(struct kl_sink *sink, const struct kl_val *vals, s
 
 static enum kl_rc find_row(
     struct queries *q, const struct kl_val *vals, uint64_t **ret_count, bool *ret_new, struct kl_err *err) {
-    *ret_count = kl_key_table_enter(&q->seen, vals, ret_new);
-    return *ret_count != NULL ? kl_eval_spend(q->ev, KL_PRICE_ROW) : kl_joins__no_room(q->ev, err);
+    *ret_count = kl_key_table_find_or_add(&q->seen, vals, ret_new);
+    return *ret_count != NULL ? kl_eval_spend(q->ev, KL_COST_ROW) : kl_joins__out_of_memory(q->ev, err);
 }
 
 static enum kl_rc count_right_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
@@ -240,7 +240,7 @@ static enum kl_rc match_left_row(struct kl_sink *sink, const struct kl_val *vals
     return passes ? q->to->row(q->to, vals, err) : KL_OK;
 }
 
-static enum kl_rc compare_sides(struct queries *q, struct kl_step_run *run, struct kl_err *err) {
+static enum kl_rc run_intersect_or_except(struct queries *q, struct kl_step_run *run, struct kl_err *err) {
     struct kl_query_order order = {0};
     q->sink.row = count_right_row;
     KL_TRY(run_one(q, q->step->more[0], &order, &q->sink, err));
@@ -257,9 +257,10 @@ static enum kl_rc enqueue(struct kl_sink *sink, const struct kl_val *vals, struc
     if (q->step->is_distinct) {
         KL_TRY(find_row(q, vals, &count, &is_new, err));
     } else {
-        KL_TRY(kl_eval_spend(q->ev, KL_PRICE_ROW));
+        KL_TRY(kl_eval_spend(q->ev, KL_COST_ROW));
     }
-    return !is_new || kl_kept_add(&q->queue, vals, q->step->n_slots, 0) ? KL_OK : kl_joins__no_room(q->ev, err);
+    return !is_new || kl_materialized_add(&q->queue, vals, q->step->n_slots, 0) ? KL_OK
+                                                                                : kl_joins__out_of_memory(q->ev, err);
 }
 
 /* Runs WITH RECURSIVE: queues the rows of the initial query, then emits each queued row and runs the recursive term for
@@ -271,15 +272,15 @@ static enum kl_rc recurse(struct queries *q, struct kl_step_run *run, struct kl_
         q->own[i] = kl_val_null(KL_T_NULL);
     }
     KL_TRY(run_one(q, q->step->query, &run->query, &q->sink, err));
-    for (const struct kl_kept_row *row = q->queue.first; row != NULL; row = row->next) {
+    for (const struct kl_materialized_row *row = q->queue.first; row != NULL; row = row->next) {
         KL_TRY(q->to->row(q->to, row->vals, err));
         memcpy(q->own, row->vals, q->step->n_slots * sizeof(*q->own));
         enum kl_rc rc = run_one(q, q->step->more[0], &order, &q->sink, err);
         /* An outer LIMIT might never have needed the failing row, so fall back to DuckDB, which either stops in time or
          * fails too. */
-        if (kl_joins__is_bad_value(rc) && q->ev->budget->most != UINT64_MAX) {
+        if (kl_joins__is_bad_value(rc) && q->ev->budget->limit != UINT64_MAX) {
             kl_err_clear(err);
-            q->ev->budget->most = 0;
+            q->ev->budget->limit = 0;
             return KL_E_COSTLY;
         }
         KL_TRY(rc);
@@ -293,12 +294,12 @@ enum kl_rc kl_joins__run_queries(const struct kl_step_queries *in, struct kl_sin
     struct kl_eval *ev = in->ev;
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
     enum kl_list_kind list = step->list != NULL ? step->list->kind : KL_LIST_CELLS;
-    bool keeps_rows = step->is_recursive || step->operation != KL_SET_UNION;
-    struct kl_sink expander = kl_joins__sink(spread_list);
+    bool needs_row_table = step->is_recursive || step->operation != KL_SET_UNION;
+    struct kl_sink expander = kl_joins__sink(expand_list);
     if (list == KL_LIST_SERIES) {
-        expander.row = spread_series;
+        expander.row = expand_series;
     } else if (list > KL_LIST_SERIES) {
-        expander.row = spread_json;
+        expander.row = expand_json;
     }
     struct queries q = {.sink = expander,
         .to = sink,
@@ -306,23 +307,23 @@ enum kl_rc kl_joins__run_queries(const struct kl_step_queries *in, struct kl_sin
         .ev = ev,
         .own = in->own,
         .run_inner = in->run_inner,
-        .given = kl_arena_alloc(ev->arena, step->n_given * sizeof(*q.given))};
-    enum kl_rc rc = q.given != NULL ? KL_OK : kl_sql__no_room(err);
+        .outer_params = kl_arena_alloc(ev->arena, step->n_outer_params * sizeof(*q.outer_params))};
+    enum kl_rc rc = q.outer_params != NULL ? KL_OK : kl_sql__no_memory(err);
     if (rc == KL_OK && step->shared != NULL) {
         return read_shared(&q, err);
     }
-    if (rc == KL_OK && keeps_rows) {
-        kl_kept_init(&q.queue, ev->joins->arena.charge);
+    if (rc == KL_OK && needs_row_table) {
+        kl_materialized_init(&q.queue, ev->joins->arena.charge);
         q.seen =
             (struct kl_key_table){.arena = &q.queue.arena, .n_keys = step->n_slots, .entry_bytes = sizeof(uint64_t)};
         if (step->is_recursive) {
             rc = recurse(&q, run, err);
         } else {
-            rc = compare_sides(&q, run, err);
+            rc = run_intersect_or_except(&q, run, err);
         }
-        kl_kept_deinit(&q.queue);
+        kl_materialized_deinit(&q.queue);
     }
-    for (size_t i = 0; rc == KL_OK && !keeps_rows && i <= step->n_more; i++) {
+    for (size_t i = 0; rc == KL_OK && !needs_row_table && i <= step->n_more; i++) {
         struct kl_query_order order = {0};
         rc = run_one(&q, i == 0 ? step->query : step->more[i - 1], i == 0 ? &run->query : &order,
             step->list != NULL ? &q.sink : sink, err);

@@ -8,14 +8,14 @@
 #define ROWS_PER_LOOKUP 8 /* reading this many rows costs about as much as one lookup */
 #define LOOKUP_STEPS 3000
 #define ROW_STEPS 100
-#define ANSWER_BYTES ((size_t)64 << 20)
+#define RESULT_BYTES ((size_t)64 << 20)
 
 /* The lookup count and cached result of one subquery in one execution. */
 struct kl_lookups {
     uint64_t n, next_try;
     struct kl_arena arena;
     struct kl_val *args; /* outer values of the last lookup, in the arena; NULL if no result is cached */
-    struct kl_val answer;
+    struct kl_val result;
 };
 
 void kl_subqueries_deinit(struct kl_subqueries *s) {
@@ -32,13 +32,13 @@ static int64_t unseen_seq(const struct kl_subqueries *s) { return s->unseen_seq 
 
 /* ---- sets ---- */
 
-static const struct kl_set *known_set(const struct kl_subqueries *s, unsigned index) {
-    return s->sets != NULL && s->sets->of[index].is_read ? &s->sets->of[index] : NULL;
+static const struct kl_set *loaded_set(const struct kl_subqueries *s, unsigned index) {
+    return s->sets != NULL && s->sets->items[index].is_loaded ? &s->sets->items[index] : NULL;
 }
 
-static enum kl_rc read_set(struct kl_eval *ev, unsigned index, uint64_t most, struct kl_err *err) {
+static enum kl_rc read_set(struct kl_eval *ev, unsigned index, uint64_t max_rows, struct kl_err *err) {
     struct kl_subqueries *s = ev->subqueries;
-    struct kl_set_input in = {.q = s->plan->subqueries[index], .most = most, .unseen_seq = unseen_seq(s)};
+    struct kl_set_input in = {.q = s->plan->subqueries[index], .max_rows = max_rows, .unseen_seq = unseen_seq(s)};
     if (s->open == NULL) {
         return KL_E_AGAIN;
     }
@@ -53,15 +53,15 @@ static enum kl_rc read_set(struct kl_eval *ev, unsigned index, uint64_t most, st
 
 enum kl_rc kl_subquery_set(struct kl_eval *ev, unsigned index, const struct kl_set **ret, struct kl_err *err) {
     const struct kl_table *t = ev->subqueries->plan->subqueries[index]->table;
-    enum kl_rc rc = known_set(ev->subqueries, index) == NULL ? read_set(ev, index, UINT64_MAX, err) : KL_OK;
-    *ret = known_set(ev->subqueries, index);
+    enum kl_rc rc = loaded_set(ev->subqueries, index) == NULL ? read_set(ev, index, UINT64_MAX, err) : KL_OK;
+    *ret = loaded_set(ev->subqueries, index);
     if (rc == KL_E_TOO_LARGE) {
         kl_fail(err, rc, "policy subquery on table \"%s\" matches too many rows to hold in memory (at most %d)",
             t->qualified.ptr, KL_SET_ROWS_MAX);
         kl_err_hint(err,
             "Add a condition that limits the subquery to the current user's rows, such as user_id = CURRENT_USER().");
     }
-    return kl_guard_hide_cause(rc, t, err);
+    return kl_policy_filter_mask_error(rc, t, err);
 }
 
 enum kl_rc kl_subqueries_read(struct kl_eval *ev, const struct kl_table *table, struct kl_err *err) {
@@ -77,7 +77,7 @@ enum kl_rc kl_subqueries_read(struct kl_eval *ev, const struct kl_table *table, 
 
 /* ---- computing the result row by row ---- */
 
-static struct kl_val without_rows(const struct kl_expr *e, const struct kl_subquery *q) {
+static struct kl_val empty_result(const struct kl_expr *e, const struct kl_subquery *q) {
     if (q->kind == KL_SUBQUERY_EXISTS) {
         return kl_val_bool(false);
     }
@@ -89,14 +89,14 @@ static struct kl_val without_rows(const struct kl_expr *e, const struct kl_subqu
 
 /* Updates the result with the matching row in ev->row, where n is the number of earlier matches. Returns KL_E_END if
  * further rows cannot change the result. */
-static enum kl_rc take_row(
-    const struct kl_subquery *q, uint64_t n, struct kl_eval *ev, struct kl_val *answer, struct kl_err *err) {
+static enum kl_rc accumulate_row(
+    const struct kl_subquery *q, uint64_t n, struct kl_eval *ev, struct kl_val *result, struct kl_err *err) {
     switch (q->kind) {
     case KL_SUBQUERY_EXISTS:
-        *answer = kl_val_bool(true);
+        *result = kl_val_bool(true);
         return KL_E_END;
     case KL_SUBQUERY_COUNT:
-        answer->i++;
+        result->i++;
         return KL_OK;
     case KL_SUBQUERY_VALUE:
     case KL_SUBQUERY_FIRST:
@@ -105,14 +105,14 @@ static enum kl_rc take_row(
     if (n > 0) {
         return kl_fail(err, KL_E_CONSTRAINT, "more than one row returned by a subquery of a policy");
     }
-    KL_TRY(kl_expr_eval(q->value, ev, answer, err));
+    KL_TRY(kl_expr_eval(q->value, ev, result, err));
     return q->kind == KL_SUBQUERY_FIRST ? KL_E_END : KL_OK;
 }
 
 /* Computes the subquery's result from its loaded set, using binary search if it has a key. Returns KL_E_END on
  * success. */
-static enum kl_rc ask_set(const struct kl_set *set, const struct kl_subquery *q, struct kl_eval *ev,
-    struct kl_val *answer, struct kl_err *err) {
+static enum kl_rc eval_from_set(const struct kl_set *set, const struct kl_subquery *q, struct kl_eval *ev,
+    struct kl_val *result, struct kl_err *err) {
     struct kl_val key = {0};
     size_t i = 0;
     if (q->key != NULL) {
@@ -128,7 +128,7 @@ static enum kl_rc ask_set(const struct kl_set *set, const struct kl_subquery *q,
         KL_TRY(kl_eval_charge(ev, ROW_STEPS, err));
         KL_TRY(kl_expr_test_row(q->rest, ev, &meets, err));
         if (meets) {
-            KL_TRY(take_row(q, n++, ev, answer, err));
+            KL_TRY(accumulate_row(q, n++, ev, result, err));
         }
     }
     return KL_E_END;
@@ -137,8 +137,8 @@ static enum kl_rc ask_set(const struct kl_set *set, const struct kl_subquery *q,
 /* ---- lookups ---- */
 
 static enum kl_rc test_found(const struct kl_subquery *q, struct kl_eval *ev, bool *ret, struct kl_err *err) {
-    *ret = ev->row[q->entry_tells ? 0 : q->n_slots - 1].i < unseen_seq(ev->subqueries);
-    if (!*ret || q->entry_tells) {
+    *ret = ev->row[q->index_only ? 0 : q->n_slots - 1].i < unseen_seq(ev->subqueries);
+    if (!*ret || q->index_only) {
         return KL_OK;
     }
     KL_TRY(kl_expr_test_row(q->fixed, ev, ret, err));
@@ -146,20 +146,20 @@ static enum kl_rc test_found(const struct kl_subquery *q, struct kl_eval *ev, bo
 }
 
 /* Computes the subquery's result from the rows of a source, and stores it in l->result. Returns KL_E_END on success. */
-static enum kl_rc ask_source(struct kl_source *source, const struct kl_subquery *q, struct kl_lookups *l,
+static enum kl_rc eval_from_source(struct kl_source *source, const struct kl_subquery *q, struct kl_lookups *l,
     struct kl_eval *ev, struct kl_err *err) {
     struct kl_val *row = KL_ARENA_ARRAY(ev->arena, struct kl_val, q->n_slots);
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
-    enum kl_rc rc = row != NULL ? KL_OK : kl_sql__no_room(err);
+    enum kl_rc rc = row != NULL ? KL_OK : kl_sql__no_memory(err);
     ev->row = row;
     for (uint64_t n = 0; rc == KL_OK; kl_arena_rewind(ev->arena, mark)) {
         bool meets;
         KL_TRY(kl_eval_charge(ev, LOOKUP_STEPS / ROWS_PER_LOOKUP, err));
         KL_TRY(source->next(source, row, err));
         KL_TRY(test_found(q, ev, &meets, err));
-        rc = meets ? take_row(q, n++, ev, &l->answer, err) : KL_OK;
-        if (meets && (rc == KL_OK || rc == KL_E_END) && !kl_val_dup(&l->arena, &l->answer, &l->answer)) {
-            return kl_sql__no_room(err);
+        rc = meets ? accumulate_row(q, n++, ev, &l->result, err) : KL_OK;
+        if (meets && (rc == KL_OK || rc == KL_E_END) && !kl_val_dup(&l->arena, &l->result, &l->result)) {
+            return kl_sql__no_memory(err);
         }
     }
     return rc;
@@ -180,19 +180,19 @@ static enum kl_rc look_up(const struct kl_expr *e, struct kl_lookups *l, struct 
     struct kl_source *source;
     l->n++;
     l->args = NULL;
-    l->answer = without_rows(e, q);
+    l->result = empty_result(e, q);
     kl_arena_reset(&l->arena);
     struct kl_val *args = KL_ARENA_ARRAY(&l->arena, struct kl_val, ev->n_params + 1);
     for (size_t i = 0; args != NULL && i < ev->n_params; i++) {
         args = kl_val_dup(&l->arena, &ev->params[i], &args[i]) ? args : NULL;
     }
     if (args == NULL) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     KL_TRY(kl_eval_charge(ev, LOOKUP_STEPS, err));
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
-    KL_TRY(s->open(s, q, &q->lookup, q->entry_tells, ev, &source, err));
-    enum kl_rc rc = ask_source(source, q, l, ev, err);
+    KL_TRY(s->open(s, q, &q->lookup, q->index_only, ev, &source, err));
+    enum kl_rc rc = eval_from_source(source, q, l, ev, err);
     source->close(source);
     kl_arena_rewind(ev->arena, mark);
     l->args = rc == KL_E_END ? args : NULL;
@@ -203,7 +203,7 @@ static struct kl_lookups *lookups_of(struct kl_subqueries *s, unsigned index) {
     if (s->lookups == NULL) {
         s->lookups = kl_xcalloc(s->plan->n_subqueries, sizeof(*s->lookups));
         for (size_t i = 0; i < s->plan->n_subqueries; i++) {
-            kl_arena_init(&s->lookups[i].arena, ANSWER_BYTES);
+            kl_arena_init(&s->lookups[i].arena, RESULT_BYTES);
             s->lookups[i].next_try = s->plan->subqueries[i]->is_narrow ? FIRST_TRY : 1;
         }
     }
@@ -212,7 +212,7 @@ static struct kl_lookups *lookups_of(struct kl_subqueries *s, unsigned index) {
 
 /* Loads the set if that costs no more than the lookups so far. If the lookup path uses no outer value, there is no such
  * limit, because each lookup costs as much as loading the whole set. */
-static enum kl_rc try_set(struct kl_eval *ev, unsigned index, struct kl_lookups *l, struct kl_err *err) {
+static enum kl_rc try_load_set(struct kl_eval *ev, unsigned index, struct kl_lookups *l, struct kl_err *err) {
     bool narrow = ev->subqueries->plan->subqueries[index]->is_narrow;
     l->next_try = narrow ? l->n * FIRST_TRY : UINT64_MAX;
     enum kl_rc rc = read_set(ev, index, narrow ? l->n * ROWS_PER_LOOKUP : UINT64_MAX, err);
@@ -224,28 +224,28 @@ static enum kl_rc try_set(struct kl_eval *ev, unsigned index, struct kl_lookups 
 
 /* Evaluates a subquery from its set, from the cached result, or by a new lookup. ev->params must hold the outer
  * values. */
-static enum kl_rc find_answer(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
+static enum kl_rc eval_subquery(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     struct kl_subqueries *s = ev->subqueries;
     const struct kl_subquery *q = s->plan->subqueries[e->index];
-    if (known_set(s, e->index) == NULL) {
+    if (loaded_set(s, e->index) == NULL) {
         if (s->open == NULL) {
             return KL_E_AGAIN;
         }
         struct kl_lookups *l = lookups_of(s, e->index);
         bool repeated = is_repeated(l, ev);
         if (!repeated && l->n == l->next_try) {
-            KL_TRY(try_set(ev, e->index, l, err));
+            KL_TRY(try_load_set(ev, e->index, l, err));
         }
-        if (known_set(s, e->index) == NULL) {
+        if (loaded_set(s, e->index) == NULL) {
             if (!repeated) {
                 KL_TRY(look_up(e, l, ev, err));
             }
-            *ret = l->answer;
+            *ret = l->result;
             return KL_OK;
         }
     }
-    *ret = without_rows(e, q);
-    enum kl_rc rc = ask_set(known_set(s, e->index), q, ev, ret, err);
+    *ret = empty_result(e, q);
+    enum kl_rc rc = eval_from_set(loaded_set(s, e->index), q, ev, ret, err);
     return rc == KL_E_END ? KL_OK : rc;
 }
 
@@ -256,7 +256,7 @@ enum kl_rc kl_subquery_eval(const struct kl_expr *e, struct kl_eval *ev, struct 
         return KL_E_AGAIN;
     }
     if (args == NULL) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     for (uint32_t i = 0; i < e->n_args; i++) {
         KL_TRY(kl_expr_eval(e->args[i], ev, &args[i], err));
@@ -264,5 +264,5 @@ enum kl_rc kl_subquery_eval(const struct kl_expr *e, struct kl_eval *ev, struct 
     inner.params = args;
     inner.n_params = e->n_args;
     inner.sets = NULL; /* cached IN sets are valid only for the parameters that built them */
-    return find_answer(e, &inner, ret, err);
+    return eval_subquery(e, &inner, ret, err);
 }

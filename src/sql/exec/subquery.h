@@ -8,14 +8,14 @@
 #define KL_SQL_EXEC_SUBQUERY_H
 
 #include "sql/exec/exec.h"
-#include "sql/plan/guard.h"
+#include "sql/plan/policy_filter.h"
 
 /* ---- sets (set.c) ---- */
 #define KL_SET_ROWS_MAX 200000
 /* The rows of a subquery's table that satisfy its fixed conditions. Each row holds the subquery's slots except _seq.
  * Rows are sorted by the key, then by the other slots. */
 struct kl_set {
-    bool is_read;
+    bool is_loaded;
     struct kl_val *rows;
     size_t n, width;
 };
@@ -25,7 +25,7 @@ struct kl_sets {
     struct kl_arena arena;
     size_t bytes; /* total size of all rows, including their strings */
     size_t n;
-    struct kl_set of[];
+    struct kl_set items[];
 };
 /* Creates n sets that are not loaded yet. The caller owns one reference. */
 struct kl_sets *kl_sets_new(size_t n);
@@ -38,7 +38,7 @@ bool kl_sets_equal(const struct kl_sets *a, const struct kl_sets *b);
 struct kl_set_input {
     const struct kl_subquery *q;
     struct kl_source *source;
-    uint64_t most;
+    uint64_t max_rows;
     int64_t unseen_seq; /* rows with this _seq or a higher one are ignored */
 };
 /* Loads set `index` by reading the source to its end. Returns KL_E_TOO_LARGE and leaves the set unloaded if it has more
@@ -77,12 +77,13 @@ enum kl_rc kl_subquery_eval(const struct kl_expr *e, struct kl_eval *ev, struct 
 /* Replaces the message of an evaluation error with a generic one, because it may quote a value that the user must not
  * see. Returns the error code to report. Apply this to the result of every evaluation of a policy, or of part of one,
  * on rows of t. */
-enum kl_rc kl_guard_hide_cause(enum kl_rc rc, const struct kl_table *t, struct kl_err *err);
+enum kl_rc kl_policy_filter_mask_error(enum kl_rc rc, const struct kl_table *t, struct kl_err *err);
 /* Sets *ret to whether the row in ev->row passes g and all filters chained to it. The columns in g->cols must be
  * filled. Every row passes if g is NULL. Error messages never contain the row's values. */
-enum kl_rc kl_guard_test(const struct kl_guard *g, struct kl_eval *ev, bool *ret, struct kl_err *err);
+enum kl_rc kl_policy_filter_test(const struct kl_policy_filter *g, struct kl_eval *ev, bool *ret, struct kl_err *err);
 /* Checks a row that is being written against g and all filters chained to it. Returns KL_E_PERMISSION_DENIED with
  * PostgreSQL's message if the row fails. Set is_old for the existing row that ON CONFLICT DO UPDATE found. */
-enum kl_rc kl_guard_check(const struct kl_guard *g, bool is_old, struct kl_eval *ev, struct kl_err *err);
+enum kl_rc kl_policy_filter_check(
+    const struct kl_policy_filter *g, bool is_old, struct kl_eval *ev, struct kl_err *err);
 
 #endif

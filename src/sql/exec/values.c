@@ -6,7 +6,7 @@ enum kl_rc kl_sql_query_values(const struct kl_bound *outer, struct kl_plan *que
     size_t n = query->n_values;
     struct kl_val *vals = KL_ARENA_ARRAY(arena, struct kl_val, n + query->n_derived + 1);
     if (!vals) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     if (n > outer->n_vals) {
         return kl_fail(err, KL_E_INTERNAL, "nested query needs more values than its statement has");
@@ -14,7 +14,7 @@ enum kl_rc kl_sql_query_values(const struct kl_bound *outer, struct kl_plan *que
     if (n > 0) {
         memcpy(vals, outer->vals, n * sizeof(*vals));
     }
-    KL_TRY(kl_sql__check_counts(query, vals, err));
+    KL_TRY(kl_sql__check_limit_offset(query, vals, err));
     KL_TRY(kl_sql__derive_row(query, vals, arena, err));
     *ret = (struct kl_bound){.plan = query,
         .vals = vals,
@@ -33,15 +33,15 @@ enum kl_rc kl_sql__derive_row(
     return KL_OK;
 }
 
-static enum kl_rc check_count(const struct kl_val *vals, unsigned number, const char *what, struct kl_err *err) {
+static enum kl_rc check_count(const struct kl_val *vals, unsigned number, const char *clause, struct kl_err *err) {
     const struct kl_val *v = number > 0 ? &vals[number - 1] : NULL;
     if (v && !v->null && kl_type_is_integer(v->type) && v->i < 0) {
-        return kl_fail(err, KL_E_EXEC, "%s must not be negative", what);
+        return kl_fail(err, KL_E_EXEC, "%s must not be negative", clause);
     }
     return KL_OK;
 }
 
-enum kl_rc kl_sql__check_counts(const struct kl_plan *plan, const struct kl_val *vals, struct kl_err *err) {
+enum kl_rc kl_sql__check_limit_offset(const struct kl_plan *plan, const struct kl_val *vals, struct kl_err *err) {
     if (plan->kind == KL_PLAN_SUBSCRIBE && plan->query) {
         plan = plan->query;
     }

@@ -20,7 +20,7 @@
 struct stage {
     struct kl_source source;
     struct kl_stage_input in;
-    struct kl_aggregator kept; /* only its arena is used, to hold the rows and their results */
+    struct kl_aggregator memory; /* only its arena is used, to hold the rows and their results */
     struct kl_val **rows;
     size_t n, cap;
     size_t n_settled; /* number of leading rows that no unread row can precede; windows are computed over these */
@@ -45,7 +45,7 @@ struct pass {
     size_t added_from, added_to; /* range of rows that `state` has aggregated */
 };
 
-static void look_at(struct stage *s, size_t number) {
+static void select_row(struct stage *s, size_t number) {
     s->in.ev->row = s->rows[number];
     s->in.ev->results = s->rows[number] + s->in.sel->n_slots;
 }
@@ -58,19 +58,19 @@ static void depend_on(struct pass *p, size_t i) {
     }
 }
 
-static size_t moved(size_t at, int64_t rows) { return rows < -(int64_t)at ? 0 : at + (size_t)rows; }
+static size_t add_offset(size_t at, int64_t rows) { return rows < -(int64_t)at ? 0 : at + (size_t)rows; }
 
 /* Computes the frame of the current row as the range [*ret_from, *ret_to). */
 static void find_frame(struct pass *p, size_t *ret_from, size_t *ret_to) {
     const struct kl_frame_bound *start = &p->w->start, *end = &p->w->end;
     size_t from = 0, to = p->n;
     if (start->kind == KL_FRAME_ROWS) {
-        from = moved(p->at, start->rows);
+        from = add_offset(p->at, start->rows);
     } else if (start->kind == KL_FRAME_PEERS) {
         from = p->peers;
     }
     if (end->kind == KL_FRAME_ROWS) {
-        to = moved(p->at + 1, end->rows);
+        to = add_offset(p->at + 1, end->rows);
     } else if (end->kind == KL_FRAME_PEERS) {
         to = p->beyond;
     }
@@ -86,13 +86,13 @@ static enum kl_rc aggregate(struct pass *p, struct kl_val *ret, struct kl_err *e
     size_t from, to;
     find_frame(p, &from, &to);
     if (from != p->added_from) { /* Start over, because rows cannot be removed from an aggregate state. */
-        p->state = (struct kl_agg_state){.room = p->state.room};
+        p->state = (struct kl_agg_state){.buffer = p->state.buffer};
         p->added_from = p->added_to = from;
         KL_TRY(kl_eval_spend(ev, (to - from) / 8));
     }
     for (; p->added_to < to; p->added_to++) {
         struct kl_arena_mark mark = kl_arena_mark(ev->arena);
-        look_at(p->s, p->rows[p->added_to].number);
+        select_row(p->s, p->rows[p->added_to].number);
         KL_TRY(kl_eval_charge(ev, ROW_STEPS, err));
         KL_TRY(kl_agg__add(&p->aggs, &p->state, err));
         kl_arena_rewind(ev->arena, mark);
@@ -101,11 +101,11 @@ static enum kl_rc aggregate(struct pass *p, struct kl_val *ret, struct kl_err *e
 }
 
 static enum kl_rc value_at(struct pass *p, const struct kl_expr *e, size_t i, struct kl_val *ret, struct kl_err *err) {
-    look_at(p->s, p->rows[i].number);
+    select_row(p->s, p->rows[i].number);
     return e != NULL ? kl_expr_eval(e, p->s->in.ev, ret, err) : KL_OK;
 }
 
-static enum kl_rc neighbour(struct pass *p, struct kl_val *ret, struct kl_err *err) {
+static enum kl_rc lag_or_lead(struct pass *p, struct kl_val *ret, struct kl_err *err) {
     struct kl_val distance = kl_val_i64(1);
     KL_TRY(value_at(p, p->w->distance, p->at, &distance, err));
     if (distance.null) {
@@ -125,7 +125,7 @@ static int64_t tile_of(size_t at, size_t n, uint64_t tiles) {
 }
 
 /* Evaluates ntile() or nth_value(), whose numeric argument is the same for all rows. */
-static enum kl_rc by_number(struct pass *p, struct kl_val *ret, struct kl_err *err) {
+static enum kl_rc ntile_or_nth_value(struct pass *p, struct kl_val *ret, struct kl_err *err) {
     bool is_ntile = p->w->kind == KL_WINDOW_NTILE;
     struct kl_val n;
     size_t from, to;
@@ -168,10 +168,10 @@ static enum kl_rc result_of(struct pass *p, struct kl_val *ret, struct kl_err *e
         return KL_OK;
     case KL_WINDOW_NTILE:
     case KL_WINDOW_NTH_VALUE:
-        return by_number(p, ret, err);
+        return ntile_or_nth_value(p, ret, err);
     case KL_WINDOW_LAG:
     case KL_WINDOW_LEAD:
-        return neighbour(p, ret, err);
+        return lag_or_lead(p, ret, err);
     case KL_WINDOW_FIRST_VALUE:
     case KL_WINDOW_LAST_VALUE:
         find_frame(p, &from, &to);
@@ -199,7 +199,7 @@ static enum kl_rc run_partition(struct pass *p, struct kl_err *err) {
     struct kl_eval *ev = s->in.ev;
     p->beyond = p->added_from = p->added_to = 0;
     p->dense_rank = 0;
-    p->state = (struct kl_agg_state){.room = p->state.room};
+    p->state = (struct kl_agg_state){.buffer = p->state.buffer};
     for (p->at = 0; p->at < p->n; p->at++) {
         struct kl_arena_mark mark = kl_arena_mark(ev->arena);
         struct kl_val v = kl_val_null(p->w->call.type.id);
@@ -210,8 +210,8 @@ static enum kl_rc run_partition(struct pass *p, struct kl_err *err) {
         }
         KL_TRY(kl_eval_charge(ev, ROW_STEPS, err));
         KL_TRY(result_of(p, &v, err));
-        if (!kl_val_dup(&s->kept.arena, &v, &s->rows[p->rows[p->at].number][s->in.sel->n_slots + p->w->result])) {
-            return kl_agg__full(&s->kept, err);
+        if (!kl_val_dup(&s->memory.arena, &v, &s->rows[p->rows[p->at].number][s->in.sel->n_slots + p->w->result])) {
+            return kl_agg__out_of_memory(&s->memory, err);
         }
         kl_arena_rewind(ev->arena, mark);
     }
@@ -237,20 +237,20 @@ static enum kl_rc run_window(
 static enum kl_rc sort_rows(
     struct stage *s, const struct kl_window *w, struct kl_order_item *sorted, struct kl_err *err) {
     struct kl_eval *ev = s->in.ev;
-    struct kl_val *keys = KL_ARENA_ARRAY(&s->kept.arena, struct kl_val, s->n_settled * w->n_keys);
+    struct kl_val *keys = KL_ARENA_ARRAY(&s->memory.arena, struct kl_val, s->n_settled * w->n_keys);
     bool in_order = true;
     if (keys == NULL) {
-        return kl_agg__full(&s->kept, err);
+        return kl_agg__out_of_memory(&s->memory, err);
     }
     for (size_t i = 0; i < s->n_settled; i++, keys += w->n_keys) {
         struct kl_arena_mark mark = kl_arena_mark(ev->arena);
-        look_at(s, i);
+        select_row(s, i);
         KL_TRY(kl_eval_charge(ev, ROW_STEPS, err));
         for (size_t k = 0; k < w->n_keys; k++) {
             struct kl_val v;
             KL_TRY(kl_expr_eval(w->keys[k].expr, ev, &v, err));
-            if (!kl_val_dup(&s->kept.arena, &v, &keys[k])) {
-                return kl_agg__full(&s->kept, err);
+            if (!kl_val_dup(&s->memory.arena, &v, &keys[k])) {
+                return kl_agg__out_of_memory(&s->memory, err);
             }
         }
         kl_arena_rewind(ev->arena, mark);
@@ -269,9 +269,9 @@ static enum kl_rc sort_rows(
 
 static enum kl_rc run_windows(struct stage *s, struct kl_err *err) {
     const struct kl_stages *stages = s->in.sel->stages;
-    struct kl_order_item *sorted = KL_ARENA_ARRAY(&s->kept.arena, struct kl_order_item, s->n_settled);
+    struct kl_order_item *sorted = KL_ARENA_ARRAY(&s->memory.arena, struct kl_order_item, s->n_settled);
     if (sorted == NULL) {
-        return kl_agg__full(&s->kept, err);
+        return kl_agg__out_of_memory(&s->memory, err);
     }
     s->n_ready = s->n_settled;
     for (size_t i = 0; i < stages->n_windows; i++) {
@@ -285,21 +285,21 @@ static enum kl_rc run_windows(struct stage *s, struct kl_err *err) {
 
 /* Buffers more input rows: all of them or, if the stage can stop early, enough to double the buffer. */
 static enum kl_rc read_rows(struct stage *s, struct kl_val *row, struct kl_err *err) {
-    size_t most = s->stops_early ? KL_MAX(2 * s->n, (size_t)FIRST_ROWS) : SIZE_MAX;
+    size_t max_rows = s->stops_early ? KL_MAX(2 * s->n, (size_t)FIRST_ROWS) : SIZE_MAX;
     if (s->n > 0) { /* Restore the last row, because the source expects it to be unchanged. */
         memcpy(row, s->last, s->in.width * sizeof(*row));
     }
-    while (s->n < most) {
-        struct kl_agg_room room = {0};
+    while (s->n < max_rows) {
+        struct kl_agg_buffer buffer = {0};
         enum kl_rc rc = s->in.from->next(s->in.from, row, err);
         s->ended = rc == KL_E_END;
         if (rc != KL_OK) {
             return s->ended ? KL_OK : rc;
         }
         KL_GROW(s->rows, s->cap, s->n + 1);
-        s->rows[s->n] = kl_agg__keep(&room, &s->kept.arena, row, s->in.width);
+        s->rows[s->n] = kl_agg__copy_values(&buffer, &s->memory.arena, row, s->in.width);
         if (s->rows[s->n++] == NULL) {
-            return kl_agg__full(&s->kept, err);
+            return kl_agg__out_of_memory(&s->memory, err);
         }
     }
     memcpy(s->last, row, s->in.width * sizeof(*row));
@@ -307,7 +307,7 @@ static enum kl_rc read_rows(struct stage *s, struct kl_val *row, struct kl_err *
 }
 
 static enum kl_rc eval_tie_keys(struct stage *s, size_t number, struct kl_val *ret, struct kl_err *err) {
-    look_at(s, number);
+    select_row(s, number);
     for (size_t k = 0; k < s->in.n_ordered; k++) {
         KL_TRY(kl_expr_eval(s->tie_keys[k].expr, s->in.ev, &ret[k], err));
     }
@@ -326,7 +326,7 @@ static enum kl_rc settle_rows(struct stage *s, struct kl_err *err) {
     struct kl_arena_mark mark = kl_arena_mark(arena);
     struct kl_val *last = KL_ARENA_ARRAY(arena, struct kl_val, 2 * n_keys), *other = last + n_keys;
     if (last == NULL) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     KL_TRY(eval_tie_keys(s, s->n - 1, last, err));
     for (; s->n_settled > before; s->n_settled--) {
@@ -360,14 +360,14 @@ static enum kl_rc next_row(struct kl_source *source, struct kl_val *row, struct 
 static void close_stage(struct kl_source *source) {
     struct stage *s = KL_CONTAINER_OF(source, struct stage, source);
     free(s->rows);
-    kl_agg__deinit(&s->kept);
+    kl_agg__deinit(&s->memory);
     s->in.from->close(s->in.from);
 }
 
 enum kl_rc kl_stage__windows(struct kl_stage_input *in, struct kl_err *err) {
     struct stage *s = KL_ARENA_NEW(in->ev->arena, struct stage);
     if (s == NULL || (s->last = KL_ARENA_ARRAY(in->ev->arena, struct kl_val, in->width)) == NULL) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     s->source = (struct kl_source){.next = next_row, .close = close_stage};
     s->in = *in;
@@ -375,10 +375,10 @@ enum kl_rc kl_stage__windows(struct kl_stage_input *in, struct kl_err *err) {
     for (size_t i = 0; i < in->sel->stages->n_windows; i++) {
         const struct kl_window *w = &in->sel->stages->windows[i];
         bool needs_all = w->kind == KL_WINDOW_AGGREGATE && w->n_keys == 0 && w->end.kind != KL_FRAME_ROWS;
-        s->stops_early &= w->leads_order && (w->n_keys == 0 || in->n_ordered > 0) && !needs_all;
+        s->stops_early &= w->is_order_prefix && (w->n_keys == 0 || in->n_ordered > 0) && !needs_all;
         s->tie_keys = w->n_keys > in->n_ordered ? w->keys : s->tie_keys;
     }
-    kl_agg__init(&s->kept, NULL, 0, in->ev, in->max_bytes);
+    kl_agg__init(&s->memory, NULL, 0, in->ev, in->max_bytes);
     in->from = &s->source;
     return KL_OK;
 }

@@ -4,10 +4,10 @@
 #include "sql/exec/exec.h"
 
 static enum kl_rc to_embedding(const struct kl_column *c, struct kl_eval *ev, struct kl_val *v, struct kl_err *err) {
-    struct kl_val given = *v;
+    struct kl_val input = *v;
     struct kl_type any = c->type;
     any.dim = 0;
-    KL_TRY(kl_val_cast(&given, any, KL_CAST_ASSIGN, ev->arena, v, err));
+    KL_TRY(kl_val_cast(&input, any, KL_CAST_ASSIGN, ev->arena, v, err));
     size_t dim = v->len / sizeof(float);
     if (!v->null && c->type.dim != 0 && dim != c->type.dim) {
         return kl_fail(err, KL_E_TYPE, "Embedding dimension mismatch for column '%s': expected %u, got %zu", c->name,
@@ -24,11 +24,11 @@ static enum kl_rc to_column(const struct kl_column *c, struct kl_eval *ev, struc
     if (c->type.id == KL_T_EMBEDDING && !v->null) {
         return to_embedding(c, ev, v, err);
     }
-    struct kl_val given = *v;
-    return same ? KL_OK : kl_val_cast(&given, c->type, KL_CAST_ASSIGN, ev->arena, v, err);
+    struct kl_val input = *v;
+    return same ? KL_OK : kl_val_cast(&input, c->type, KL_CAST_ASSIGN, ev->arena, v, err);
 }
 
-static enum kl_rc not_null(const struct kl_column *c, const struct kl_val *v, size_t row, struct kl_err *err) {
+static enum kl_rc check_not_null(const struct kl_column *c, const struct kl_val *v, size_t row, struct kl_err *err) {
     if (!v->null || c->nullable) {
         return KL_OK;
     }
@@ -50,7 +50,7 @@ static enum kl_rc fit_declared(const struct kl_column *c, struct kl_val *v, stru
 static enum kl_rc generated_text(struct kl_eval *ev, const char *text, struct kl_val *ret, struct kl_err *err) {
     struct kl_slice s = kl_arena_dup(ev->arena, kl_slice_str(text));
     if (!s.ptr) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     *ret = kl_val_text(s);
     ret->flags = KL_VAL_UNKNOWN; /* untyped, so that UUID_V7() can be cast to a UUID column */
@@ -94,8 +94,8 @@ enum kl_rc kl_sql_eval_default(
     default:
         return kl_fail(err, KL_E_CORRUPT, "column \"%s\" has an unknown kind of default", c->name);
     }
-    struct kl_val made = *ret;
-    return kl_val_cast(&made, c->type, KL_CAST_EXPLICIT, ev->arena, ret, err);
+    struct kl_val value = *ret;
+    return kl_val_cast(&value, c->type, KL_CAST_EXPLICIT, ev->arena, ret, err);
 }
 
 void kl_sql__convert_cells(
@@ -109,9 +109,9 @@ void kl_sql__convert_cells(
         }
         const struct kl_column *c = &plan->table->cols[ins->targets[i]];
         for (size_t r = 0; r < rows; r++) {
-            struct kl_val *v = &vals[r * width + cell->index], made = *v;
-            if (to_column(c, &ev, &made, NULL) == KL_OK) {
-                *v = made;
+            struct kl_val *v = &vals[r * width + cell->index], value = *v;
+            if (to_column(c, &ev, &value, NULL) == KL_OK) {
+                *v = value;
             }
         }
     }
@@ -123,12 +123,12 @@ static const struct kl_expr *default_of(const struct kl_plan *plan, size_t col) 
 
 /* Fills the columns that have no explicit value with their defaults, and checks every column against its NOT NULL
  * constraint and declared type. */
-static enum kl_rc missing_columns(const struct kl_plan *plan, const bool *given, size_t number, struct kl_eval *ev,
+static enum kl_rc complete_row(const struct kl_plan *plan, const bool *has_value, size_t number, struct kl_eval *ev,
     struct kl_val *vals, struct kl_err *err) {
     const struct kl_table *t = plan->table;
     for (size_t col = 0; col < t->n_cols; col++) {
         enum kl_rc rc =
-            given[col] ? KL_OK : kl_sql_eval_default(&t->cols[col], default_of(plan, col), ev, &vals[col], err);
+            has_value[col] ? KL_OK : kl_sql_eval_default(&t->cols[col], default_of(plan, col), ev, &vals[col], err);
         if (rc == KL_E_TYPE && t->cols[col].type.id == KL_T_UUID) {
             kl_err_hint(err,
                 "The value is the default of column \"%s\". The ID of an account created with CREATE USER is its name, "
@@ -136,7 +136,7 @@ static enum kl_rc missing_columns(const struct kl_plan *plan, const bool *given,
                 t->cols[col].name);
         }
         KL_TRY(rc);
-        KL_TRY(not_null(&t->cols[col], &vals[col], number, err));
+        KL_TRY(check_not_null(&t->cols[col], &vals[col], number, err));
         KL_TRY(fit_declared(&t->cols[col], &vals[col], err));
     }
     return KL_OK;
@@ -146,7 +146,7 @@ static const struct kl_expr *const *cells_of(const struct kl_plan_insert *ins, s
     return ins->cells + (ins->n_rows == 1 ? 0 : r) * ins->n_targets;
 }
 
-bool kl_sql_leaves_default(const struct kl_bound *b, size_t r, unsigned col) {
+bool kl_sql_uses_default(const struct kl_bound *b, size_t r, unsigned col) {
     const struct kl_plan_insert *ins = b->plan->insert;
     for (size_t i = 0; i < ins->n_targets; i++) {
         if (ins->targets[i] == col) {
@@ -161,9 +161,9 @@ enum kl_rc kl_sql_insert_row(
     const struct kl_plan_insert *ins = b->plan->insert;
     const struct kl_table *t = b->plan->table;
     struct kl_eval row = *ev;
-    bool *given = KL_ARENA_ARRAY(ev->arena, bool, t->n_cols + 1);
-    if (!given) {
-        return kl_sql__no_room(err);
+    bool *has_value = KL_ARENA_ARRAY(ev->arena, bool, t->n_cols + 1);
+    if (!has_value) {
+        return kl_sql__no_memory(err);
     }
     /* Each row of a collapsed VALUES list has its own range of values, including the derived ones. */
     size_t width = b->plan->n_values + b->plan->n_derived;
@@ -177,41 +177,41 @@ enum kl_rc kl_sql_insert_row(
         if (cells[i]) {
             KL_TRY(kl_expr_eval(cells[i], &row, &vals[col], err));
             KL_TRY(to_column(&t->cols[col], &row, &vals[col], err));
-            given[col] = true;
+            has_value[col] = true;
         }
     }
-    return missing_columns(b->plan, given, r + 1, &row, vals, err);
+    return complete_row(b->plan, has_value, r + 1, &row, vals, err);
 }
 
-enum kl_rc kl_sql_insert_given(const struct kl_bound *b, const struct kl_val *given, size_t number, struct kl_eval *ev,
-    struct kl_val *vals, struct kl_err *err) {
+enum kl_rc kl_sql_insert_query_row(const struct kl_bound *b, const struct kl_val *input, size_t number,
+    struct kl_eval *ev, struct kl_val *vals, struct kl_err *err) {
     const struct kl_plan_insert *ins = b->plan->insert;
     const struct kl_table *t = b->plan->table;
     const struct kl_plan *query = b->plan->write->query;
     bool files = query && query->kind == KL_PLAN_DUCK && query->duck->n_files > 0;
-    bool *is_given = KL_ARENA_ARRAY(ev->arena, bool, t->n_cols + 1);
-    if (!is_given) {
-        return kl_sql__no_room(err);
+    bool *has_value = KL_ARENA_ARRAY(ev->arena, bool, t->n_cols + 1);
+    if (!has_value) {
+        return kl_sql__no_memory(err);
     }
     for (size_t i = 0; i < ins->n_targets; i++) {
         unsigned col = ins->targets[i];
-        if (given[i].flags & KL_VAL_ABSENT) {
+        if (input[i].flags & KL_VAL_ABSENT) {
             continue;
         }
-        vals[col] = given[i];
+        vals[col] = input[i];
         /* Strings from data files are parsed like untyped literals. */
-        vals[col].flags |= files && given[i].type == KL_T_TEXT ? KL_VAL_UNKNOWN : 0;
+        vals[col].flags |= files && input[i].type == KL_T_TEXT ? KL_VAL_UNKNOWN : 0;
         KL_TRY(to_column(&t->cols[col], ev, &vals[col], err));
-        is_given[col] = true;
+        has_value[col] = true;
     }
-    return missing_columns(b->plan, is_given, number, ev, vals, err);
+    return complete_row(b->plan, has_value, number, ev, vals, err);
 }
 
 /* ---- updating a row ---- */
 enum kl_rc kl_sql_assign(const struct kl_column *c, struct kl_eval *ev, struct kl_val v, struct kl_val *val,
     bool *changed, struct kl_err *err) {
     KL_TRY(to_column(c, ev, &v, err));
-    KL_TRY(not_null(c, &v, 0, err));
+    KL_TRY(check_not_null(c, &v, 0, err));
     KL_TRY(fit_declared(c, &v, err));
     bool same = kl_val_same(val, &v);
     if (c->pk_pos > 0 && !same) { /* Assigning an unchanged key is allowed, because ORMs write back whole rows. */
@@ -228,7 +228,7 @@ struct assignments {
     size_t n;
     const uint16_t *cols;
     const struct kl_expr *const *exprs;
-    const struct kl_val *given;
+    const struct kl_val *values;
 };
 
 /* Applies the assignments to vals, and sets *ret_changed to whether any value changed. */
@@ -240,8 +240,8 @@ static enum kl_rc assign_all(const struct kl_plan *plan, const struct assignment
         struct kl_val v;
         if (!a->exprs[i]) {
             KL_TRY(kl_sql_eval_default(c, default_of(plan, a->cols[i]), ev, &v, err));
-        } else if (a->given) {
-            v = a->given[i];
+        } else if (a->values) {
+            v = a->values[i];
         } else {
             KL_TRY(kl_expr_eval(a->exprs[i], ev, &v, err));
         }
@@ -258,10 +258,10 @@ enum kl_rc kl_sql_update_row(
     return assign_all(b->plan, &a, ev, vals, ret_changed, err);
 }
 
-enum kl_rc kl_sql_update_given(const struct kl_bound *b, const struct kl_val *given, struct kl_eval *ev,
+enum kl_rc kl_sql_update_query_row(const struct kl_bound *b, const struct kl_val *input, struct kl_eval *ev,
     struct kl_val *vals, bool *ret_changed, struct kl_err *err) {
     const struct kl_plan_dml *dml = b->plan->dml;
-    struct assignments a = {.n = dml->n_set, .cols = dml->set_cols, .exprs = dml->set_exprs, .given = given};
+    struct assignments a = {.n = dml->n_set, .cols = dml->set_cols, .exprs = dml->set_exprs, .values = input};
     return assign_all(b->plan, &a, ev, vals, ret_changed, err);
 }
 

@@ -32,7 +32,7 @@ enum kl_rc kl_expr__node(struct kl_expr_builder *b, enum kl_expr_kind kind, stru
     KL_TRY(kl_sql__work(KL_SQL_NODE_STEPS + n, err));
     struct kl_expr *e = KL_ARENA_NEW(b->arena, struct kl_expr);
     if (!e) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     e->kind = (uint8_t)kind;
     e->in_policy = b->in_policy;
@@ -40,7 +40,7 @@ enum kl_rc kl_expr__node(struct kl_expr_builder *b, enum kl_expr_kind kind, stru
     if (n > 0) {
         e->args = KL_ARENA_ARRAY(b->arena, struct kl_expr *, n);
         if (!e->args) {
-            return kl_sql__no_room(err);
+            return kl_sql__no_memory(err);
         }
         e->n_args = (uint32_t)n;
     }
@@ -124,7 +124,7 @@ enum kl_rc kl_expr_const(struct kl_expr_builder *b, struct kl_val v, struct kl_e
         e->value = kl_val_null(e->type.id);
         e->flags |= KL_EXPR_NULLABLE;
     } else if (!kl_val_dup(b->arena, &v, &e->value)) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     *ret = e;
     return KL_OK;
@@ -137,7 +137,7 @@ enum kl_rc kl_expr_param(
     e->eval = eval_param;
     e->index = index;
     /* A typed parameter replaces a literal and so is never NULL, unless the client supplied it. */
-    bool nullable = b->given_params || type.id == KL_T_NULL;
+    bool nullable = b->client_params || type.id == KL_T_NULL;
     e->flags = KL_EXPR_STATEMENT | (nullable ? KL_EXPR_NULLABLE : 0);
     *ret = e;
     return KL_OK;
@@ -205,7 +205,7 @@ static enum kl_rc eval_fixed_first(
     for (uint32_t i = 0; i < e->n_args; i++) {
         /* Skip outer parameters, which counted as varying columns when e was built. Evaluating them here too would
          * double the work at each level of a chain. */
-        if (varies(e->args[i]) || e->args[i]->flags & KL_EXPR_GIVEN || !kl_expr__is_strict(e, i)) {
+        if (varies(e->args[i]) || e->args[i]->flags & KL_EXPR_OUTER_PARAM || !kl_expr__is_strict(e, i)) {
             continue;
         }
         KL_TRY(e->args[i]->eval(e->args[i], ev, ret, err));
@@ -362,11 +362,11 @@ enum kl_rc kl_expr_test_row(const struct kl_expr *e, struct kl_eval *ev, bool *r
     return KL_OK;
 }
 
-enum kl_rc kl_expr__text_room(struct kl_eval *ev, size_t len, char **ret, struct kl_err *err) {
+enum kl_rc kl_expr__alloc_text(struct kl_eval *ev, size_t len, char **ret, struct kl_err *err) {
     if (len > UINT32_MAX) {
         return kl_fail(err, KL_E_TOO_LARGE, "requested length too large");
     }
     KL_TRY(kl_eval_charge(ev, len, err));
     *ret = kl_arena_alloc(ev->arena, len);
-    return *ret ? KL_OK : kl_sql__no_room(err);
+    return *ret ? KL_OK : kl_sql__no_memory(err);
 }

@@ -34,7 +34,7 @@ struct kl_sequence_calls {
 /* The cost that a statement may spend on one execution strategy before it restarts with another. The units are defined
  * in exec/exec.h. */
 struct kl_budget {
-    uint64_t spent, most;
+    uint64_t spent, limit;
 };
 
 struct kl_eval {
@@ -55,28 +55,28 @@ struct kl_eval {
     struct kl_subqueries *subqueries;
     /* If not NULL, each comparison of a row's timestamp with the clock lowers this value to the number of microseconds
      * until the comparison's result changes. */
-    int64_t *turns_us;
-    const struct kl_val *given; /* outer parameters of the current query (plan/step.h) */
-    struct kl_joins *joins;     /* execution state of a plan with join steps or subqueries (exec/join.h) */
-    struct kl_budget *budget;   /* cost budget of the whole statement, or NULL for no limit */
-    uint64_t *dice;             /* random generator state for kl_eval_pick in tests; otherwise NULL */
-    struct kl_reads *reads;     /* records the rows that a live query reads (exec/reads.h); may be NULL */
+    int64_t *until_change_us;
+    const struct kl_val *outer_params; /* outer parameters of the current query (plan/step.h) */
+    struct kl_joins *joins;            /* execution state of a plan with join steps or subqueries (exec/join.h) */
+    struct kl_budget *budget;          /* cost budget of the whole statement, or NULL for no limit */
+    uint64_t *rng_state;               /* random generator state for kl_eval_pick in tests; otherwise NULL */
+    struct kl_reads *reads;            /* records the rows that a live query reads (exec/reads.h); may be NULL */
 };
 /* Returns the value of statement_timestamp(), which is never earlier than now(). */
 static inline int64_t kl_eval_statement_us(const struct kl_eval *ev) { return KL_MAX(ev->now_us, ev->statement_us); }
 /* Charges a cost to the statement's budget. Returns KL_E_COSTLY, without setting a message, if the budget is
  * exceeded. */
-static inline enum kl_rc kl_eval_spend(struct kl_eval *ev, uint64_t price) {
-    return ev->budget == NULL || (ev->budget->spent += price) <= ev->budget->most ? KL_OK : KL_E_COSTLY;
+static inline enum kl_rc kl_eval_spend(struct kl_eval *ev, uint64_t cost) {
+    return ev->budget == NULL || (ev->budget->spent += cost) <= ev->budget->limit ? KL_OK : KL_E_COSTLY;
 }
 /* Chooses one of n strategies that all produce the same result. Returns `best`, or a random index if the test setting
  * execution.random_ways is enabled. */
 static inline size_t kl_eval_pick(const struct kl_eval *ev, size_t n, size_t best) {
-    if (ev->dice == NULL) {
+    if (ev->rng_state == NULL) {
         return best;
     }
-    *ev->dice = *ev->dice * 6364136223846793005u + 1442695040888963407u;
-    return (size_t)(*ev->dice >> 33) % n;
+    *ev->rng_state = *ev->rng_state * 6364136223846793005u + 1442695040888963407u;
+    return (size_t)(*ev->rng_state >> 33) % n;
 }
 
 /* Charges n CPU steps to ev->steps. Returns KL_E_COSTLY, KL_E_CANCELLED or KL_E_TIMEOUT if the evaluation must stop. */
@@ -109,14 +109,14 @@ struct kl_expr_builder {
     void *derive_ctx;
     /* The parameters come from the client rather than from literals, so a number that is compared with text is cast to
      * text. */
-    bool given_params;
+    bool client_params;
     bool in_policy;           /* the expression is part of a policy's condition */
     struct kl_type *inferred; /* optional output: for each untyped parameter, the first type that its context implies */
     unsigned depth;           /* current nesting depth; more than 512 fails with KL_E_INVALID_SQL */
     struct kl_steps folding;  /* brief CPU budget for constant folding */
 };
 /* Records t as the inferred type of a parameter, unless it already has one. Any length or scale is dropped. */
-void kl_expr_note_type(struct kl_type *inferred, unsigned param, struct kl_type t);
+void kl_expr_infer_type(struct kl_type *inferred, unsigned param, struct kl_type t);
 /* Records t as the inferred type of e, if e is an untyped parameter and the builder collects inferred types. */
 void kl_expr_expect(struct kl_expr_builder *b, const struct kl_expr *e, struct kl_type t);
 /* Builds a constant from a deep copy of v. */

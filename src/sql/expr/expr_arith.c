@@ -188,7 +188,7 @@ enum kl_rc kl_expr__arith(struct kl_expr_builder *b, enum kl_expr_opcode op, str
 static enum kl_rc eval_concat(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     OPERANDS();
     char *p;
-    KL_TRY(kl_expr__text_room(ev, (size_t)a.len + b.len, &p, err));
+    KL_TRY(kl_expr__alloc_text(ev, (size_t)a.len + b.len, &p, err));
     if (a.len) {
         memcpy(p, a.s, a.len);
     }

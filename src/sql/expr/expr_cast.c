@@ -27,11 +27,11 @@ static enum kl_rc eval_cast(const struct kl_expr *e, struct kl_eval *ev, struct 
 /* Evaluates TRY_CAST, which returns NULL if the value cannot be cast. */
 static enum kl_rc eval_try_cast(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     struct kl_val v;
-    struct kl_err why = {0};
+    struct kl_err ignored = {0};
     KL_TRY(eval_operand(e, ev, &v, err));
-    enum kl_rc rc = v.null ? KL_E_TYPE : kl_val_cast(&v, e->type, KL_CAST_EXPLICIT, ev->arena, ret, &why);
+    enum kl_rc rc = v.null ? KL_E_TYPE : kl_val_cast(&v, e->type, KL_CAST_EXPLICIT, ev->arena, ret, &ignored);
     if (rc == KL_E_TOO_LARGE || rc == KL_E_NOMEM) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     if (rc != KL_OK) {
         *ret = kl_val_null(e->type.id);
@@ -99,7 +99,7 @@ static enum kl_rc cast_node(struct kl_expr_builder *b, struct kl_expr *e, struct
     return KL_OK;
 }
 
-static enum kl_rc at(enum kl_rc rc, int position, struct kl_err *err) {
+static enum kl_rc with_position(enum kl_rc rc, int position, struct kl_err *err) {
     if (rc != KL_OK && err && err->position == 0) {
         err->position = position;
     }
@@ -112,9 +112,9 @@ static enum kl_rc type_const(struct kl_expr_builder *b, struct kl_expr *e, struc
     struct kl_val v = kl_val_null(to.id);
     position = e->position > 0 ? e->position : position;
     if (!e->value.null && to.id == KL_T_DECIMAL && !exact) {
-        KL_TRY(at(to_numeric(&e->value, &v, err), position, err));
+        KL_TRY(with_position(to_numeric(&e->value, &v, err), position, err));
     } else if (!e->value.null) {
-        KL_TRY(at(kl_val_cast(&e->value, to, KL_CAST_EXPLICIT, b->arena, &v, err), position, err));
+        KL_TRY(with_position(kl_val_cast(&e->value, to, KL_CAST_EXPLICIT, b->arena, &v, err), position, err));
         v.flags = 0;
     }
     KL_TRY(kl_expr_const(b, v, ret, err));
@@ -122,7 +122,7 @@ static enum kl_rc type_const(struct kl_expr_builder *b, struct kl_expr *e, struc
     return KL_OK;
 }
 
-void kl_expr_note_type(struct kl_type *inferred, unsigned param, struct kl_type t) {
+void kl_expr_infer_type(struct kl_type *inferred, unsigned param, struct kl_type t) {
     if (inferred[param].id == KL_T_NULL && t.id != KL_T_NULL) {
         inferred[param] = (struct kl_type){.id = t.id, .pg = t.pg, .dim = t.id == KL_T_EMBEDDING ? t.dim : 0};
     }
@@ -130,7 +130,7 @@ void kl_expr_note_type(struct kl_type *inferred, unsigned param, struct kl_type 
 
 void kl_expr_expect(struct kl_expr_builder *b, const struct kl_expr *e, struct kl_type t) {
     if (b->inferred && e && e->kind == KL_EXPR_KIND_PARAM && kl_expr__is_unknown(e)) {
-        kl_expr_note_type(b->inferred, e->index, t);
+        kl_expr_infer_type(b->inferred, e->index, t);
     }
 }
 
@@ -148,7 +148,7 @@ static enum kl_rc type_param(struct kl_expr_builder *b, struct kl_expr *e, struc
         return cast_node(b, e, to, eval_cast, ret, err);
     }
     unsigned index;
-    KL_TRY(at(b->derive(b->derive_ctx, e->index, to, &index, err), position, err));
+    KL_TRY(with_position(b->derive(b->derive_ctx, e->index, to, &index, err), position, err));
     return kl_expr_param(b, index, to, ret, err);
 }
 
@@ -218,10 +218,11 @@ static bool castable(struct kl_type from, struct kl_type to) {
 
 /* Replaces *e with a copy that reports a different PostgreSQL type to clients. No cast node is added, so an index can
  * still be used. */
-static enum kl_rc shown_as(struct kl_expr_builder *b, struct kl_type to, struct kl_expr **e, struct kl_err *err) {
+static enum kl_rc set_client_type(
+    struct kl_expr_builder *b, struct kl_type to, struct kl_expr **e, struct kl_err *err) {
     struct kl_expr *copy = KL_ARENA_NEW(b->arena, struct kl_expr);
     if (!copy) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     *copy = **e;
     copy->type.pg = to.pg;
@@ -245,7 +246,7 @@ enum kl_rc kl_expr_cast(struct kl_expr_builder *b, struct kl_expr *arg, struct k
     bool dynamic = to.id == KL_T_DECIMAL && arg->kind != KL_EXPR_KIND_SLOT;
     if (same_type(arg->type, to) && !dynamic) {
         *ret = arg;
-        return arg->type.pg == to.pg && arg->type.dim == to.dim ? KL_OK : shown_as(b, to, ret, err);
+        return arg->type.pg == to.pg && arg->type.dim == to.dim ? KL_OK : set_client_type(b, to, ret, err);
     }
     if (!castable(arg->type, to)) {
         return kl_fail_at(err, KL_E_TYPE, position, "cannot cast type %s to %s", kl_type_ops(arg->type.id)->name,
@@ -274,8 +275,8 @@ enum kl_rc kl_expr_try_cast(struct kl_expr_builder *b, struct kl_expr *arg, stru
 
 /* ---- common type of several expressions ---- */
 
-enum kl_rc kl_expr__unify(struct kl_expr_builder *b, struct kl_expr **list, size_t n, const char *what, int position,
-    struct kl_type *ret, struct kl_err *err) {
+enum kl_rc kl_expr__unify(struct kl_expr_builder *b, struct kl_expr **list, size_t n, const char *construct,
+    int position, struct kl_type *ret, struct kl_err *err) {
     struct kl_type common = KL_TYPE(NULL);
     for (size_t i = 0; i < n; i++) {
         struct kl_type t = list[i]->type, met;
@@ -285,7 +286,7 @@ enum kl_rc kl_expr__unify(struct kl_expr_builder *b, struct kl_expr **list, size
         if (common.id == KL_T_NULL) {
             common = t;
         } else if (!kl_type_common(common, t, &met)) {
-            return kl_fail_at(err, KL_E_TYPE, position, "%s types %s and %s cannot be matched", what,
+            return kl_fail_at(err, KL_E_TYPE, position, "%s types %s and %s cannot be matched", construct,
                 kl_type_ops(common.id)->name, kl_type_ops(t.id)->name);
         } else {
             common = met;
@@ -305,13 +306,13 @@ enum kl_rc kl_expr__unify(struct kl_expr_builder *b, struct kl_expr **list, size
     return KL_OK;
 }
 
-enum kl_rc kl_expr__want_bool(
-    struct kl_expr_builder *b, struct kl_expr **e, const char *what, int position, struct kl_err *err) {
+enum kl_rc kl_expr__require_bool(
+    struct kl_expr_builder *b, struct kl_expr **e, const char *construct, int position, struct kl_err *err) {
     if (kl_expr__is_unknown(*e)) {
         return kl_expr__coerce(b, *e, KL_TYPE(BOOLEAN), position, e, err);
     }
     if ((*e)->type.id != KL_T_BOOLEAN) {
-        return kl_fail_at(err, KL_E_TYPE, position, "argument of %s must be type boolean, not type %s", what,
+        return kl_fail_at(err, KL_E_TYPE, position, "argument of %s must be type boolean, not type %s", construct,
             kl_type_ops((*e)->type.id)->name);
     }
     return KL_OK;

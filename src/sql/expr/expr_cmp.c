@@ -68,10 +68,10 @@ kl_expr_cmp_fn *kl_expr__cmp_fn(struct kl_type a, struct kl_type b) {
 /* Casts a numeric or boolean client parameter to TEXT if it is compared with text, because clients do not know the
  * column's type. */
 static enum kl_rc number_as_text(
-    struct kl_expr_builder *b, struct kl_expr **e, const struct kl_expr *beside, int position, struct kl_err *err) {
+    struct kl_expr_builder *b, struct kl_expr **e, const struct kl_expr *other, int position, struct kl_err *err) {
     uint8_t id = (*e)->type.id;
-    if (!b->given_params || (*e)->kind != KL_EXPR_KIND_PARAM || !(kl_type_is_number(id) || id == KL_T_BOOLEAN) ||
-        !kl_type_is_text(beside->type.id)) {
+    if (!b->client_params || (*e)->kind != KL_EXPR_KIND_PARAM || !(kl_type_is_number(id) || id == KL_T_BOOLEAN) ||
+        !kl_type_is_text(other->type.id)) {
         return KL_OK;
     }
     return kl_expr__coerce(b, *e, KL_TYPE(TEXT), position, e, err);
@@ -80,9 +80,9 @@ static enum kl_rc number_as_text(
 /* Casts auth.uid() to UUID if it is compared with a UUID. An account ID that is not a UUID becomes NULL, and so matches
  * nothing. */
 static enum kl_rc uid_as_uuid(
-    struct kl_expr_builder *b, struct kl_expr **e, const struct kl_expr *beside, int position, struct kl_err *err) {
+    struct kl_expr_builder *b, struct kl_expr **e, const struct kl_expr *other, int position, struct kl_err *err) {
     bool is =
-        beside->type.id == KL_T_UUID && (*e)->kind == KL_EXPR_KIND_CALL && strcmp((*e)->func->name, "auth.uid") == 0;
+        other->type.id == KL_T_UUID && (*e)->kind == KL_EXPR_KIND_CALL && strcmp((*e)->func->name, "auth.uid") == 0;
     return is ? kl_expr_try_cast(b, *e, KL_TYPE(UUID), position, e, err) : KL_OK;
 }
 
@@ -146,27 +146,27 @@ static enum kl_rc eval_cmp_int(const struct kl_expr *e, struct kl_eval *ev, stru
     return KL_OK;
 }
 
-static bool is_moment(struct kl_type t) { return t.id == KL_T_TIMESTAMP || t.id == KL_T_DATETIME; }
+static bool is_timestamp(struct kl_type t) { return t.id == KL_T_TIMESTAMP || t.id == KL_T_DATETIME; }
 
-static bool is_of_row(const struct kl_expr *e) { return e->flags & KL_EXPR_ROW; }
+static bool reads_row(const struct kl_expr *e) { return e->flags & KL_EXPR_ROW; }
 
 /* Compares a row's timestamp with a statement-level timestamp that may come from the clock. If the latter is not later,
  * the advancing clock will reach the row's timestamp, so the remaining time is recorded in ev->until_change_us. */
-static enum kl_rc eval_cmp_moment(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
+static enum kl_rc eval_cmp_clock(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     BOTH_SIDES();
     *ret = kl_val_bool(holds(e->op, cmp_int(&a, &b)));
-    int64_t row = is_of_row(e->args[0]) ? a.i : b.i, other = is_of_row(e->args[0]) ? b.i : a.i, left;
-    if (ev->turns_us && row >= other && !__builtin_sub_overflow(row, other, &left)) {
-        *ev->turns_us = KL_MIN(*ev->turns_us, left);
+    int64_t row = reads_row(e->args[0]) ? a.i : b.i, other = reads_row(e->args[0]) ? b.i : a.i, left;
+    if (ev->until_change_us && row >= other && !__builtin_sub_overflow(row, other, &left)) {
+        *ev->until_change_us = KL_MIN(*ev->until_change_us, left);
     }
     return KL_OK;
 }
 
-bool kl_expr__knows_turn(const struct kl_expr *cmp) { return cmp->eval == eval_cmp_moment; }
+bool kl_expr__tracks_clock(const struct kl_expr *cmp) { return cmp->eval == eval_cmp_clock; }
 
-static bool compares_moments(const struct kl_expr *l, const struct kl_expr *r) {
-    return is_moment(l->type) && is_moment(r->type) && is_of_row(l) != is_of_row(r) &&
-           (is_of_row(l) ? r : l)->flags & KL_EXPR_STATEMENT;
+static bool may_compare_with_clock(const struct kl_expr *l, const struct kl_expr *r) {
+    return is_timestamp(l->type) && is_timestamp(r->type) && reads_row(l) != reads_row(r) &&
+           (reads_row(l) ? r : l)->flags & KL_EXPR_STATEMENT;
 }
 
 static enum kl_rc eval_bytes_eq(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
@@ -191,7 +191,7 @@ enum kl_rc kl_expr__compare(struct kl_expr_builder *b, enum kl_expr_opcode op, s
     KL_TRY(kl_expr__node(b, KL_EXPR_KIND_CMP, KL_TYPE(BOOLEAN), args, 2, &e, err));
     e->op = (uint8_t)op;
     e->cmp = cmp;
-    e->eval = compares_moments(l, r) ? eval_cmp_moment : eval_for(cmp, op);
+    e->eval = may_compare_with_clock(l, r) ? eval_cmp_clock : eval_for(cmp, op);
     *ret = kl_expr__finish(b, e);
     return KL_OK;
 }
@@ -259,7 +259,7 @@ enum kl_rc kl_expr_between(struct kl_expr_builder *b, bool negate, struct kl_exp
     struct kl_expr *args[3] = {arg, lo, hi}, *e;
     kl_expr_cmp_fn **cmps = KL_ARENA_ARRAY(b->arena, kl_expr_cmp_fn *, 2);
     if (!cmps) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     if (kl_expr__is_unknown(arg)) {
         KL_TRY(kl_expr__coerce(b, arg, kl_expr__first_type(args + 1, 2), position, &args[0], err));
@@ -304,7 +304,7 @@ static enum kl_rc rows_in_order(struct kl_expr_builder *b, enum kl_expr_opcode o
     struct kl_expr **pairs = KL_ARENA_ARRAY(b->arena, struct kl_expr *, 2 * n), *e;
     kl_expr_cmp_fn **cmps = KL_ARENA_ARRAY(b->arena, kl_expr_cmp_fn *, n);
     if (!pairs || !cmps) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     for (size_t i = 0; i < n; i++) {
         struct kl_expr **pair = pairs + 2 * i;
@@ -329,7 +329,7 @@ enum kl_rc kl_expr_rows(struct kl_expr_builder *b, struct kl_slice text, struct 
     }
     struct kl_expr **each = KL_ARENA_ARRAY(b->arena, struct kl_expr *, n);
     if (!each) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     for (size_t i = 0; i < n; i++) {
         KL_TRY(kl_expr__compare(b, op, l[i], r[i], position, &each[i], err));

@@ -5,7 +5,7 @@
 
 #include <stdlib.h>
 
-#define SET_FROM 8 /* minimum list length for a sorted set; for shorter lists, a linear search is as fast */
+#define MIN_SET_SIZE 8 /* minimum list length for a sorted set; for shorter lists, a linear search is as fast */
 
 /* Evaluates [NOT] IN by comparing the operand with each list element in turn. */
 static enum kl_rc eval_in(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
@@ -35,20 +35,20 @@ void kl_expr_set__sort(struct kl_expr_set *set) {
     }
 }
 
-struct kl_expr_set *kl_expr_set__find(const struct kl_eval *ev, const struct kl_expr *of) {
+struct kl_expr_set *kl_expr_set__find(const struct kl_eval *ev, const struct kl_expr *node) {
     struct kl_expr_set *set = ev->sets ? *ev->sets : NULL;
-    while (set && set->of != of) {
+    while (set && set->node != node) {
         set = set->next;
     }
     return set;
 }
 
 /* Evaluates the list's elements into a sorted set. `buffer` must have space for n_args - 1 values. */
-static enum kl_rc fill(
-    const struct kl_expr *e, struct kl_eval *ev, struct kl_val *room, struct kl_expr_set *ret, struct kl_err *err) {
-    *ret = (struct kl_expr_set){.of = e, .cmp = e->cmps[0], .vals = room};
+static enum kl_rc build_set(
+    const struct kl_expr *e, struct kl_eval *ev, struct kl_val *buffer, struct kl_expr_set *ret, struct kl_err *err) {
+    *ret = (struct kl_expr_set){.node = e, .cmp = e->cmps[0], .vals = buffer};
     for (uint32_t i = 1; i < e->n_args; i++) {
-        struct kl_val *v = &room[ret->n];
+        struct kl_val *v = &buffer[ret->n];
         KL_TRY(e->args[i]->eval(e->args[i], ev, v, err));
         ret->has_null |= v->null;
         ret->n += !v->null;
@@ -96,7 +96,7 @@ static enum kl_rc eval_param_set(const struct kl_expr *e, struct kl_eval *ev, st
     struct kl_expr_set *set = kl_expr_set__find(ev, e);
     if (!set) {
         set = kl_xcalloc(1, sizeof(*set) + (e->n_args - 1) * sizeof(struct kl_val));
-        enum kl_rc rc = fill(e, ev, (struct kl_val *)(set + 1), set, err);
+        enum kl_rc rc = build_set(e, ev, (struct kl_val *)(set + 1), set, err);
         if (rc != KL_OK) {
             free(set);
             return rc;
@@ -142,12 +142,12 @@ static enum kl_rc use_set(struct kl_expr_builder *b, struct kl_expr *e, struct k
         }
     }
     e->set = KL_ARENA_NEW(b->arena, struct kl_expr_set);
-    struct kl_val *room = KL_ARENA_ARRAY(b->arena, struct kl_val, e->n_args);
-    if (!e->set || !room) {
-        return kl_sql__no_room(err);
+    struct kl_val *buffer = KL_ARENA_ARRAY(b->arena, struct kl_val, e->n_args);
+    if (!e->set || !buffer) {
+        return kl_sql__no_memory(err);
     }
     struct kl_eval none = {.arena = b->arena};
-    KL_TRY(fill(e, &none, room, e->set, err));
+    KL_TRY(build_set(e, &none, buffer, e->set, err));
     e->eval = eval_const_set;
     return KL_OK;
 }
@@ -158,7 +158,7 @@ static enum kl_rc compare_each(struct kl_expr_builder *b, bool negate, struct kl
     size_t n, int position, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr **each = KL_ARENA_ARRAY(b->arena, struct kl_expr *, n);
     if (!each) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     for (size_t i = 0; i < n; i++) {
         KL_TRY(kl_expr__compare(b, negate ? KL_OP_NE : KL_OP_EQ, arg, list[i], position, &each[i], err));
@@ -175,7 +175,7 @@ enum kl_rc kl_expr_in(struct kl_expr_builder *b, bool negate, struct kl_expr *ar
     struct kl_expr **args = KL_ARENA_ARRAY(b->arena, struct kl_expr *, n + 1), *e;
     kl_expr_cmp_fn **cmps = KL_ARENA_ARRAY(b->arena, kl_expr_cmp_fn *, n + 1);
     if (!args || !cmps) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     if (kl_expr__is_unknown(arg)) {
         KL_TRY(kl_expr__coerce(b, arg, kl_expr__first_type(list, n), position, &arg, err));
@@ -192,9 +192,9 @@ enum kl_rc kl_expr_in(struct kl_expr_builder *b, bool negate, struct kl_expr *ar
     e->negate = negate;
     e->cmps = cmps;
     e->eval = eval_in;
-    if (n >= SET_FROM && comparable(args, cmps, n)) {
+    if (n >= MIN_SET_SIZE && comparable(args, cmps, n)) {
         KL_TRY(use_set(b, e, err));
-        e->size = arg->size + SET_FROM;
+        e->size = arg->size + MIN_SET_SIZE;
     }
     *ret = kl_expr__finish(b, e);
     return KL_OK;

@@ -7,7 +7,7 @@
 
 struct kl_expr_set { /* A set that is linked into a list is a single heap allocation. */
     struct kl_expr_set *next;
-    const struct kl_expr *of;
+    const struct kl_expr *node;
     kl_expr_cmp_fn *cmp;
     struct kl_val *vals; /* the non-NULL values */
     size_t n;
@@ -19,6 +19,6 @@ void kl_expr_set__sort(struct kl_expr_set *set);
 /* Returns true if the sorted set contains v, which must not be NULL. */
 bool kl_expr_set__has(const struct kl_expr_set *set, const struct kl_val *v);
 /* Returns the set in ev->sets that was built for the specified node, or NULL. */
-struct kl_expr_set *kl_expr_set__find(const struct kl_eval *ev, const struct kl_expr *of);
+struct kl_expr_set *kl_expr_set__find(const struct kl_eval *ev, const struct kl_expr *node);
 
 #endif

@@ -38,7 +38,7 @@ enum kl_rc kl_expr_logic(struct kl_expr_builder *b, enum kl_expr_bool op, struct
     KL_TRY(kl_expr__node(b, KL_EXPR_KIND_LOGIC, KL_TYPE(BOOLEAN), args, n, &e, err));
     bool nullable = false;
     for (size_t i = 0; i < n; i++) {
-        KL_TRY(kl_expr__want_bool(b, &e->args[i], names[op], position, err));
+        KL_TRY(kl_expr__require_bool(b, &e->args[i], names[op], position, err));
         e->flags |= e->args[i]->flags;
         nullable = nullable || kl_expr_nullable(e->args[i]);
     }
@@ -89,7 +89,7 @@ enum kl_rc kl_expr_is(struct kl_expr_builder *b, enum kl_expr_test test, struct 
     static const char *const names[] = {
         "", "", "IS TRUE", "IS NOT TRUE", "IS FALSE", "IS NOT FALSE", "IS UNKNOWN", "IS NOT UNKNOWN"};
     if (test != KL_EXPR_IS_NULL && test != KL_EXPR_IS_NOT_NULL) {
-        KL_TRY(kl_expr__want_bool(b, &arg, names[test], position, err));
+        KL_TRY(kl_expr__require_bool(b, &arg, names[test], position, err));
     }
     struct kl_expr *e;
     KL_TRY(kl_expr__node(b, KL_EXPR_KIND_IS, KL_TYPE(BOOLEAN), &arg, 1, &e, err));
@@ -149,7 +149,7 @@ static enum kl_rc case_conditions(struct kl_expr_builder *b, struct kl_expr **op
                 KL_TRY(kl_expr__cmp_resolve(b, KL_OP_EQ, operand, &conds[k], position, &cmps[k], err));
             }
         } else {
-            KL_TRY(kl_expr__want_bool(b, &conds[i], "CASE/WHEN", position, err));
+            KL_TRY(kl_expr__require_bool(b, &conds[i], "CASE/WHEN", position, err));
         }
     }
     return KL_OK;
@@ -163,7 +163,7 @@ enum kl_rc kl_expr_case(struct kl_expr_builder *b, struct kl_expr *operand, cons
     struct kl_expr **args = KL_ARENA_ARRAY(b->arena, struct kl_expr *, 2 * n + 2);
     kl_expr_cmp_fn **cmps = KL_ARENA_ARRAY(b->arena, kl_expr_cmp_fn *, n);
     if (!conds || !results || !args || !cmps) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     for (size_t i = 0; i < n; i++) {
         conds[i] = whens[i].cond;

@@ -67,7 +67,7 @@ static enum kl_rc float_range(bool overflow, struct kl_err *err) {
 enum kl_rc kl_expr__float_op(
     uint8_t type, enum kl_expr_opcode op, double a, double b, struct kl_val *ret, struct kl_err *err) {
     double v = 0;
-    bool may_vanish = false; /* whether a zero result means underflow */
+    bool may_underflow = false; /* whether a zero result means underflow */
     switch (op) {
     case KL_OP_ADD:
         v = a + b;
@@ -77,14 +77,14 @@ enum kl_rc kl_expr__float_op(
         break;
     case KL_OP_MUL:
         v = a * b;
-        may_vanish = a != 0 && b != 0;
+        may_underflow = a != 0 && b != 0;
         break;
     case KL_OP_DIV:
         if (b == 0 && !isnan(a)) {
             return kl_expr__div_zero(err);
         }
         v = a / b;
-        may_vanish = a != 0 && !isinf(b);
+        may_underflow = a != 0 && !isinf(b);
         break;
     default:
         KL_UNREACHABLE();
@@ -95,7 +95,7 @@ enum kl_rc kl_expr__float_op(
     if (isinf(v) && !isinf(a) && !isinf(b)) {
         return float_range(true, err);
     }
-    if (v == 0 && may_vanish) {
+    if (v == 0 && may_underflow) {
         return float_range(false, err);
     }
     *ret = (struct kl_val){.type = type, .d = v};
@@ -194,7 +194,7 @@ static bool fits(struct u256 n) { return n.hi == 0 && n.lo < pow10_of(DIGITS); }
 
 /* Stores n, which has the specified scale, as a decimal with the largest scale (at most 38) at which it fits in 38
  * digits. Fails if the integer part does not fit. */
-static enum kl_rc settle(struct u256 n, int scale, bool negative, struct kl_val *ret, struct kl_err *err) {
+static enum kl_rc fit_decimal(struct u256 n, int scale, bool negative, struct kl_val *ret, struct kl_err *err) {
     for (int drop = KL_MAX(0, scale - DIGITS); drop <= scale; drop++) {
         struct u256 cut = drop_digits(n, drop);
         if (fits(cut)) {
@@ -235,16 +235,16 @@ enum kl_rc kl_expr__dec_add(struct kl_dec a, struct kl_dec b, struct kl_val *ret
     if (x_neg == y_neg) {
         struct u256 sum = {.hi = x.hi + y.hi, .lo = x.lo + y.lo};
         sum.hi += sum.lo < x.lo;
-        return settle(sum, scale, x_neg, ret, err);
+        return fit_decimal(sum, scale, x_neg, ret, err);
     }
     bool x_less = x.hi < y.hi || (x.hi == y.hi && x.lo < y.lo);
     struct u256 big = x_less ? y : x, small = x_less ? x : y;
     struct u256 diff = {.hi = big.hi - small.hi - (big.lo < small.lo), .lo = big.lo - small.lo};
-    return settle(diff, scale, x_less ? y_neg : x_neg, ret, err);
+    return fit_decimal(diff, scale, x_less ? y_neg : x_neg, ret, err);
 }
 
 enum kl_rc kl_expr__dec_mul(struct kl_dec a, struct kl_dec b, struct kl_val *ret, struct kl_err *err) {
-    return settle(mul_wide(magnitude(a.v), magnitude(b.v)), a.scale + b.scale, (a.v < 0) != (b.v < 0), ret, err);
+    return fit_decimal(mul_wide(magnitude(a.v), magnitude(b.v)), a.scale + b.scale, (a.v < 0) != (b.v < 0), ret, err);
 }
 
 /* Reduces the scale if the quotient would exceed 38 digits at the requested scale. */
@@ -256,10 +256,10 @@ enum kl_rc kl_expr__dec_quotient(struct kl_dec a, struct kl_dec b, int scale, st
     u128 divisor = magnitude(b.v), rem, q = magnitude(a.v) / divisor;
     rem = magnitude(a.v) % divisor;
     while (more > 0) {
-        int room = q ? DIGITS - digits_of(q) : DIGITS;
-        if (q && more > room) {
-            scale -= more - room;
-            more = room;
+        int spare_digits = q ? DIGITS - digits_of(q) : DIGITS;
+        if (q && more > spare_digits) {
+            scale -= more - spare_digits;
+            more = spare_digits;
         }
         int step = KL_MIN(more, DIGITS);
         struct u256 next = div_wide(mul_wide(rem, pow10_of(step)), divisor, &rem);
@@ -270,7 +270,7 @@ enum kl_rc kl_expr__dec_quotient(struct kl_dec a, struct kl_dec b, int scale, st
     if (scale < 0) {
         return kl_expr__out_of_range(KL_T_DECIMAL, err);
     }
-    return settle((struct u256){.lo = q}, scale, (a.v < 0) != (b.v < 0), ret, err);
+    return fit_decimal((struct u256){.lo = q}, scale, (a.v < 0) != (b.v < 0), ret, err);
 }
 
 enum kl_rc kl_expr__dec_mod(struct kl_dec a, struct kl_dec b, struct kl_val *ret, struct kl_err *err) {
@@ -283,30 +283,30 @@ enum kl_rc kl_expr__dec_mod(struct kl_dec a, struct kl_dec b, struct kl_val *ret
     struct u256 value = mul_wide(magnitude(a.v), pow10_of(scale - a.scale));
     if (fits(divisor)) {
         div_wide(value, divisor.lo, &rem);
-        return settle((struct u256){.lo = rem}, scale, a.v < 0, ret, err);
+        return fit_decimal((struct u256){.lo = rem}, scale, a.v < 0, ret, err);
     }
     /* Rescaling took the divisor past 38 digits. The dividend was therefore not rescaled and is smaller, so it is the
      * remainder. */
-    return settle(value, scale, a.v < 0, ret, err);
+    return fit_decimal(value, scale, a.v < 0, ret, err);
 }
 
 enum kl_rc kl_expr__dec_round(
-    struct kl_dec a, int scale, enum kl_dec_round how, struct kl_val *ret, struct kl_err *err) {
+    struct kl_dec a, int scale, enum kl_dec_round mode, struct kl_val *ret, struct kl_err *err) {
     bool negative = a.v < 0;
     u128 m = magnitude(a.v);
     scale = KL_MAX(-DIGITS - 1, KL_MIN(scale, DIGITS));
     if (scale >= a.scale) {
-        return settle(mul_wide(m, pow10_of(scale - a.scale)), scale, negative, ret, err);
+        return fit_decimal(mul_wide(m, pow10_of(scale - a.scale)), scale, negative, ret, err);
     }
     int drop = a.scale - scale;
     u128 unit = drop > DIGITS ? 0 : pow10_of(drop);
     u128 q = unit ? m / unit : 0, rem = unit ? m % unit : m;
     bool up = false;
-    if (how == KL_DEC_NEAREST) {
+    if (mode == KL_DEC_NEAREST) {
         up = unit && rem >= unit - rem;
-    } else if (how == KL_DEC_CEIL) {
+    } else if (mode == KL_DEC_CEIL) {
         up = !negative && rem;
-    } else if (how == KL_DEC_FLOOR) {
+    } else if (mode == KL_DEC_FLOOR) {
         up = negative && rem;
     }
     q += up;
@@ -315,5 +315,5 @@ enum kl_rc kl_expr__dec_round(
         *ret = kl_val_decimal(0, (uint8_t)shown);
         return KL_OK;
     }
-    return settle(mul_wide(q, pow10_of(shown - scale)), shown, negative, ret, err);
+    return fit_decimal(mul_wide(q, pow10_of(shown - scale)), shown, negative, ret, err);
 }

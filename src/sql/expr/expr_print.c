@@ -137,7 +137,7 @@ static void print(const struct kl_expr *e, const struct kl_expr_names *s, struct
     case KL_EXPR_KIND_CALL:
         print_call(e, s, out);
         return;
-    case KL_EXPR_KIND_GIVEN:
+    case KL_EXPR_KIND_OUTER_PARAM:
     case KL_EXPR_KIND_QUERY:
         if (s->print != NULL) {
             s->print(s->ctx, e, out);

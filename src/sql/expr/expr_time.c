@@ -200,7 +200,7 @@ static char class_of(const struct kl_expr *e) {
 
 /* Returns the type for an untyped operand: the other operand's type if such an operator exists, and otherwise the only
  * candidate. Returns KL_T_NULL if there is no unique choice. */
-static struct kl_type untyped_becomes(enum kl_expr_opcode op, const struct kl_expr *other) {
+static struct kl_type infer_untyped_operand(enum kl_expr_opcode op, const struct kl_expr *other) {
     switch (class_of(other)) {
     case 'P':
         return op == KL_OP_ADD ? KL_TYPE(INTERVAL) : other->type;
@@ -284,7 +284,7 @@ enum kl_rc kl_expr__temporal(struct kl_expr_builder *b, enum kl_expr_opcode op, 
     }
     if (kl_expr__is_unknown(l) || kl_expr__is_unknown(r)) {
         struct kl_expr **open = kl_expr__is_unknown(l) ? &l : &r;
-        struct kl_type to = untyped_becomes(op, open == &l ? r : l);
+        struct kl_type to = infer_untyped_operand(op, open == &l ? r : l);
         if (to.id == KL_T_NULL) {
             return KL_OK;
         }

@@ -74,9 +74,9 @@ static size_t find_folded(struct kl_slice text, size_t from, struct kl_slice pie
     uint32_t first;
     kl_utf8_char(piece, &first);
     first = kl_utf8_lower(first);
-    bool has_twin = first >= 0x80 || first == 'k' || first == 'i';
+    bool has_non_ascii_form = first >= 0x80 || first == 'k' || first == 'i';
     for (size_t at = from; at < text.len; at++) {
-        if (t[at] >= 0x80 ? !has_twin || t[at] < 0xC0 : fold_ascii(t[at]) != first) {
+        if (t[at] >= 0x80 ? !has_non_ascii_form || t[at] < 0xC0 : fold_ascii(t[at]) != first) {
             continue;
         }
         size_t i = 0;
@@ -208,7 +208,7 @@ static enum kl_rc eval_like(const struct kl_expr *e, struct kl_eval *ev, struct 
     return KL_OK;
 }
 
-enum kl_rc kl_expr__want_text(
+enum kl_rc kl_expr__require_text(
     struct kl_expr_builder *b, unsigned op, struct kl_expr **args, int position, struct kl_err *err) {
     for (size_t i = 0; i < 2; i++) {
         if (!kl_type_is_text(args[i]->type.id) && !kl_expr__is_unknown(args[i])) {
@@ -230,7 +230,7 @@ enum kl_rc kl_expr_like(struct kl_expr_builder *b, bool negate, bool fold, struc
         op = negate ? KL_OP_NOT_LIKE : KL_OP_LIKE;
     }
     struct kl_expr *args[3] = {arg, pattern, NULL}, *e;
-    KL_TRY(kl_expr__want_text(b, op, args, position, err));
+    KL_TRY(kl_expr__require_text(b, op, args, position, err));
     if (escape) {
         if (!kl_type_is_text(escape->type.id) && !kl_expr__is_unknown(escape)) {
             return kl_fail_at(

@@ -41,8 +41,8 @@ enum kl_expr_kind {
     /* Subquery of a policy. index selects it from the plan's subqueries, and args are the outer values that it
      * references. */
     KL_EXPR_KIND_SUBQUERY,
-    KL_EXPR_KIND_QUERY, /* subquery of the statement; uses query */
-    KL_EXPR_KIND_GIVEN, /* outer parameter; reads ev->outer_params[index] */
+    KL_EXPR_KIND_QUERY,       /* subquery of the statement; uses query */
+    KL_EXPR_KIND_OUTER_PARAM, /* outer parameter; reads ev->outer_params[index] */
 };
 
 enum kl_expr_flag {
@@ -52,7 +52,7 @@ enum kl_expr_flag {
     KL_EXPR_STATEMENT = 8, /* reads statement state: parameters, the clock or the session */
     KL_EXPR_SUBQUERY = 16, /* contains a subquery of a policy */
     /* reads an outer parameter, which may differ in each run of its query; set with KL_EXPR_STATEMENT */
-    KL_EXPR_GIVEN = 32,
+    KL_EXPR_OUTER_PARAM = 32,
     KL_EXPR_QUERY = 64, /* contains a subquery of the statement, which requires ev->joins; set with KL_EXPR_STATEMENT */
 };
 
@@ -153,12 +153,12 @@ enum kl_rc kl_expr__coerce(struct kl_expr_builder *b, struct kl_expr *e, struct 
     struct kl_expr **ret, struct kl_err *err);
 /* Finds the common type of n expressions, such as the results of CASE or COALESCE, and casts each of them in place.
  * `construct` names the construct in error messages, for example "CASE". */
-enum kl_rc kl_expr__unify(struct kl_expr_builder *b, struct kl_expr **list, size_t n, const char *what, int position,
-    struct kl_type *ret, struct kl_err *err);
+enum kl_rc kl_expr__unify(struct kl_expr_builder *b, struct kl_expr **list, size_t n, const char *construct,
+    int position, struct kl_type *ret, struct kl_err *err);
 /* Coerces an untyped *e to BOOLEAN, and returns KL_E_TYPE if it has any other type than BOOLEAN. `construct` names the
  * clause or operator in the error message. */
-enum kl_rc kl_expr__want_bool(
-    struct kl_expr_builder *b, struct kl_expr **e, const char *what, int position, struct kl_err *err);
+enum kl_rc kl_expr__require_bool(
+    struct kl_expr_builder *b, struct kl_expr **e, const char *construct, int position, struct kl_err *err);
 
 /* ---- operator builders ---- */
 /* Builds an arithmetic operator from KL_OP_ADD to KL_OP_PLUS. l is NULL for a unary operator. */
@@ -195,7 +195,7 @@ struct kl_type kl_expr__first_type(struct kl_expr *const *list, size_t n);
 /* Frees the list of IN sets that a statement built in ev->sets. Accepts NULL. */
 void kl_expr__sets_free(struct kl_expr_set *sets);
 /* Returns true if evaluating the comparison updates kl_eval.until_change_us. */
-bool kl_expr__knows_turn(const struct kl_expr *cmp);
+bool kl_expr__tracks_clock(const struct kl_expr *cmp);
 /* Returns the comparison function for two types, or NULL if they are not comparable. */
 kl_expr_cmp_fn *kl_expr__cmp_fn(struct kl_type a, struct kl_type b);
 
@@ -221,7 +221,7 @@ enum kl_rc kl_expr__dec_mod(struct kl_dec a, struct kl_dec b, struct kl_val *ret
 enum kl_dec_round { KL_DEC_NEAREST, KL_DEC_TRUNC, KL_DEC_CEIL, KL_DEC_FLOOR };
 /* Rounds a decimal to `scale`, which may be negative. Returns KL_E_TYPE if the result exceeds 38 digits. */
 enum kl_rc kl_expr__dec_round(
-    struct kl_dec a, int scale, enum kl_dec_round how, struct kl_val *ret, struct kl_err *err);
+    struct kl_dec a, int scale, enum kl_dec_round mode, struct kl_val *ret, struct kl_err *err);
 /* Reports that a value is out of range for the type, and returns KL_E_TYPE. */
 enum kl_rc kl_expr__out_of_range(uint8_t type, struct kl_err *err);
 /* Reports a division by zero, and returns KL_E_EXEC. */
@@ -255,10 +255,10 @@ enum kl_rc kl_expr__like_match(
     const struct kl_like *l, struct kl_slice text, struct kl_eval *ev, bool *ret, struct kl_err *err);
 /* Coerces both operands of a pattern operator to TEXT. Reports that the operator does not exist if either has a
  * non-text type. */
-enum kl_rc kl_expr__want_text(
+enum kl_rc kl_expr__require_text(
     struct kl_expr_builder *b, unsigned op, struct kl_expr **args, int position, struct kl_err *err);
 /* Allocates len bytes for a string result from ev->arena, and charges CPU steps for writing them. */
-enum kl_rc kl_expr__text_room(struct kl_eval *ev, size_t len, char **ret, struct kl_err *err);
+enum kl_rc kl_expr__alloc_text(struct kl_eval *ev, size_t len, char **ret, struct kl_err *err);
 /* Sets *ret to a TEXT value that borrows the specified bytes. */
 static inline void kl_expr__set_text(struct kl_val *ret, const char *p, size_t len) {
     *ret = kl_val_text(kl_slice(p, len));

@@ -52,7 +52,7 @@ static enum kl_rc eval_call(const struct kl_expr *e, struct kl_eval *ev, struct 
 static enum kl_rc eval_call_many(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     struct kl_val *vals = KL_ARENA_ARRAY(ev->arena, struct kl_val, e->n_args);
     if (!vals) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     return call_with(e, ev, vals, ret, err);
 }
@@ -76,7 +76,7 @@ char kl_func__letter(const char *args, size_t i) {
     return '\0';
 }
 
-size_t kl_func__least_args(const char *args) {
+size_t kl_func__min_args(const char *args) {
     const char *bar = strchr(args, '|');
     return bar ? (size_t)(bar - args) : strlen(args);
 }
@@ -102,19 +102,19 @@ struct kl_type kl_func__type(char letter) {
 }
 
 bool kl_func__fits(char letter, struct kl_type t, struct kl_type *ret_to) {
-    bool open = t.id == KL_T_NULL;
+    bool untyped = t.id == KL_T_NULL;
     struct kl_type own = kl_func__type(letter);
     *ret_to = KL_TYPE(NULL);
     switch (letter) {
     case 't':
         *ret_to = KL_TYPE(TEXT);
-        return open || kl_type_is_text(t.id);
+        return untyped || kl_type_is_text(t.id);
     case 'j':
-        *ret_to = open ? KL_TYPE(TEXT) : *ret_to;
-        return open || kl_type_is_text(t.id);
+        *ret_to = untyped ? KL_TYPE(TEXT) : *ret_to;
+        return untyped || kl_type_is_text(t.id);
     case 'i':
         *ret_to = KL_TYPE(BIGINT);
-        return open || kl_type_is_integer(t.id);
+        return untyped || kl_type_is_integer(t.id);
     case 'I':
         *ret_to = KL_TYPE(INT);
         return t.id == KL_T_INT || t.id == KL_T_SMALLINT;
@@ -123,48 +123,48 @@ bool kl_func__fits(char letter, struct kl_type t, struct kl_type *ret_to) {
         return t.id == KL_T_SMALLINT;
     case 'd':
     case 'n':
-        *ret_to = open ? KL_TYPE(DOUBLE) : *ret_to;
-        return open || kl_type_is_number(t.id);
+        *ret_to = untyped ? KL_TYPE(DOUBLE) : *ret_to;
+        return untyped || kl_type_is_number(t.id);
     case 'D':
         return t.id == KL_T_DECIMAL;
     case 'N':
         return t.id == KL_T_DECIMAL || kl_type_is_integer(t.id);
     case 'a':
-        *ret_to = open ? KL_TYPE(TEXT) : *ret_to;
+        *ret_to = untyped ? KL_TYPE(TEXT) : *ret_to;
         return true;
     case 'B':
     case 'f':
         return t.id == own.id;
     case 'y':
-        *ret_to = open ? KL_TYPE(BYTES) : *ret_to;
-        return open || t.id == KL_T_BYTES;
+        *ret_to = untyped ? KL_TYPE(BYTES) : *ret_to;
+        return untyped || t.id == KL_T_BYTES;
     case 'k':
         *ret_to = kl_type_is_integer(t.id) ? KL_TYPE(BIGINT) : KL_TYPE(TEXT);
-        return open || kl_type_is_integer(t.id) || kl_type_is_text(t.id);
+        return untyped || kl_type_is_integer(t.id) || kl_type_is_text(t.id);
     case 's':
-        *ret_to = open ? KL_TYPE(TIMESTAMP) : *ret_to;
-        return open || kl_type_is_point(t.id);
+        *ret_to = untyped ? KL_TYPE(TIMESTAMP) : *ret_to;
+        return untyped || kl_type_is_point(t.id);
     case 'c':
         return t.id == KL_T_TIME;
     case 'V':
         return kl_expr__is_tsvector(t);
     case 'q':
-        *ret_to = open ? KL_TYPE(TEXT) : *ret_to;
-        return open || (t.id == KL_T_TEXT && t.precision == KL_FORM_TSQUERY);
+        *ret_to = untyped ? KL_TYPE(TEXT) : *ret_to;
+        return untyped || (t.id == KL_T_TEXT && t.precision == KL_FORM_TSQUERY);
     case 'Q':
         return t.id == KL_T_TEXT && t.precision == KL_FORM_TSQUERY;
     case 'v':
-        *ret_to = open ? KL_TYPE(TEXT) : *ret_to;
-        return open || t.id == KL_T_EMBEDDING || kl_type_is_text(t.id);
+        *ret_to = untyped ? KL_TYPE(TEXT) : *ret_to;
+        return untyped || t.id == KL_T_EMBEDDING || kl_type_is_text(t.id);
     default:
-        *ret_to = open ? own : *ret_to;
-        return own.id != KL_T_NULL && (open || t.id == own.id);
+        *ret_to = untyped ? own : *ret_to;
+        return own.id != KL_T_NULL && (untyped || t.id == own.id);
     }
 }
 
 static bool matches(const struct kl_func *f, struct kl_expr *const *args, size_t n) {
     struct kl_type ignored;
-    if (n < kl_func__least_args(f->args)) {
+    if (n < kl_func__min_args(f->args)) {
         return false;
     }
     for (size_t i = 0; i < n; i++) {
@@ -177,7 +177,7 @@ static bool matches(const struct kl_func *f, struct kl_expr *const *args, size_t
 
 /* Returns the precision of the first argument after rounding to an integer, including one digit for a carry. The
  * precision is kept minimal, because excess integer digits reduce the scale of later operations on the result. */
-static uint8_t whole_digits(struct kl_expr *const *args) {
+static uint8_t integer_digits(struct kl_expr *const *args) {
     struct kl_type t = args[0]->type;
     return t.id == KL_T_DECIMAL ? (uint8_t)KL_MIN(38, t.precision - t.scale + 1) : 38;
 }
@@ -191,7 +191,7 @@ struct kl_type kl_func__json_type(const char *name) {
 static struct kl_type result_type(const struct kl_func *f, struct kl_expr *const *args) {
     switch (f->ret) {
     case '0':
-        return (struct kl_type){.id = KL_T_DECIMAL, .precision = whole_digits(args)};
+        return (struct kl_type){.id = KL_T_DECIMAL, .precision = integer_digits(args)};
     case 'e':
         return (struct kl_type){.id = KL_T_DECIMAL,
             .precision = (uint8_t)(args[0]->type.id == KL_T_DECIMAL ? KL_MIN(38, args[0]->type.precision + 1) : 38),
@@ -212,7 +212,7 @@ static struct kl_type result_type(const struct kl_func *f, struct kl_expr *const
 
 /* Returns the type that a client should send for argument i if the function parses it from text: a JSON type or an
  * array of keys. Returns KL_T_NULL for any other argument. */
-static struct kl_type text_form(const struct kl_func *f, size_t i) {
+static struct kl_type expected_param_type(const struct kl_func *f, size_t i) {
     static const char *const with_keys[] = {"#>", "#>>", "#-", "?|", "?&", "jsonb_set"};
     for (size_t k = 0; i == 1 && k < KL_LEN(with_keys); k++) {
         if (strcmp(f->name, with_keys[k]) == 0) {
@@ -224,23 +224,23 @@ static struct kl_type text_form(const struct kl_func *f, size_t i) {
 
 /* Builds the call node for the overload `f`. Coerces the arguments, validates constant time zones and regular
  * expressions, and sets the node's volatility and nullability. */
-static enum kl_rc call_node(struct kl_expr_builder *b, const struct kl_func *f, struct kl_expr *const *given, size_t n,
+static enum kl_rc call_node(struct kl_expr_builder *b, const struct kl_func *f, struct kl_expr *const *inputs, size_t n,
     int position, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr **args = KL_ARENA_ARRAY(b->arena, struct kl_expr *, n + 1), *e;
     if (!args) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     for (size_t i = 0; i < n; i++) {
         struct kl_type to;
-        kl_func__fits(kl_func__letter(f->args, i), given[i]->type, &to);
-        if (f->ret == 'w' && i == 1 && kl_expr__is_unknown(given[i])) {
+        kl_func__fits(kl_func__letter(f->args, i), inputs[i]->type, &to);
+        if (f->ret == 'w' && i == 1 && kl_expr__is_unknown(inputs[i])) {
             /* an untyped literal before AT TIME ZONE is a TIMESTAMPTZ */
             to = KL_TYPE(DATETIME);
         }
-        args[i] = given[i];
-        kl_expr_expect(b, given[i], text_form(f, i));
+        args[i] = inputs[i];
+        kl_expr_expect(b, inputs[i], expected_param_type(f, i));
         if (to.id != KL_T_NULL) {
-            KL_TRY(kl_expr__coerce(b, given[i], to, position, &args[i], err));
+            KL_TRY(kl_expr__coerce(b, inputs[i], to, position, &args[i], err));
         }
     }
     if (strcmp(f->name, "timezone") == 0 && args[0]->type.id == KL_T_TEXT) {
@@ -315,21 +315,21 @@ static enum kl_rc special_node(struct kl_expr_builder *b, const struct kl_func *
 
 /* Builds COALESCE, GREATEST or LEAST, casting the arguments to a common type. The result is nullable only if every
  * argument is. */
-static enum kl_rc build_unified(struct kl_expr_builder *b, const struct kl_func *f, struct kl_expr *const *given,
+static enum kl_rc build_unified(struct kl_expr_builder *b, const struct kl_func *f, struct kl_expr *const *inputs,
     size_t n, int position, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr **args = KL_ARENA_ARRAY(b->arena, struct kl_expr *, n + 1), *e;
     if (!args) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
-    memcpy(args, given, n * sizeof(*args));
-    const char *what = "LEAST";
+    memcpy(args, inputs, n * sizeof(*args));
+    const char *construct = "LEAST";
     if (f->name[0] == 'c') {
-        what = "COALESCE";
+        construct = "COALESCE";
     } else if (f->name[0] == 'g') {
-        what = "GREATEST";
+        construct = "GREATEST";
     }
     struct kl_type type;
-    KL_TRY(kl_expr__unify(b, args, n, what, position, &type, err));
+    KL_TRY(kl_expr__unify(b, args, n, construct, position, &type, err));
     if (f->name[0] != 'c' && !kl_expr__cmp_fn(type, type)) {
         return kl_fail_at(err, KL_E_TYPE, position, "could not identify a comparison function for type %s",
             kl_type_ops(type.id)->name);
@@ -351,16 +351,16 @@ static bool same_kind(uint8_t a, uint8_t b) {
 }
 
 /* Builds NULLIF(a, b), which returns NULL if a equals b, and a otherwise. */
-static enum kl_rc build_nullif(struct kl_expr_builder *b, const struct kl_func *f, struct kl_expr *const *given,
+static enum kl_rc build_nullif(struct kl_expr_builder *b, const struct kl_func *f, struct kl_expr *const *inputs,
     size_t n, int position, struct kl_expr **ret, struct kl_err *err) {
-    struct kl_expr *args[2] = {given[0], given[1]}, *e;
+    struct kl_expr *args[2] = {inputs[0], inputs[1]}, *e;
     kl_expr_cmp_fn *cmp;
     KL_TRY(kl_expr__cmp_resolve(b, KL_OP_EQ, &args[0], &args[1], position, &cmp, err));
     if (!same_kind(args[0]->type.id, args[1]->type.id)) {
         /* As in PostgreSQL, different kinds of numbers are compared in their common type, which is also the result
          * type. */
-        struct kl_type met;
-        KL_TRY(kl_expr__unify(b, args, 2, "NULLIF", position, &met, err));
+        struct kl_type common;
+        KL_TRY(kl_expr__unify(b, args, 2, "NULLIF", position, &common, err));
     }
     KL_TRY(special_node(b, f, args[0]->type, args, 2, &e, err));
     e->flags |= KL_EXPR_NULLABLE;
@@ -409,7 +409,7 @@ static const char *parameter_name(char letter) {
     return kl_type_ops(kl_func__type(letter).id)->name;
 }
 
-static void put_form(const struct kl_func *f, struct kl_buf *out) {
+static void put_signature(const struct kl_func *f, struct kl_buf *out) {
     bool optional = false;
     kl_buf_printf(out, "%s(", f->name);
     for (const char *c = f->args; *c; c++) {
@@ -426,13 +426,13 @@ static void put_form(const struct kl_func *f, struct kl_buf *out) {
 
 /* Sets an error hint that lists the signatures of the function, such as file_url(text, integer). Leaves the hint
  * unchanged if the list does not fit. */
-static void hint_forms(struct kl_slice name, struct kl_err *err) {
-    char rooms[2][sizeof(err->hint) - 24];
-    struct kl_buf all = kl_buf_on(rooms[0], sizeof(rooms[0])), form = kl_buf_on(rooms[1], sizeof(rooms[1]));
+static void hint_signatures(struct kl_slice name, struct kl_err *err) {
+    char storage[2][sizeof(err->hint) - 24];
+    struct kl_buf all = kl_buf_on(storage[0], sizeof(storage[0])), form = kl_buf_on(storage[1], sizeof(storage[1]));
     for (size_t i = 0; i < kl_func__count; i++) {
         if (kl_slice_eq_str(name, kl_func__table[i].name)) {
             kl_buf_clear(&form);
-            put_form(&kl_func__table[i], &form);
+            put_signature(&kl_func__table[i], &form);
             if (all.len == 0 || memmem(all.data, all.len, form.data, form.len) == NULL) {
                 kl_buf_printf(&all, "%s%.*s", all.len > 0 ? " or " : "", KL_FMT(kl_buf_view(&form)));
             }
@@ -444,7 +444,7 @@ static void hint_forms(struct kl_slice name, struct kl_err *err) {
 }
 
 /* Returns the KL_E_TYPE error for a function or operator that has no overload for the argument types. */
-static enum kl_rc no_function(
+static enum kl_rc fail_no_overload(
     struct kl_slice name, struct kl_expr *const *args, size_t n, int position, struct kl_err *err) {
     static const char operators[] = "+-*/<>=~!@#%^&|?";
     char types[200] = "";
@@ -469,7 +469,7 @@ static enum kl_rc no_function(
     kl_fail_at(err, KL_E_TYPE, position, "function %.*s(%s) does not exist", KL_FMT(name), types);
     kl_err_hint(err, "No function matches the given name and argument types. You might need to add "
                      "explicit type casts.");
-    hint_forms(name, err);
+    hint_signatures(name, err);
     return KL_E_TYPE;
 }
 
@@ -496,7 +496,7 @@ enum kl_rc kl_expr_call(struct kl_expr_builder *b, struct kl_slice name, struct 
     for (size_t i = 0; i < KL_LEN(specials); i++) {
         if (kl_slice_eq_str(name, specials[i].func.name)) {
             if (n < specials[i].least || n > specials[i].most) {
-                return no_function(name, args, n, position, err);
+                return fail_no_overload(name, args, n, position, err);
             }
             return specials[i].build(b, &specials[i].func, args, n, position, ret, err);
         }
@@ -523,7 +523,7 @@ enum kl_rc kl_expr_call(struct kl_expr_builder *b, struct kl_slice name, struct 
         return call_node(b, f, args, n, position, ret, err);
     }
     if (known) {
-        return no_function(name, args, n, position, err);
+        return fail_no_overload(name, args, n, position, err);
     }
     return kl_fail_at(
         err, KL_E_UNSUPPORTED, position, "function %.*s() is not supported by the native executor", KL_FMT(name));

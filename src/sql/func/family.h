@@ -17,14 +17,15 @@
 
 /* Copies the contents of `out` into ev->arena and stores them in *ret as a value of the given type. Always frees `out`.
  * Fails if an append to `out` has failed or the arena is full. */
-enum kl_rc kl_func__take(struct kl_eval *ev, struct kl_buf *out, uint8_t type, struct kl_val *ret, struct kl_err *err);
+enum kl_rc kl_func__return_buf(
+    struct kl_eval *ev, struct kl_buf *out, uint8_t type, struct kl_val *ret, struct kl_err *err);
 
 /* Sets *ret to a TEXT value that borrows `s`, such as a part of an argument. A NULL s.ptr yields an empty string. */
-static inline void kl_func__give(struct kl_val *ret, struct kl_slice s) {
+static inline void kl_func__return_text(struct kl_val *ret, struct kl_slice s) {
     *ret = kl_val_text(kl_slice(s.ptr ? s.ptr : "", s.len));
 }
 /* Returns the size in bytes of the first n characters of `s`, or s.len if it has fewer. */
-size_t kl_func__bytes_of(struct kl_slice s, uint64_t n);
+size_t kl_func__prefix_bytes(struct kl_slice s, uint64_t n);
 /* Appends a value in its output format. A boolean is written as t or f, whereas a cast to text yields true or false. */
 void kl_func__put_plain(struct kl_buf *out, const struct kl_val *v);
 /* Returns KL_E_TYPE if a JSON argument that was passed as a string is not valid JSON. */

@@ -25,7 +25,7 @@ extern const size_t kl_func__count;
 /* Returns the type letter of parameter i in the signature `args`, or '\0' if the function accepts fewer arguments. */
 char kl_func__letter(const char *args, size_t i);
 /* Returns the number of required parameters in the signature `args`. */
-size_t kl_func__least_args(const char *args);
+size_t kl_func__min_args(const char *args);
 /* Returns the type that a signature letter denotes, as a parameter or as a result. Returns KL_T_NULL if the letter does
  * not denote a single type. */
 struct kl_type kl_func__type(char letter);

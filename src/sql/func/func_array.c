@@ -14,7 +14,7 @@ static void skip_blanks(struct reader *r) {
     }
 }
 
-static bool take(struct reader *r, char c) {
+static bool consume(struct reader *r, char c) {
     skip_blanks(r);
     if (r->at == r->end || *r->at != c) {
         return false;
@@ -44,8 +44,8 @@ static bool add(struct kl_arena *arena, struct kl_val v, struct kl_array *ret) {
 
 /* Parses one element, up to its closing quote or, if it is unquoted, the next delimiter. Returns false on a syntax
  * error or if the arena is full. */
-static bool element(struct reader *r, struct kl_arena *arena, struct kl_array *ret) {
-    bool quoted = take(r, '"');
+static bool read_element(struct reader *r, struct kl_arena *arena, struct kl_array *ret) {
+    bool quoted = consume(r, '"');
     char *text = r->text;
     size_t n = 0, len = 0; /* len excludes trailing whitespace */
     for (; r->at < r->end && (quoted ? *r->at != '"' : !strchr(",}{\"", *r->at)); r->at++) {
@@ -57,7 +57,7 @@ static bool element(struct reader *r, struct kl_arena *arena, struct kl_array *r
     struct kl_slice s = kl_slice(text, len);
     r->text += len;
     bool null = !quoted && kl_slice_ieq_str(s, "null");
-    return add(arena, null ? kl_val_null(KL_T_NULL) : kl_val_text(s), ret) && (quoted ? take(r, '"') : len > 0);
+    return add(arena, null ? kl_val_null(KL_T_NULL) : kl_val_text(s), ret) && (quoted ? consume(r, '"') : len > 0);
 }
 
 /* Parses a JSON array of scalars such as [1,"a",null], which is how arrays appear in query results. */
@@ -86,11 +86,11 @@ bool kl_sql__read_array(struct kl_slice s, struct kl_arena *arena, struct kl_arr
     if (r.at < r.end && *r.at == '[') {
         return read_json(s, arena, ret);
     }
-    bool ok = r.text && take(&r, '{'), empty = ok && take(&r, '}');
-    for (size_t n = 0; ok && !empty && (n == 0 || take(&r, ',')); n++) {
-        ok = element(&r, arena, ret);
+    bool ok = r.text && consume(&r, '{'), empty = ok && consume(&r, '}');
+    for (size_t n = 0; ok && !empty && (n == 0 || consume(&r, ',')); n++) {
+        ok = read_element(&r, arena, ret);
     }
-    ok = ok && (empty || take(&r, '}'));
+    ok = ok && (empty || consume(&r, '}'));
     skip_blanks(&r);
     return ok && r.at == r.end;
 }
@@ -113,5 +113,5 @@ enum kl_rc kl_func__array_json(KL_FUNC_ARGS) {
         }
     }
     kl_buf_putc(&out, ']');
-    return kl_func__take(ev, &out, KL_T_TEXT, ret, err);
+    return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }

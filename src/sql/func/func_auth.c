@@ -22,7 +22,7 @@ enum kl_rc kl_func__auth_role(KL_FUNC_ARGS) {
     const struct kl_session *s = caller(ev);
     if (s == NULL) {
         *ret = kl_val_text(KL_S("anon"));
-    } else if (kl_auth_passes_policies(s)) {
+    } else if (kl_auth_bypasses_policies(s)) {
         *ret = kl_val_text(KL_S("service_role"));
     } else {
         *ret = kl_val_text(KL_S("authenticated"));
@@ -58,13 +58,13 @@ static struct kl_settings *settings_of(const struct kl_eval *ev) {
 }
 
 enum kl_rc kl_func__current_setting(KL_FUNC_ARGS) {
-    const struct kl_slice name = kl_val_slice(&args[0]), one = KL_S("request.jwt.claim.");
+    const struct kl_slice name = kl_val_slice(&args[0]), claim_prefix = KL_S("request.jwt.claim.");
     if (kl_slice_ieq_str(name, "request.jwt.claims")) {
         *ret = kl_val_text(claims_of(ev));
         return KL_OK;
     }
-    if (name.len > one.len && kl_slice_eq(kl_slice_head(name, one.len), one)) {
-        return claim_text(ev, kl_slice_from(name, one.len), ret, err);
+    if (name.len > claim_prefix.len && kl_slice_eq(kl_slice_head(name, claim_prefix.len), claim_prefix)) {
+        return claim_text(ev, kl_slice_from(name, claim_prefix.len), ret, err);
     }
     bool missing_ok = e->n_args > 1 && args[1].b;
     struct kl_settings *settings = settings_of(ev);

@@ -20,7 +20,7 @@ enum kl_rc kl_func__md5(KL_FUNC_ARGS) {
     KL_TRY(digest(kl_val_slice(&args[0]), EVP_md5(), raw, &len, err));
     kl_buf_init(&out, 0);
     kl_hex_encode(&out, kl_slice((const char *)raw, len));
-    return kl_func__take(ev, &out, KL_T_TEXT, ret, err);
+    return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }
 
 static uint32_t rotate(uint32_t x, unsigned bits) { return x << bits | x >> (32 - bits); }
@@ -56,7 +56,7 @@ static enum kl_rc sha(
     KL_TRY(digest(kl_val_slice(v), md, raw, &len, err));
     kl_buf_init(&out, 0);
     kl_buf_append(&out, raw, len);
-    return kl_func__take(ev, &out, KL_T_BYTES, ret, err);
+    return kl_func__return_buf(ev, &out, KL_T_BYTES, ret, err);
 }
 
 enum kl_rc kl_func__sha224(KL_FUNC_ARGS) { return sha(EVP_sha224(), ev, &args[0], ret, err); }
@@ -75,7 +75,7 @@ static enum kl_rc bad_encoding(const struct kl_val *name, struct kl_err *err) {
 
 static bool named(const struct kl_val *v, const char *name) { return kl_slice_ieq_str(kl_val_slice(v), name); }
 
-static bool is_octal(char c, char most) { return c >= '0' && c <= most; }
+static bool is_octal(char c, char max_digit) { return c >= '0' && c <= max_digit; }
 
 /* Decodes the "escape" format, in which \ooo is a byte in octal and \\ is a backslash. Returns false on an invalid
  * escape sequence. */
@@ -107,7 +107,7 @@ static void put_base64(struct kl_buf *out, struct kl_slice s) {
 
 static bool is_space(char c) { return c == ' ' || c == '\t' || c == '\n' || c == '\r'; }
 
-static bool put_from_text(struct kl_buf *out, struct kl_slice s, bool hex) {
+static bool put_decoded(struct kl_buf *out, struct kl_slice s, bool hex) {
     struct kl_buf dense;
     kl_buf_init(&dense, 0);
     for (size_t i = 0; i < s.len; i++) {
@@ -143,7 +143,7 @@ enum kl_rc kl_func__encode(KL_FUNC_ARGS) {
     } else {
         return bad_encoding(&args[1], err);
     }
-    return kl_func__take(ev, &out, KL_T_TEXT, ret, err);
+    return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }
 
 enum kl_rc kl_func__decode(KL_FUNC_ARGS) {
@@ -153,7 +153,7 @@ enum kl_rc kl_func__decode(KL_FUNC_ARGS) {
     if (!hex && !base64 && !named(&args[1], "escape")) {
         return bad_encoding(&args[1], err);
     }
-    ok = hex || base64 ? put_from_text(&out, kl_val_slice(&args[0]), hex) : put_unescaped(&out, kl_val_slice(&args[0]));
+    ok = hex || base64 ? put_decoded(&out, kl_val_slice(&args[0]), hex) : put_unescaped(&out, kl_val_slice(&args[0]));
     if (!ok) {
         kl_buf_deinit(&out);
         if (hex) {
@@ -164,10 +164,10 @@ enum kl_rc kl_func__decode(KL_FUNC_ARGS) {
         }
         return kl_fail(err, KL_E_TYPE, "invalid input syntax for type bytes");
     }
-    return kl_func__take(ev, &out, KL_T_BYTES, ret, err);
+    return kl_func__return_buf(ev, &out, KL_T_BYTES, ret, err);
 }
 
-static enum kl_rc want_utf8(const struct kl_val *name, struct kl_err *err) {
+static enum kl_rc require_utf8(const struct kl_val *name, struct kl_err *err) {
     if (named(name, "utf8") || named(name, "utf-8")) {
         return KL_OK;
     }
@@ -176,7 +176,7 @@ static enum kl_rc want_utf8(const struct kl_val *name, struct kl_err *err) {
 
 enum kl_rc kl_func__convert_from(KL_FUNC_ARGS) {
     struct kl_slice s = kl_val_slice(&args[0]);
-    KL_TRY(want_utf8(&args[1], err));
+    KL_TRY(require_utf8(&args[1], err));
     if (!kl_utf8_valid(s) || (s.len && memchr(s.ptr, '\0', s.len))) {
         return kl_fail(err, KL_E_TYPE, "invalid byte sequence for encoding \"UTF8\"");
     }
@@ -185,7 +185,7 @@ enum kl_rc kl_func__convert_from(KL_FUNC_ARGS) {
 }
 
 enum kl_rc kl_func__convert_to(KL_FUNC_ARGS) {
-    KL_TRY(want_utf8(&args[1], err));
+    KL_TRY(require_utf8(&args[1], err));
     *ret = kl_val_str(KL_T_BYTES, kl_val_slice(&args[0]));
     return KL_OK;
 }
@@ -208,7 +208,7 @@ enum kl_rc kl_func__get_byte(KL_FUNC_ARGS) {
 enum kl_rc kl_func__set_byte(KL_FUNC_ARGS) {
     char *p;
     KL_TRY(check_index(&args[0], args[1].i, err));
-    KL_TRY(kl_expr__text_room(ev, args[0].len, &p, err));
+    KL_TRY(kl_expr__alloc_text(ev, args[0].len, &p, err));
     memcpy(p, args[0].s, args[0].len);
     p[args[1].i] = (char)args[2].i;
     *ret = kl_val_str(KL_T_BYTES, kl_slice(p, args[0].len));
@@ -233,12 +233,12 @@ enum kl_rc kl_func__substr_bytes(KL_FUNC_ARGS) {
 }
 
 enum kl_rc kl_func__position_bytes(KL_FUNC_ARGS) {
-    struct kl_slice s = kl_val_slice(&args[0]), what = kl_val_slice(&args[1]);
-    if (what.len == 0) {
+    struct kl_slice s = kl_val_slice(&args[0]), needle = kl_val_slice(&args[1]);
+    if (needle.len == 0) {
         *ret = kl_val_int(KL_T_INT, 1);
         return KL_OK;
     }
-    const char *at = s.len ? memmem(s.ptr, s.len, what.ptr, what.len) : NULL;
+    const char *at = s.len ? memmem(s.ptr, s.len, needle.ptr, needle.len) : NULL;
     *ret = kl_val_int(KL_T_INT, at ? at - s.ptr + 1 : 0);
     return KL_OK;
 }

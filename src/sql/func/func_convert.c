@@ -1,9 +1,10 @@
 /* Conversions between strings and other types, and helpers that return a string that a function has built. */
 #include "sql/func/family.h"
 
-enum kl_rc kl_func__take(struct kl_eval *ev, struct kl_buf *out, uint8_t type, struct kl_val *ret, struct kl_err *err) {
+enum kl_rc kl_func__return_buf(
+    struct kl_eval *ev, struct kl_buf *out, uint8_t type, struct kl_val *ret, struct kl_err *err) {
     char *p = NULL;
-    enum kl_rc rc = out->failed ? kl_sql__no_room(err) : kl_expr__text_room(ev, out->len, &p, err);
+    enum kl_rc rc = out->failed ? kl_sql__no_memory(err) : kl_expr__alloc_text(ev, out->len, &p, err);
     if (rc == KL_OK) {
         if (out->len) {
             memcpy(p, out->data, out->len);
@@ -19,7 +20,7 @@ enum kl_rc kl_func__text_of(KL_FUNC_ARGS) {
     struct kl_buf out;
     kl_buf_init(&out, 0);
     kl_val_to_text(&args[0], &out);
-    return kl_func__take(ev, &out, KL_T_TEXT, ret, err);
+    return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }
 
 /* Casts a string to the result type of the call. DuckDB queries call this because DuckDB parses strings by different
@@ -34,10 +35,10 @@ enum kl_rc kl_func__read_local(KL_FUNC_ARGS) {
 /* Implements TRY_CAST of a string for DuckDB queries. An invalid input yields NULL, but running out of memory is still
  * an error. */
 enum kl_rc kl_func__try(KL_FUNC_ARGS) {
-    struct kl_err why = {0};
-    enum kl_rc rc = kl_val_cast(&args[0], e->type, KL_CAST_EXPLICIT, ev->arena, ret, &why);
+    struct kl_err cast_err = {0};
+    enum kl_rc rc = kl_val_cast(&args[0], e->type, KL_CAST_EXPLICIT, ev->arena, ret, &cast_err);
     if (rc == KL_E_TOO_LARGE || rc == KL_E_NOMEM) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     if (rc != KL_OK) {
         *ret = kl_val_null(e->type.id);
@@ -49,7 +50,7 @@ enum kl_rc kl_func__to_hex(KL_FUNC_ARGS) {
     struct kl_buf out;
     kl_buf_init(&out, 0);
     kl_buf_printf(&out, "%llx", (unsigned long long)args[0].i);
-    return kl_func__take(ev, &out, KL_T_TEXT, ret, err);
+    return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }
 
 enum kl_rc kl_func__to_hex32(KL_FUNC_ARGS) {

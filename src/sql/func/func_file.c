@@ -11,7 +11,7 @@ enum kl_rc kl_func__file_url(KL_FUNC_ARGS) {
     struct kl_buf out = {0};
     struct kl_file f = {0};
     KL_ASSERT(ev->session != NULL);
-    KL_TRY(kl_agent_refuse(ev->session, "FILE_URL, which creates a public link to the file,", err));
+    KL_TRY(kl_agent_reject(ev->session, "FILE_URL, which creates a public link to the file,", err));
     if (args[1].i < 1 || args[1].i > MAX_SECONDS) {
         return kl_fail(err, KL_E_INVALID_INPUT, "FILE_URL lifetime must be between 1 and %d seconds", MAX_SECONDS);
     }
@@ -21,5 +21,5 @@ enum kl_rc kl_func__file_url(KL_FUNC_ARGS) {
     }
     KL_TRY(kl_json_unquote(kl_json_member(json, KL_S("name")), ev->arena, &f.name, err));
     kl_file_put_link(ev->session->user, &f, kl_eval_statement_us(ev) / 1000000 + args[1].i, &out);
-    return kl_func__take(ev, &out, KL_T_TEXT, ret, err);
+    return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }

@@ -64,14 +64,14 @@ static const struct pattern_word {
     {"TZH", P_TZH, 2}, {"TZM", P_TZM, 2}, {"TZ", P_TZ, 0}, {"tz", P_TZ, 0}, {"US", P_US, 6}, {"WW", P_WW, 2},
     {"W", P_W, 1}, {"Y,YYY", P_Y_YYY, 4}, {"YYYY", P_Y, 4}, {"YYY", P_Y, 3}, {"YY", P_Y, 2}, {"Y", P_Y, 1}};
 
-static bool has_case(enum pattern p) {
+static bool is_case_sensitive(enum pattern p) {
     return p == P_AD || p == P_AM || p == P_DAY || p == P_DY || p == P_MON || p == P_MONTH || p == P_RM || p == P_TZ;
 }
 
 struct token {
     const struct pattern_word *word; /* the pattern, or NULL for a literal character */
     struct kl_slice literal;
-    bool fill, ordinal, upper_ordinal; /* `padded` is false if the pattern has the FM prefix */
+    bool padded, ordinal, upper_ordinal; /* `padded` is false if the pattern has the FM prefix */
     bool quoted;
 };
 
@@ -83,8 +83,8 @@ static const struct pattern_word *word_at(struct kl_slice s) {
         }
         size_t n = strlen(words[i].text);
         struct kl_slice head = kl_slice(s.ptr, n);
-        if (s.len >= n && (has_case(words[i].pattern) ? kl_slice_eq_str(head, words[i].text)
-                                                      : kl_slice_ieq_str(head, words[i].text))) {
+        if (s.len >= n && (is_case_sensitive(words[i].pattern) ? kl_slice_eq_str(head, words[i].text)
+                                                               : kl_slice_ieq_str(head, words[i].text))) {
             return &words[i];
         }
     }
@@ -94,7 +94,7 @@ static const struct pattern_word *word_at(struct kl_slice s) {
 /* Consumes the next pattern or literal character of the format *s. Returns false at the end. The caller preserves
  * *in_quotes between calls. */
 static bool next_token(struct kl_slice *s, bool *in_quotes, struct token *t) {
-    *t = (struct token){.fill = true};
+    *t = (struct token){.padded = true};
     while (s->len > 0) {
         if (*in_quotes || *s->ptr == '"' || (*s->ptr == '\\' && s->len > 1)) {
             if (*s->ptr == '"') {
@@ -109,7 +109,7 @@ static bool next_token(struct kl_slice *s, bool *in_quotes, struct token *t) {
             break;
         }
         if (kl_slice_starts_with(*s, KL_S("FM")) || kl_slice_starts_with(*s, KL_S("fm"))) {
-            t->fill = false;
+            t->padded = false;
             *s = kl_slice_from(*s, 2);
             continue;
         }
@@ -146,15 +146,15 @@ static const char *const months[] = {"January", "February", "March", "April", "M
 static const char *const days[] = {"Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"};
 static const char *const romans[] = {"I", "II", "III", "IV", "V", "VI", "VII", "VIII", "IX", "X", "XI", "XII"};
 
-struct broken {
+struct date_fields {
     int64_t year, month, mday, us; /* `us` is the time of day, or the whole time part of an interval, in microseconds */
     int32_t day;                   /* days since 1970-01-01 */
     bool interval;
 };
 
 /* Splits a date, timestamp or interval into year, month, day and time. */
-static struct broken break_down(const struct kl_val *v) {
-    struct broken b = {0};
+static struct date_fields break_down(const struct kl_val *v) {
+    struct date_fields b = {0};
     if (v->type == KL_T_INTERVAL) {
         b.interval = true;
         b.year = v->iv.months / 12;
@@ -195,7 +195,7 @@ static int64_t power_of_ten(int n) {
  * the token has TH. */
 static void put_number(const struct token *t, int64_t v, int width, struct kl_buf *out) {
     char text[32], *end = text + sizeof(text), *at = end;
-    for (int64_t rest = v; at == end || rest != 0 || (t->fill && end - at < width); rest /= 10) {
+    for (int64_t rest = v; at == end || rest != 0 || (t->padded && end - at < width); rest /= 10) {
         *--at = (char)('0' + (v < 0 ? -(rest % 10) : rest % 10));
     }
     if (v < 0) {
@@ -229,12 +229,12 @@ static void put_name(const struct token *t, const char *name, int width, struct 
         }
         kl_buf_putc(out, c);
     }
-    for (; t->fill && n < width; n++) {
+    for (; t->padded && n < width; n++) {
         kl_buf_putc(out, ' ');
     }
 }
 
-static void put_three(const struct token *t, const char *name, struct kl_buf *out) {
+static void put_abbreviation(const struct token *t, const char *name, struct kl_buf *out) {
     char three[4] = {name[0], name[1], name[2], '\0'};
     put_name(t, three, 3, out);
 }
@@ -247,7 +247,7 @@ static const char *dotted(const struct token *t, const char *plain, const char *
 
 /* Returns the value of a numeric pattern that applies to both timestamps and intervals, or NO_NUMBER for any other
  * pattern. */
-static int64_t number_of(const struct token *t, const struct broken *b) {
+static int64_t number_of(const struct token *t, const struct date_fields *b) {
     int64_t hour = b->us / KL_US_PER_HOUR;
     int digits = t->word->digits;
     switch (t->word->pattern) {
@@ -280,7 +280,7 @@ static int64_t number_of(const struct token *t, const struct broken *b) {
 
 /* Returns the value of a numeric pattern that requires a calendar date, such as the day of the week, or NO_NUMBER for
  * any other pattern. */
-static int64_t number_of_day(const struct token *t, const struct broken *b) {
+static int64_t calendar_number_of(const struct token *t, const struct date_fields *b) {
     int year, week, day, digits = t->word->digits;
     iso_week(b->day, &year, &week, &day);
     int64_t of_year = b->day - kl_date_from_ymd((int)b->year, 1, 1) + 1;
@@ -310,13 +310,13 @@ static int64_t number_of_day(const struct token *t, const struct broken *b) {
 
 /* Appends the field for a pattern. Returns false for a time zone pattern, and for a pattern that does not apply to an
  * interval. */
-static bool put_field(const struct token *t, const struct broken *b, struct kl_buf *out) {
+static bool put_field(const struct token *t, const struct date_fields *b, struct kl_buf *out) {
     enum pattern p = t->word->pattern;
     int64_t hour = b->us / KL_US_PER_HOUR, n = number_of(t, b);
-    n = n == NO_NUMBER && !b->interval ? number_of_day(t, b) : n;
+    n = n == NO_NUMBER && !b->interval ? calendar_number_of(t, b) : n;
     if (n != NO_NUMBER) {
         struct token as = *t;
-        as.fill = t->fill || p == P_MS || p == P_US || p == P_FF;
+        as.padded = t->padded || p == P_MS || p == P_US || p == P_FF;
         put_number(&as, n, p == P_SSSS || p == P_J ? 1 : t->word->digits, out);
         return true;
     }
@@ -325,9 +325,9 @@ static bool put_field(const struct token *t, const struct broken *b, struct kl_b
         put_name(t, hour % 24 >= 12 ? dotted(t, "PM", "P.M.") : dotted(t, "AM", "A.M."), 0, out);
         return true;
     case P_Y_YYY:
-        put_number(&(struct token){.fill = false}, b->year / 1000, 1, out);
+        put_number(&(struct token){.padded = false}, b->year / 1000, 1, out);
         kl_buf_putc(out, ',');
-        put_number(&(struct token){.fill = true, .ordinal = t->ordinal}, b->year % 1000, 3, out);
+        put_number(&(struct token){.padded = true, .ordinal = t->ordinal}, b->year % 1000, 3, out);
         return true;
     case P_Q:
         if (b->month) {
@@ -338,7 +338,7 @@ static bool put_field(const struct token *t, const struct broken *b, struct kl_b
     case P_MON:
     case P_RM:
         if (b->month >= 1 && p == P_MON) {
-            put_three(t, months[b->month - 1], out);
+            put_abbreviation(t, months[b->month - 1], out);
         } else if (b->month >= 1) {
             put_name(t, p == P_RM ? romans[b->month - 1] : months[b->month - 1], p == P_RM ? 4 : 9, out);
         }
@@ -350,7 +350,7 @@ static bool put_field(const struct token *t, const struct broken *b, struct kl_b
             return false;
         }
         if (p == P_DY) {
-            put_three(t, days[weekday(b->day)], out);
+            put_abbreviation(t, days[weekday(b->day)], out);
         } else {
             put_name(t, p == P_AD ? dotted(t, "AD", "A.D.") : days[weekday(b->day)], p == P_AD ? 0 : 9, out);
         }
@@ -383,7 +383,7 @@ static enum kl_rc put_zone(const struct token *t, uint8_t type, struct kl_buf *o
 
 enum kl_rc kl_func__to_char(KL_FUNC_ARGS) {
     struct kl_slice format = kl_val_slice(&args[1]);
-    struct broken b = break_down(&args[0]);
+    struct date_fields b = break_down(&args[0]);
     struct kl_buf out;
     struct token t;
     bool in_quotes = false;
@@ -400,7 +400,7 @@ enum kl_rc kl_func__to_char(KL_FUNC_ARGS) {
         kl_buf_deinit(&out);
         return rc;
     }
-    return kl_func__take(ev, &out, KL_T_TEXT, ret, err);
+    return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }
 
 /* ---- parsing ---- */
@@ -433,10 +433,10 @@ static enum kl_rc bad_field(const struct token *t, struct kl_slice s, struct kl_
 /* Parses an unsigned number and stores its digit count in *ret_digits. Reads up to 9 digits if `any_width` is set, and
  * otherwise at most the width of the pattern. */
 static enum kl_rc read_number(
-    const struct token *t, bool open, struct kl_slice *s, int64_t *ret, int *ret_digits, struct kl_err *err) {
+    const struct token *t, bool any_width, struct kl_slice *s, int64_t *ret, int *ret_digits, struct kl_err *err) {
     struct kl_slice all = *s;
-    int most = open ? 9 : t->word->digits, n = 0;
-    for (*ret = 0; s->len > 0 && is_digit(*s->ptr) && n < most; n++) {
+    int max_digits = any_width ? 9 : t->word->digits, n = 0;
+    for (*ret = 0; s->len > 0 && is_digit(*s->ptr) && n < max_digits; n++) {
         *ret = *ret * 10 + (*s->ptr - '0');
         *s = kl_slice_from(*s, 1);
     }
@@ -513,7 +513,7 @@ static enum kl_rc read_word(const struct token *t, struct kl_slice *s, struct fi
 /* Stores a parsed number in the field that the pattern denotes. Returns KL_E_UNSUPPORTED if the pattern cannot be used
  * for parsing. */
 static enum kl_rc store_number(
-    const struct token *t, int64_t v, int digits, struct kl_slice given, struct fields *f, struct kl_err *err) {
+    const struct token *t, int64_t v, int digits, struct kl_slice input, struct fields *f, struct kl_err *err) {
     switch (t->word->pattern) {
     case P_Y:
         f->year = full_year(v, t->word->digits == 4 ? KL_MAX(digits, 4) : digits);
@@ -574,10 +574,10 @@ static bool is_word(enum pattern p) {
 
 /* Parses the input for one pattern into `f`, and advances *s past it. */
 static enum kl_rc read_field(
-    const struct token *t, bool open, struct kl_slice *s, struct fields *f, struct kl_err *err) {
+    const struct token *t, bool any_width, struct kl_slice *s, struct fields *f, struct kl_err *err) {
     int64_t v;
     int digits;
-    struct kl_slice given = *s;
+    struct kl_slice input = *s;
     skip_spaces(s);
     KL_TRY(read_word(t, s, f, err));
     if (is_word(t->word->pattern)) {
@@ -586,11 +586,11 @@ static enum kl_rc read_field(
     if (t->word->pattern == P_Y && s->len > 0 && *s->ptr == '-') {
         return kl_fail(err, KL_E_UNSUPPORTED, "years before 1 are not supported");
     }
-    KL_TRY(read_number(t, open && t->word->pattern != P_MS && t->word->pattern != P_US, s, &v, &digits, err));
+    KL_TRY(read_number(t, any_width && t->word->pattern != P_MS && t->word->pattern != P_US, s, &v, &digits, err));
     if (t->ordinal && s->len >= 2) {
         *s = kl_slice_from(*s, 2);
     }
-    return store_number(t, v, digits, given, f, err);
+    return store_number(t, v, digits, input, f, err);
 }
 
 static enum kl_rc out_of_range(struct kl_slice text, struct kl_err *err) {

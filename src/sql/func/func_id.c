@@ -3,31 +3,32 @@
 #include "sql/func/family.h"
 #include "store/store.h"
 
-static enum kl_rc need(const void *p, const char *what, struct kl_err *err) {
-    return p ? KL_OK : kl_fail(err, KL_E_EXEC, "no %s is available to evaluate this expression", what);
+static enum kl_rc require(const void *p, const char *resource, struct kl_err *err) {
+    return p ? KL_OK : kl_fail(err, KL_E_EXEC, "no %s is available to evaluate this expression", resource);
 }
 
 enum kl_rc kl_func__current_user(KL_FUNC_ARGS) {
-    KL_TRY(need(ev->session, "session", err));
+    KL_TRY(require(ev->session, "session", err));
     *ret = kl_val_text(ev->session->user);
     return KL_OK;
 }
 
 enum kl_rc kl_func__current_role(KL_FUNC_ARGS) {
-    KL_TRY(need(ev->session, "session", err));
+    KL_TRY(require(ev->session, "session", err));
     *ret = kl_val_text(kl_slice_str(kl_role_name(ev->session->role)));
     return KL_OK;
 }
 
 enum kl_rc kl_func__snowflake_id(KL_FUNC_ARGS) {
-    KL_TRY(need(ev->ids, "id generator", err));
+    KL_TRY(require(ev->ids, "id generator", err));
     *ret = kl_val_i64(kl_snowflake_next(ev->ids));
     return KL_OK;
 }
 
-static enum kl_rc give_text(struct kl_eval *ev, const char *text, size_t len, struct kl_val *ret, struct kl_err *err) {
+static enum kl_rc return_untyped_text(
+    struct kl_eval *ev, const char *text, size_t len, struct kl_val *ret, struct kl_err *err) {
     char *p;
-    KL_TRY(kl_expr__text_room(ev, len, &p, err));
+    KL_TRY(kl_expr__alloc_text(ev, len, &p, err));
     memcpy(p, text, len);
     kl_expr__set_text(ret, p, len);
     ret->flags = KL_VAL_UNKNOWN;
@@ -37,15 +38,15 @@ static enum kl_rc give_text(struct kl_eval *ev, const char *text, size_t len, st
 enum kl_rc kl_func__uuid_v7(KL_FUNC_ARGS) {
     uint8_t id[16];
     char text[37];
-    KL_TRY(need(ev->ids, "id generator", err));
+    KL_TRY(require(ev->ids, "id generator", err));
     kl_uuid_v7(ev->ids, id);
     kl_uuid_format(id, text);
-    return give_text(ev, text, 36, ret, err);
+    return return_untyped_text(ev, text, 36, ret, err);
 }
 
 enum kl_rc kl_func__gen_random_uuid(KL_FUNC_ARGS) {
     char *p;
-    KL_TRY(kl_expr__text_room(ev, 16, &p, err));
+    KL_TRY(kl_expr__alloc_text(ev, 16, &p, err));
     kl_random_bytes(p, 16);
     p[6] = (char)((p[6] & 0x0F) | 0x40); /* version 4 */
     p[8] = (char)((p[8] & 0x3F) | 0x80);
@@ -55,13 +56,13 @@ enum kl_rc kl_func__gen_random_uuid(KL_FUNC_ARGS) {
 
 enum kl_rc kl_func__ulid(KL_FUNC_ARGS) {
     char text[27];
-    KL_TRY(need(ev->ids, "id generator", err));
+    KL_TRY(require(ev->ids, "id generator", err));
     kl_ulid(ev->ids, text);
-    return give_text(ev, text, 26, ret, err);
+    return return_untyped_text(ev, text, 26, ret, err);
 }
 
 enum kl_rc kl_check_committed_seq(int64_t seq, struct kl_err *err) {
-    if (seq < KL_OWN_SEQ || seq - KL_OWN_SEQ > UINT32_MAX) {
+    if (seq < KL_PROVISIONAL_SEQ || seq - KL_PROVISIONAL_SEQ > UINT32_MAX) {
         return KL_OK;
     }
     kl_fail(err, KL_E_UNSUPPORTED, "cannot store or compute with the _seq of a row that is not committed yet");

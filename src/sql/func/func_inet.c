@@ -46,7 +46,7 @@ enum kl_rc kl_func__inet_host(KL_FUNC_ARGS) {
     struct kl_inet a;
     kl_inet_of(&args[0], &a);
     kl_inet_host(&a, &out);
-    return kl_func__take(ev, &out, KL_T_TEXT, ret, err);
+    return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }
 
 enum kl_rc kl_func__inet_family(KL_FUNC_ARGS) {
@@ -75,7 +75,7 @@ enum kl_rc kl_func__inet_set_masklen(KL_FUNC_ARGS) {
 }
 
 /* Returns the address with all host bits set to 1 if `ones` is true, or to 0 otherwise. */
-static enum kl_rc with_host(
+static enum kl_rc set_host_bits(
     const struct kl_val *v, bool ones, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     struct kl_inet a;
     kl_inet_of(v, &a);
@@ -86,9 +86,9 @@ static enum kl_rc with_host(
     return kl_inet_val(&a, ev->arena, ret, err);
 }
 
-enum kl_rc kl_func__inet_network(KL_FUNC_ARGS) { return with_host(&args[0], false, ev, ret, err); }
+enum kl_rc kl_func__inet_network(KL_FUNC_ARGS) { return set_host_bits(&args[0], false, ev, ret, err); }
 
-enum kl_rc kl_func__inet_broadcast(KL_FUNC_ARGS) { return with_host(&args[0], true, ev, ret, err); }
+enum kl_rc kl_func__inet_broadcast(KL_FUNC_ARGS) { return set_host_bits(&args[0], true, ev, ret, err); }
 
 enum kl_rc kl_func__inet_netmask(KL_FUNC_ARGS) {
     struct kl_inet a;

@@ -6,11 +6,11 @@
 
 static int64_t point_us(const struct kl_val *v) { return v->type == KL_T_DATE ? v->i * KL_US_PER_DAY : v->i; }
 
-static void give_interval(struct kl_val *ret, struct kl_interval iv) {
+static void return_interval(struct kl_val *ret, struct kl_interval iv) {
     *ret = (struct kl_val){.type = KL_T_INTERVAL, .iv = iv};
 }
 
-static enum kl_rc give_point(uint8_t type, int64_t us, struct kl_val *ret, struct kl_err *err) {
+static enum kl_rc return_timestamp(uint8_t type, int64_t us, struct kl_val *ret, struct kl_err *err) {
     int64_t first = kl_date_from_ymd(1, 1, 1) * KL_US_PER_DAY,
             last = ((int64_t)kl_date_from_ymd(9999, 12, 31) + 1) * KL_US_PER_DAY - 1;
     *ret = kl_val_int(type, us);
@@ -57,7 +57,7 @@ static struct kl_interval difference(int64_t later, int64_t earlier) {
 
 enum kl_rc kl_func__age(KL_FUNC_ARGS) {
     int64_t today = kl_floor_div(ev->now_us, KL_US_PER_DAY) * KL_US_PER_DAY;
-    give_interval(ret,
+    return_interval(ret,
         e->n_args > 1 ? difference(point_us(&args[0]), point_us(&args[1])) : difference(today, point_us(&args[0])));
     return KL_OK;
 }
@@ -78,7 +78,7 @@ enum kl_rc kl_func__date_bin(KL_FUNC_ARGS) {
         return kl_fail(err, KL_E_EXEC, "stride must be greater than zero");
     }
     off = kl_floor_div(at - origin, step) * step;
-    return give_point(e->type.id, origin + off, ret, err);
+    return return_timestamp(e->type.id, origin + off, ret, err);
 }
 
 /* ---- justify ---- */
@@ -89,16 +89,17 @@ static bool carry(int64_t *small, int64_t unit, int64_t *big) {
     return !__builtin_add_overflow(*big, whole, big);
 }
 
-static enum kl_rc settle(int64_t months, int64_t days, int64_t us, struct kl_val *ret, struct kl_err *err) {
+static enum kl_rc return_checked_interval(
+    int64_t months, int64_t days, int64_t us, struct kl_val *ret, struct kl_err *err) {
     if (months > INT32_MAX || months < INT32_MIN || days > INT32_MAX || days < INT32_MIN) {
         return kl_expr__out_of_range(KL_T_INTERVAL, err);
     }
-    give_interval(ret, (struct kl_interval){.months = (int32_t)months, .days = (int32_t)days, .us = us});
+    return_interval(ret, (struct kl_interval){.months = (int32_t)months, .days = (int32_t)days, .us = us});
     return KL_OK;
 }
 
 /* Moves one unit between the two fields if their signs differ, so that *small gets the sign of *big. */
-static void same_sign(int64_t *small, int64_t unit, int64_t *big) {
+static void align_signs(int64_t *small, int64_t unit, int64_t *big) {
     if (*big > 0 && *small < 0) {
         *small += unit;
         --*big;
@@ -111,15 +112,15 @@ static void same_sign(int64_t *small, int64_t unit, int64_t *big) {
 enum kl_rc kl_func__justify_hours(KL_FUNC_ARGS) {
     int64_t days = args[0].iv.days, us = args[0].iv.us;
     carry(&us, KL_US_PER_DAY, &days);
-    same_sign(&us, KL_US_PER_DAY, &days);
-    return settle(args[0].iv.months, days, us, ret, err);
+    align_signs(&us, KL_US_PER_DAY, &days);
+    return return_checked_interval(args[0].iv.months, days, us, ret, err);
 }
 
 enum kl_rc kl_func__justify_days(KL_FUNC_ARGS) {
     int64_t months = args[0].iv.months, days = args[0].iv.days;
     carry(&days, 30, &months);
-    same_sign(&days, 30, &months);
-    return settle(months, days, args[0].iv.us, ret, err);
+    align_signs(&days, 30, &months);
+    return return_checked_interval(months, days, args[0].iv.us, ret, err);
 }
 
 enum kl_rc kl_func__justify_interval(KL_FUNC_ARGS) {
@@ -133,8 +134,8 @@ enum kl_rc kl_func__justify_interval(KL_FUNC_ARGS) {
         days -= 30;
         months++;
     }
-    same_sign(&us, KL_US_PER_DAY, &days);
-    return settle(months, days, us, ret, err);
+    align_signs(&us, KL_US_PER_DAY, &days);
+    return return_checked_interval(months, days, us, ret, err);
 }
 
 /* ---- constructors ---- */
@@ -159,7 +160,7 @@ enum kl_rc kl_func__make_interval(KL_FUNC_ARGS) {
     if (!(fabs(seconds) < 9e18) || __builtin_add_overflow(us, (int64_t)seconds, &us)) {
         return kl_expr__out_of_range(KL_T_INTERVAL, err);
     }
-    return settle(months, days, us, ret, err);
+    return return_checked_interval(months, days, us, ret, err);
 }
 
 static enum kl_rc time_us(const struct kl_val *args, int64_t *ret, struct kl_err *err) {
@@ -186,7 +187,7 @@ enum kl_rc kl_func__make_timestamp(KL_FUNC_ARGS) {
     int64_t us;
     KL_TRY(kl_func__make_date(e, ev, args, &day, err));
     KL_TRY(time_us(args + 3, &us, err));
-    return give_point(e->type.id, day.i * KL_US_PER_DAY + us, ret, err);
+    return return_timestamp(e->type.id, day.i * KL_US_PER_DAY + us, ret, err);
 }
 
 /* ---- AT TIME ZONE ---- */
@@ -226,13 +227,13 @@ bool kl_func__fixed_zone(struct kl_slice s, int64_t *ret_us) {
     return true;
 }
 
-static enum kl_rc shift(const struct kl_val *v, int64_t east, struct kl_val *ret, struct kl_err *err) {
+static enum kl_rc apply_zone_offset(const struct kl_val *v, int64_t east, struct kl_val *ret, struct kl_err *err) {
     /* A TIMESTAMPTZ is converted to local time in the zone. Any other value is a local time and is converted to
      * TIMESTAMPTZ. */
     bool zoned = v->type == KL_T_DATETIME;
     int64_t at = point_us(v), us;
     bool over = zoned ? __builtin_add_overflow(at, east, &us) : __builtin_sub_overflow(at, east, &us);
-    return give_point(zoned ? KL_T_TIMESTAMP : KL_T_DATETIME, over ? INT64_MAX : us, ret, err);
+    return return_timestamp(zoned ? KL_T_TIMESTAMP : KL_T_DATETIME, over ? INT64_MAX : us, ret, err);
 }
 
 enum kl_rc kl_func__timezone(KL_FUNC_ARGS) {
@@ -242,14 +243,14 @@ enum kl_rc kl_func__timezone(KL_FUNC_ARGS) {
             "time zone \"%.*s\" not recognized: only UTC and fixed offsets are supported",
             (int)KL_MIN(args[0].len, 64u), args[0].s);
     }
-    return shift(&args[1], east, ret, err);
+    return apply_zone_offset(&args[1], east, ret, err);
 }
 
 enum kl_rc kl_func__timezone_interval(KL_FUNC_ARGS) {
     if (args[0].iv.months != 0 || args[0].iv.days != 0) {
         return kl_fail(err, KL_E_EXEC, "interval time zone must not include months or days");
     }
-    return shift(&args[1], args[0].iv.us, ret, err);
+    return apply_zone_offset(&args[1], args[0].iv.us, ret, err);
 }
 
 /* ---- OVERLAPS: periods are half-open, and the endpoints are swapped if the start is after the end ---- */
@@ -329,7 +330,7 @@ enum kl_rc kl_func__interval_div(KL_FUNC_ARGS) {
 }
 
 enum kl_rc kl_func__time_sub(KL_FUNC_ARGS) {
-    give_interval(ret, (struct kl_interval){.us = args[0].i - args[1].i});
+    return_interval(ret, (struct kl_interval){.us = args[0].i - args[1].i});
     return KL_OK;
 }
 
@@ -338,7 +339,7 @@ enum kl_rc kl_func__to_time(KL_FUNC_ARGS) {
 }
 
 enum kl_rc kl_func__to_interval(KL_FUNC_ARGS) {
-    give_interval(ret, (struct kl_interval){.us = args[0].i});
+    return_interval(ret, (struct kl_interval){.us = args[0].i});
     return KL_OK;
 }
 
@@ -359,4 +360,6 @@ enum kl_rc kl_func__interval_us(KL_FUNC_ARGS) {
     return KL_OK;
 }
 
-enum kl_rc kl_func__interval_of(KL_FUNC_ARGS) { return settle(args[0].i, args[1].i, args[2].i, ret, err); }
+enum kl_rc kl_func__interval_of(KL_FUNC_ARGS) {
+    return return_checked_interval(args[0].i, args[1].i, args[2].i, ret, err);
+}

@@ -19,7 +19,7 @@ static struct kl_slice follow(const struct kl_expr *e, const struct kl_val *args
 
 /* Applies the key or index of -> or ->>. As in PostgreSQL, a top-level scalar acts as a one-element array, so the
  * indexes 0 and -1 return the scalar. */
-static struct kl_slice step(const struct kl_expr *e, const struct kl_val *args) {
+static struct kl_slice arrow_step(const struct kl_expr *e, const struct kl_val *args) {
     struct kl_slice whole = kl_val_slice(&args[0]);
     bool first = args[1].type != KL_T_TEXT && (args[1].i == 0 || args[1].i == -1);
     enum kl_json_kind kind = first ? kl_json_kind(whole) : KL_JSON_NONE;
@@ -27,23 +27,23 @@ static struct kl_slice step(const struct kl_expr *e, const struct kl_val *args) 
     return scalar ? whole : follow(e, args);
 }
 
-static void give_json(const struct kl_val *from, struct kl_slice at, struct kl_val *ret) {
+static void return_json(const struct kl_val *from, struct kl_slice at, struct kl_val *ret) {
     if (at.ptr && (from->type == KL_T_JSON || kl_json_valid(at))) { /* a TEXT argument may contain invalid JSON */
         *ret = kl_val_str(KL_T_JSON, kl_slice_trim(at));
     }
 }
 
 enum kl_rc kl_func__json_get(KL_FUNC_ARGS) {
-    give_json(&args[0], follow(e, args), ret);
+    return_json(&args[0], follow(e, args), ret);
     return KL_OK;
 }
 
 enum kl_rc kl_func__json_arrow(KL_FUNC_ARGS) {
-    give_json(&args[0], step(e, args), ret);
+    return_json(&args[0], arrow_step(e, args), ret);
     return KL_OK;
 }
 
-static enum kl_rc give_string(struct kl_eval *ev, struct kl_slice quoted, struct kl_val *ret, struct kl_err *err) {
+static enum kl_rc return_unquoted(struct kl_eval *ev, struct kl_slice quoted, struct kl_val *ret, struct kl_err *err) {
     struct kl_slice text;
     KL_TRY(kl_json_unquote(quoted, ev->arena, &text, err));
     *ret = kl_val_text(text);
@@ -52,25 +52,25 @@ static enum kl_rc give_string(struct kl_eval *ev, struct kl_slice quoted, struct
 
 enum kl_rc kl_func__json_get_str(KL_FUNC_ARGS) {
     struct kl_slice at = follow(e, args);
-    return at.ptr && kl_json_kind(at) == KL_JSON_STRING ? give_string(ev, at, ret, err) : KL_OK;
+    return at.ptr && kl_json_kind(at) == KL_JSON_STRING ? return_unquoted(ev, at, ret, err) : KL_OK;
 }
 
-static enum kl_rc give_text(struct kl_eval *ev, struct kl_slice at, struct kl_val *ret, struct kl_err *err) {
+static enum kl_rc return_as_text(struct kl_eval *ev, struct kl_slice at, struct kl_val *ret, struct kl_err *err) {
     switch (at.ptr ? kl_json_kind(at) : KL_JSON_NONE) {
     case KL_JSON_NONE:
     case KL_JSON_NULL:
         return KL_OK;
     case KL_JSON_STRING:
-        return give_string(ev, at, ret, err);
+        return return_unquoted(ev, at, ret, err);
     default:
         *ret = kl_val_text(kl_slice_trim(at));
         return KL_OK;
     }
 }
 
-enum kl_rc kl_func__json_as_text(KL_FUNC_ARGS) { return give_text(ev, follow(e, args), ret, err); }
+enum kl_rc kl_func__json_as_text(KL_FUNC_ARGS) { return return_as_text(ev, follow(e, args), ret, err); }
 
-enum kl_rc kl_func__json_arrow_text(KL_FUNC_ARGS) { return give_text(ev, step(e, args), ret, err); }
+enum kl_rc kl_func__json_arrow_text(KL_FUNC_ARGS) { return return_as_text(ev, arrow_step(e, args), ret, err); }
 
 /* Implements x IN (SELECT jsonb_array_elements_text(array)). The elements are cast to the type of x. */
 enum kl_rc kl_func__json_in_elements(KL_FUNC_ARGS) {
@@ -86,7 +86,7 @@ enum kl_rc kl_func__json_in_elements(KL_FUNC_ARGS) {
     while (kl_json_next(&w, &key, &element)) {
         struct kl_val text = kl_val_null(KL_T_TEXT), v;
         KL_TRY(kl_eval_charge(ev, COMPARISON_COST, err));
-        KL_TRY(give_text(ev, element, &text, err));
+        KL_TRY(return_as_text(ev, element, &text, err));
         if (text.null || args[0].null) {
             *ret = kl_val_null(KL_T_BOOLEAN);
             continue;
@@ -222,23 +222,23 @@ static enum kl_rc follow_path(const struct kl_val *args, struct kl_eval *ev, str
 }
 
 enum kl_rc kl_func__json_extract(KL_FUNC_ARGS) {
-    give_json(&args[0], follow_keys(e, args), ret);
+    return_json(&args[0], follow_keys(e, args), ret);
     return KL_OK;
 }
 
-enum kl_rc kl_func__json_extract_text(KL_FUNC_ARGS) { return give_text(ev, follow_keys(e, args), ret, err); }
+enum kl_rc kl_func__json_extract_text(KL_FUNC_ARGS) { return return_as_text(ev, follow_keys(e, args), ret, err); }
 
 enum kl_rc kl_func__json_path(KL_FUNC_ARGS) {
     struct kl_slice at;
     KL_TRY(follow_path(args, ev, &at, err));
-    give_json(&args[0], at, ret);
+    return_json(&args[0], at, ret);
     return KL_OK;
 }
 
 enum kl_rc kl_func__json_path_text(KL_FUNC_ARGS) {
     struct kl_slice at;
     KL_TRY(follow_path(args, ev, &at, err));
-    return give_text(ev, at, ret, err);
+    return return_as_text(ev, at, ret, err);
 }
 
 /* ---- keys ---- */
@@ -283,7 +283,7 @@ enum kl_rc kl_func__json_has_all_of(KL_FUNC_ARGS) {
 
 /* ---- containment ---- */
 
-struct matching {
+struct comparison {
     struct kl_eval *ev;
     struct kl_arena *arena;
     unsigned depth;
@@ -291,13 +291,13 @@ struct matching {
     struct kl_err *err;
 };
 
-static void too_much(struct matching *m) {
+static void fail_too_large(struct comparison *m) {
     m->rc = kl_fail(m->err, KL_E_TOO_LARGE, "JSON values are too large or too deeply nested to compare");
 }
 
-static bool holds(struct matching *m, struct kl_slice a, struct kl_slice b, bool top);
+static bool value_contains(struct comparison *m, struct kl_slice a, struct kl_slice b, bool top);
 
-static int order_numbers(struct kl_slice x, struct kl_slice y) {
+static int compare_numbers(struct kl_slice x, struct kl_slice y) {
     struct kl_val u = {0}, v = {0};
     __int128 p, q;
     uint8_t digits;
@@ -311,7 +311,7 @@ static int order_numbers(struct kl_slice x, struct kl_slice y) {
 
 /* Compares two scalars, or two values of different JSON types, in jsonb order. Returns a negative number, zero or a
  * positive number. */
-static int order_scalars(struct matching *m, struct kl_slice a, struct kl_slice b) {
+static int compare_scalars(struct comparison *m, struct kl_slice a, struct kl_slice b) {
     static const int rank[] = {[KL_JSON_NULL] = 1,
         [KL_JSON_STRING] = 2,
         [KL_JSON_NUMBER] = 3,
@@ -323,23 +323,23 @@ static int order_scalars(struct matching *m, struct kl_slice a, struct kl_slice 
     struct kl_slice x, y;
     if (kind == KL_JSON_STRING && other == kind) {
         if (kl_json_unquote(a, m->arena, &x, NULL) != KL_OK || kl_json_unquote(b, m->arena, &y, NULL) != KL_OK) {
-            too_much(m);
+            fail_too_large(m);
             return 1;
         }
         return kl_slice_cmp(x, y);
     }
-    return kind == KL_JSON_NUMBER && other == kind ? order_numbers(kl_slice_trim(a), kl_slice_trim(b))
+    return kind == KL_JSON_NUMBER && other == kind ? compare_numbers(kl_slice_trim(a), kl_slice_trim(b))
                                                    : rank[kind] - rank[other];
 }
 
-static bool some_element_holds(struct matching *m, struct kl_slice array, struct kl_slice b) {
+static bool any_element_contains(struct comparison *m, struct kl_slice array, struct kl_slice b) {
     struct kl_json_walk w;
     struct kl_slice k, v;
     if (!kl_json_walk(&w, array, false)) {
         return false;
     }
     while (m->rc == KL_OK && kl_json_next(&w, &k, &v)) {
-        if (kl_func__is_container(v) == kl_func__is_container(b) && holds(m, v, b, false)) {
+        if (kl_func__is_container(v) == kl_func__is_container(b) && value_contains(m, v, b, false)) {
             return true;
         }
     }
@@ -348,7 +348,7 @@ static bool some_element_holds(struct matching *m, struct kl_slice array, struct
 
 /* Returns true if, for every member of the object `b`, the object `a` has a member with the same key whose value
  * contains that of `b`. */
-static bool object_holds(struct matching *m, struct kl_slice a, struct kl_slice b) {
+static bool object_contains(struct comparison *m, struct kl_slice a, struct kl_slice b) {
     struct kl_json_walk w;
     struct kl_slice k, v, key;
     if (!kl_json_walk(&w, b, true)) {
@@ -356,12 +356,12 @@ static bool object_holds(struct matching *m, struct kl_slice a, struct kl_slice 
     }
     while (kl_json_next(&w, &k, &v)) {
         if (kl_json_unquote(k, m->arena, &key, NULL) != KL_OK) {
-            too_much(m);
+            fail_too_large(m);
             return false;
         }
         m->rc = kl_eval_charge(m->ev, a.len, m->err);
-        struct kl_slice mine = kl_json_member(a, key);
-        if (!mine.ptr || !holds(m, mine, v, false)) {
+        struct kl_slice member = kl_json_member(a, key);
+        if (!member.ptr || !value_contains(m, member, v, false)) {
             return false;
         }
     }
@@ -370,13 +370,13 @@ static bool object_holds(struct matching *m, struct kl_slice a, struct kl_slice 
 
 /* Returns true if `a` contains `b`, as in the @> operator. At the top level, an array also contains a scalar that is
  * one of its elements. */
-static bool holds(struct matching *m, struct kl_slice a, struct kl_slice b, bool top) {
+static bool value_contains(struct comparison *m, struct kl_slice a, struct kl_slice b, bool top) {
     enum kl_json_kind x = kl_json_kind(a), y = kl_json_kind(b);
     struct kl_json_walk w;
     struct kl_slice k, v;
     bool result = true;
     if (m->rc == KL_OK && m->depth > KL_JSON_MAX_DEPTH) {
-        too_much(m);
+        fail_too_large(m);
     } else if (m->rc == KL_OK) {
         m->rc = kl_eval_charge(m->ev, COMPARISON_COST, m->err);
     }
@@ -387,14 +387,14 @@ static bool holds(struct matching *m, struct kl_slice a, struct kl_slice b, bool
     if (x == KL_JSON_ARRAY && y == KL_JSON_ARRAY) {
         kl_json_walk(&w, b, false);
         while (result && kl_json_next(&w, &k, &v)) {
-            result = some_element_holds(m, a, v);
+            result = any_element_contains(m, a, v);
         }
     } else if (x == KL_JSON_OBJECT && y == KL_JSON_OBJECT) {
-        result = object_holds(m, a, b);
+        result = object_contains(m, a, b);
     } else if (top && x == KL_JSON_ARRAY && !kl_func__is_container(b)) {
-        result = some_element_holds(m, a, b);
+        result = any_element_contains(m, a, b);
     } else {
-        result = !kl_func__is_container(a) && !kl_func__is_container(b) && order_scalars(m, a, b) == 0;
+        result = !kl_func__is_container(a) && !kl_func__is_container(b) && compare_scalars(m, a, b) == 0;
     }
     m->depth--;
     return result;
@@ -402,16 +402,16 @@ static bool holds(struct matching *m, struct kl_slice a, struct kl_slice b, bool
 
 static enum kl_rc contains(
     struct kl_eval *ev, const struct kl_val *a, const struct kl_val *b, struct kl_val *ret, struct kl_err *err) {
-    struct matching m = {.ev = ev, .arena = ev->arena, .err = err};
+    struct comparison m = {.ev = ev, .arena = ev->arena, .err = err};
     KL_TRY(kl_func__check_json(a, err));
     KL_TRY(kl_func__check_json(b, err));
-    *ret = kl_val_bool(holds(&m, kl_val_slice(a), kl_val_slice(b), true));
+    *ret = kl_val_bool(value_contains(&m, kl_val_slice(a), kl_val_slice(b), true));
     return m.rc;
 }
 
-enum kl_rc kl_func__json_holds(KL_FUNC_ARGS) { return contains(ev, &args[0], &args[1], ret, err); }
+enum kl_rc kl_func__json_contains_value(KL_FUNC_ARGS) { return contains(ev, &args[0], &args[1], ret, err); }
 
-enum kl_rc kl_func__json_is_held(KL_FUNC_ARGS) { return contains(ev, &args[1], &args[0], ret, err); }
+enum kl_rc kl_func__json_contained_by(KL_FUNC_ARGS) { return contains(ev, &args[1], &args[0], ret, err); }
 
 /* ---- ordering, as for PostgreSQL's jsonb ---- */
 
@@ -419,14 +419,14 @@ struct part {
     struct kl_slice key, value; /* the key is empty for an array element */
 };
 
-static int order_keys(const void *a, const void *b) {
+static int compare_keys(const void *a, const void *b) {
     struct kl_slice x = ((const struct part *)a)->key, y = ((const struct part *)b)->key;
     return x.len != y.len ? (x.len > y.len) - (x.len < y.len) : kl_slice_cmp(x, y);
 }
 
 /* Returns the n elements of an array, or the n members of an object sorted by key. Returns NULL if the arena is
  * full. */
-static struct part *parts_of(struct matching *m, struct kl_slice json, size_t n) {
+static struct part *parts_of(struct comparison *m, struct kl_slice json, size_t n) {
     struct part *parts = KL_ARENA_ARRAY(m->arena, struct part, n + 1);
     bool object = kl_json_kind(json) == KL_JSON_OBJECT;
     struct kl_json_walk w;
@@ -438,16 +438,16 @@ static struct part *parts_of(struct matching *m, struct kl_slice json, size_t n)
         }
     }
     if (parts && object) {
-        qsort(parts, n, sizeof(*parts), order_keys);
+        qsort(parts, n, sizeof(*parts), compare_keys);
     }
     return parts;
 }
 
 /* Compares two JSON values. The container with more entries is the greater one. If both have the same length, the first
  * differing key or value decides. */
-static int order_values(struct matching *m, struct kl_slice a, struct kl_slice b) {
+static int compare_values(struct comparison *m, struct kl_slice a, struct kl_slice b) {
     if (!kl_func__is_container(a) || kl_json_kind(a) != kl_json_kind(b)) {
-        return order_scalars(m, a, b);
+        return compare_scalars(m, a, b);
     }
     m->rc = kl_eval_charge(m->ev, a.len + b.len, m->err);
     int64_t n = kl_json_length(a), other = kl_json_length(b);
@@ -456,23 +456,23 @@ static int order_values(struct matching *m, struct kl_slice a, struct kl_slice b
     }
     struct part *x = parts_of(m, a, (size_t)n), *y = parts_of(m, b, (size_t)n);
     if (!x || !y || m->depth > KL_JSON_MAX_DEPTH) {
-        too_much(m);
+        fail_too_large(m);
         return 1;
     }
     int order = 0;
     m->depth++;
     for (int64_t i = 0; i < n && order == 0; i++) {
         order = kl_slice_cmp(x[i].key, y[i].key);
-        order = order ? order : order_values(m, x[i].value, y[i].value);
+        order = order ? order : compare_values(m, x[i].value, y[i].value);
     }
     m->depth--;
     return order;
 }
 
 enum kl_rc kl_func__json_compare(KL_FUNC_ARGS) {
-    struct matching m = {.ev = ev, .arena = ev->arena, .err = err};
+    struct comparison m = {.ev = ev, .arena = ev->arena, .err = err};
     KL_TRY(kl_func__check_json(&args[0], err));
     KL_TRY(kl_func__check_json(&args[1], err));
-    *ret = kl_val_int(KL_T_INT, order_values(&m, kl_val_slice(&args[0]), kl_val_slice(&args[1])));
+    *ret = kl_val_int(KL_T_INT, compare_values(&m, kl_val_slice(&args[0]), kl_val_slice(&args[1])));
     return m.rc;
 }

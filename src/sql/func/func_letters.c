@@ -16,7 +16,7 @@ static enum kl_rc map_case(
     const char from = to_upper ? 'a' : 'A';
     char *out;
     /* ample space: changing case adds at most one byte per letter */
-    KL_TRY(kl_expr__text_room(ev, s.len * 3 + 4, &out, err));
+    KL_TRY(kl_expr__alloc_text(ev, s.len * 3 + 4, &out, err));
     size_t n = 0;
     for (size_t i = 0; i < s.len;) {
         uint32_t code = (uint8_t)s.ptr[i];
@@ -30,7 +30,7 @@ static enum kl_rc map_case(
             n += put_char(out + n, to_upper ? kl_utf8_upper(code) : kl_utf8_lower(code));
         }
     }
-    kl_func__give(ret, kl_slice(out, n));
+    kl_func__return_text(ret, kl_slice(out, n));
     return KL_OK;
 }
 
@@ -52,10 +52,10 @@ enum kl_rc kl_func__initcap(KL_FUNC_ARGS) {
                      ? (code >= '0' && code <= '9') || (code >= 'a' && code <= 'z') || (code >= 'A' && code <= 'Z')
                      : locale && iswalnum_l((wint_t)code, locale);
     }
-    return kl_func__take(ev, &out, KL_T_TEXT, ret, err);
+    return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }
 
-static bool among(struct kl_slice set, struct kl_slice ch) {
+static bool set_contains(struct kl_slice set, struct kl_slice ch) {
     for (size_t i = 0; i < set.len;) {
         size_t width = kl_utf8_char(kl_slice_from(set, i), NULL);
         if (width == ch.len && memcmp(set.ptr + i, ch.ptr, width) == 0) {
@@ -74,7 +74,7 @@ static enum kl_rc trim(const struct kl_expr *e, struct kl_eval *ev, const struct
     while (front && s.len > 0) {
         KL_TRY(kl_eval_charge(ev, set.len, err));
         size_t width = kl_utf8_char(s, NULL);
-        if (!among(set, kl_slice(s.ptr, width))) {
+        if (!set_contains(set, kl_slice(s.ptr, width))) {
             break;
         }
         s = kl_slice_from(s, width);
@@ -85,12 +85,12 @@ static enum kl_rc trim(const struct kl_expr *e, struct kl_eval *ev, const struct
         while (start > 0 && ((unsigned char)s.ptr[start] & 0xC0) == 0x80) {
             start--;
         }
-        if (!among(set, kl_slice_from(s, start))) {
+        if (!set_contains(set, kl_slice_from(s, start))) {
             break;
         }
         s.len = start;
     }
-    kl_func__give(ret, s);
+    kl_func__return_text(ret, s);
     return KL_OK;
 }
 
@@ -104,7 +104,7 @@ enum kl_rc kl_func__rtrim(KL_FUNC_ARGS) { return trim(e, ev, args, false, true, 
  * size. */
 static size_t fill_with(struct kl_slice fill, uint64_t fill_chars, uint64_t chars, char *out) {
     uint64_t whole = chars / fill_chars;
-    size_t part = kl_func__bytes_of(fill, chars % fill_chars);
+    size_t part = kl_func__prefix_bytes(fill, chars % fill_chars);
     size_t len = (size_t)whole * fill.len + part;
     if (out) {
         for (uint64_t i = 0; i < whole; i++) {
@@ -123,17 +123,17 @@ static enum kl_rc pad(KL_FUNC_ARGS, bool left) {
         return kl_fail(err, KL_E_TOO_LARGE, "requested length too large");
     }
     if (want <= have || fill_chars == 0) {
-        kl_func__give(ret, kl_slice(s.ptr, kl_func__bytes_of(s, want)));
+        kl_func__return_text(ret, kl_slice(s.ptr, kl_func__prefix_bytes(s, want)));
         return KL_OK;
     }
     size_t extra = fill_with(fill, fill_chars, want - have, NULL);
     char *out;
-    KL_TRY(kl_expr__text_room(ev, s.len + extra, &out, err));
+    KL_TRY(kl_expr__alloc_text(ev, s.len + extra, &out, err));
     fill_with(fill, fill_chars, want - have, left ? out : out + s.len);
     if (s.len) {
         memcpy(left ? out + extra : out, s.ptr, s.len);
     }
-    kl_func__give(ret, kl_slice(out, s.len + extra));
+    kl_func__return_text(ret, kl_slice(out, s.len + extra));
     return KL_OK;
 }
 
@@ -145,7 +145,7 @@ enum kl_rc kl_func__repeat(KL_FUNC_ARGS) {
     struct kl_slice s = kl_val_slice(&args[0]);
     int64_t times = args[1].i;
     if (times <= 0 || s.len == 0) {
-        kl_func__give(ret, KL_SLICE_NONE);
+        kl_func__return_text(ret, KL_SLICE_NONE);
         return KL_OK;
     }
     size_t len;
@@ -153,29 +153,29 @@ enum kl_rc kl_func__repeat(KL_FUNC_ARGS) {
         return kl_fail(err, KL_E_TOO_LARGE, "requested length too large");
     }
     char *out;
-    KL_TRY(kl_expr__text_room(ev, len, &out, err));
+    KL_TRY(kl_expr__alloc_text(ev, len, &out, err));
     for (size_t i = 0; i < len; i += s.len) {
         memcpy(out + i, s.ptr, s.len);
     }
-    kl_func__give(ret, kl_slice(out, len));
+    kl_func__return_text(ret, kl_slice(out, len));
     return KL_OK;
 }
 
 enum kl_rc kl_func__reverse(KL_FUNC_ARGS) {
     struct kl_slice s = kl_val_slice(&args[0]);
     char *out;
-    KL_TRY(kl_expr__text_room(ev, s.len, &out, err));
+    KL_TRY(kl_expr__alloc_text(ev, s.len, &out, err));
     for (size_t i = 0; i < s.len;) {
         size_t width = kl_utf8_char(kl_slice_from(s, i), NULL);
         memcpy(out + s.len - i - width, s.ptr + i, width);
         i += width;
     }
-    kl_func__give(ret, kl_slice(out, s.len));
+    kl_func__return_text(ret, kl_slice(out, s.len));
     return KL_OK;
 }
 
 /* Stores the zero-based character position of `code` in `set`. Returns false if the set does not contain it. */
-static bool place_of(struct kl_slice set, uint32_t code, size_t *ret) {
+static bool find_char(struct kl_slice set, uint32_t code, size_t *ret) {
     uint32_t c;
     *ret = 0;
     for (size_t i = 0; i < set.len; ++*ret) {
@@ -187,10 +187,10 @@ static bool place_of(struct kl_slice set, uint32_t code, size_t *ret) {
     return false;
 }
 
-static struct kl_slice char_at(struct kl_slice s, size_t place) {
-    for (size_t i = 0; i < s.len; place--) {
+static struct kl_slice char_at(struct kl_slice s, size_t position) {
+    for (size_t i = 0; i < s.len; position--) {
         size_t width = kl_utf8_char(kl_slice_from(s, i), NULL);
-        if (place == 0) {
+        if (position == 0) {
             return kl_slice(s.ptr + i, width);
         }
         i += width;
@@ -208,15 +208,15 @@ enum kl_rc kl_func__translate(KL_FUNC_ARGS) {
     kl_buf_init(&out, 0);
     for (size_t i = 0; i < s.len;) {
         uint32_t code;
-        size_t place, width = kl_utf8_char(kl_slice_from(s, i), &code);
-        if (place_of(from, code, &place)) {
-            kl_buf_slice(&out, char_at(to, place));
+        size_t position, width = kl_utf8_char(kl_slice_from(s, i), &code);
+        if (find_char(from, code, &position)) {
+            kl_buf_slice(&out, char_at(to, position));
         } else {
             kl_buf_append(&out, s.ptr + i, width);
         }
         i += width;
     }
-    return kl_func__take(ev, &out, KL_T_TEXT, ret, err);
+    return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }
 
 enum kl_rc kl_func__ascii(KL_FUNC_ARGS) {
@@ -245,5 +245,5 @@ enum kl_rc kl_func__chr(KL_FUNC_ARGS) {
     struct kl_buf out;
     kl_buf_init(&out, 0);
     kl_utf8_put(&out, (uint32_t)code);
-    return kl_func__take(ev, &out, KL_T_TEXT, ret, err);
+    return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }

@@ -27,12 +27,12 @@ enum kl_rc kl_func__abs(KL_FUNC_ARGS) {
     }
 }
 
-static enum kl_rc round_number(const struct kl_expr *e, const struct kl_val *args, enum kl_dec_round how,
+static enum kl_rc round_number(const struct kl_expr *e, const struct kl_val *args, enum kl_dec_round mode,
     double (*round_double)(double), struct kl_val *ret, struct kl_err *err) {
     if (e->type.id == KL_T_DECIMAL) {
         int64_t scale = e->n_args > 1 ? args[1].i : 0;
         scale = KL_MAX((int64_t)-1000, KL_MIN(scale, (int64_t)1000));
-        return kl_expr__dec_round(kl_expr__to_dec(&args[0]), (int)scale, how, ret, err);
+        return kl_expr__dec_round(kl_expr__to_dec(&args[0]), (int)scale, mode, ret, err);
     }
     *ret = kl_val_double(round_double(kl_expr__to_double(&args[0])));
     return KL_OK;
@@ -120,7 +120,7 @@ enum kl_rc kl_func__random(KL_FUNC_ARGS) {
 
 /* ---- roots, powers, angles ---- */
 
-static enum kl_rc give_double(double d, double from, struct kl_val *ret, struct kl_err *err) {
+static enum kl_rc return_double(double d, double from, struct kl_val *ret, struct kl_err *err) {
     if (isinf(d) && isfinite(from)) {
         return kl_fail(err, KL_E_TYPE, "value out of range: overflow");
     }
@@ -133,7 +133,7 @@ static enum kl_rc out_of_domain(struct kl_err *err) { return kl_fail(err, KL_E_E
 #define PLAIN(name, call)                                                                                              \
     enum kl_rc kl_func__##name(KL_FUNC_ARGS) {                                                                         \
         double d = kl_expr__to_double(&args[0]);                                                                       \
-        return give_double(call, d, ret, err);                                                                         \
+        return return_double(call, d, ret, err);                                                                       \
     }
 PLAIN(cbrt, cbrt(d))
 PLAIN(sinh, sinh(d))
@@ -193,12 +193,12 @@ static uint64_t greatest_divisor(uint64_t a, uint64_t b) {
 }
 
 /* Returns the maximum value of the call's integer result type. */
-static uint64_t greatest(const struct kl_expr *e) { return e->type.id == KL_T_INT ? INT32_MAX : INT64_MAX; }
+static uint64_t result_max(const struct kl_expr *e) { return e->type.id == KL_T_INT ? INT32_MAX : INT64_MAX; }
 
 enum kl_rc kl_func__gcd(KL_FUNC_ARGS) {
     uint64_t v = greatest_divisor(magnitude(args[0].i), magnitude(args[1].i));
     *ret = kl_val_int(e->type.id, (int64_t)v);
-    return v > greatest(e) ? kl_expr__out_of_range(e->type.id, err) : KL_OK;
+    return v > result_max(e) ? kl_expr__out_of_range(e->type.id, err) : KL_OK;
 }
 
 enum kl_rc kl_func__lcm(KL_FUNC_ARGS) {
@@ -207,7 +207,7 @@ enum kl_rc kl_func__lcm(KL_FUNC_ARGS) {
         *ret = kl_val_int(e->type.id, 0);
         return KL_OK;
     }
-    if (__builtin_mul_overflow(a / greatest_divisor(a, b), b, &v) || v > greatest(e)) {
+    if (__builtin_mul_overflow(a / greatest_divisor(a, b), b, &v) || v > result_max(e)) {
         return kl_expr__out_of_range(e->type.id, err);
     }
     *ret = kl_val_int(e->type.id, (int64_t)v);
@@ -314,8 +314,8 @@ enum kl_rc kl_func__bit_not(KL_FUNC_ARGS) {
 /* Implements <<. As in hardware, the shift count is taken modulo the width of the type, and bits that are shifted out
  * are lost. A SMALLINT is shifted as an INT. */
 enum kl_rc kl_func__shift_left(KL_FUNC_ARGS) {
-    unsigned wide = e->type.id == KL_T_BIGINT ? 63 : 31;
-    uint64_t v = (uint64_t)args[0].i << ((uint64_t)args[1].i & wide);
+    unsigned count_mask = e->type.id == KL_T_BIGINT ? 63 : 31;
+    uint64_t v = (uint64_t)args[0].i << ((uint64_t)args[1].i & count_mask);
     if (e->type.id == KL_T_BIGINT) {
         *ret = kl_val_int(KL_T_BIGINT, (int64_t)v);
     } else if (e->type.id == KL_T_INT) {
@@ -327,7 +327,7 @@ enum kl_rc kl_func__shift_left(KL_FUNC_ARGS) {
 }
 
 enum kl_rc kl_func__shift_right(KL_FUNC_ARGS) {
-    unsigned wide = e->type.id == KL_T_BIGINT ? 63 : 31;
-    *ret = kl_val_int(e->type.id, args[0].i >> ((uint64_t)args[1].i & wide));
+    unsigned count_mask = e->type.id == KL_T_BIGINT ? 63 : 31;
+    *ret = kl_val_int(e->type.id, args[0].i >> ((uint64_t)args[1].i & count_mask));
     return KL_OK;
 }

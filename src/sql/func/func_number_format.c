@@ -24,14 +24,14 @@ enum pattern {
     TRIM,
     TH_UPPER,
     TH_LOWER,
-    REFUSED
+    UNSUPPORTED
 };
 static const struct word {
     const char *text;
     enum pattern pattern;
 } words[] = {{"FM", TRIM}, {"MI", MINUS}, {"PL", PLUS}, {"PR", ANGLES}, {"SG", EITHER}, {"TH", TH_UPPER},
-    {"EEEE", REFUSED}, {"RN", REFUSED}, {"9", NINE}, {"0", ZERO}, {".", POINT}, {"D", POINT}, {",", GROUP},
-    {"G", GROUP}, {"L", CURRENCY}, {"S", SIGN}, {"V", REFUSED}, {"B", REFUSED}, {"C", REFUSED}};
+    {"EEEE", UNSUPPORTED}, {"RN", UNSUPPORTED}, {"9", NINE}, {"0", ZERO}, {".", POINT}, {"D", POINT}, {",", GROUP},
+    {"G", GROUP}, {"L", CURRENCY}, {"S", SIGN}, {"V", UNSUPPORTED}, {"B", UNSUPPORTED}, {"C", UNSUPPORTED}};
 
 struct item {
     enum pattern pattern;
@@ -74,7 +74,7 @@ struct template {
     size_t first_zero, last_zero;
     size_t sign_at; /* number of digit positions before the S pattern */
     bool point, trim, sign, angles, own_sign, plus_only, ordinal;
-    bool sign_behind;
+    bool sign_trails;
 };
 
 /* Scans a template and records its digit positions and sign options in `t`. Fails if it has conflicting or unsupported
@@ -106,7 +106,7 @@ static enum kl_rc read_template(struct kl_slice format, struct template *t, stru
             }
             t->sign = true;
             t->sign_at = t->whole;
-            t->sign_behind = t->point;
+            t->sign_trails = t->point;
             break;
         case MINUS:
         case PLUS:
@@ -124,7 +124,7 @@ static enum kl_rc read_template(struct kl_slice format, struct template *t, stru
         case TH_LOWER:
             t->ordinal = true;
             break;
-        case REFUSED:
+        case UNSUPPORTED:
             return kl_fail(err, KL_E_UNSUPPORTED, "\"%.*s\" in a number format is not supported", KL_FMT(item.text));
         default:
             break;
@@ -136,7 +136,7 @@ static enum kl_rc read_template(struct kl_slice format, struct template *t, stru
     if (t->ordinal && t->whole == 0 && !t->point) {
         return kl_fail(err, KL_E_EXEC, "\"TH\" requires a 9 or 0 in the number format");
     }
-    t->sign_behind |= t->sign && t->sign_at == t->whole;
+    t->sign_trails |= t->sign && t->sign_at == t->whole;
     if (t->whole + t->part > MAX_DIGITS) {
         return kl_fail(err, KL_E_EXEC, "number format cannot have more than %d digits", MAX_DIGITS);
     }
@@ -168,7 +168,7 @@ static void round_up(struct digits *d) {
 
 /* Converts an exact number to digits, rounded to `part` fractional digits. `v` is a number, or a number in text form,
  * which is how DuckDB passes exact values. */
-static void take_decimal(const struct kl_val *v, size_t part, struct digits *d) {
+static void digits_from_decimal(const struct kl_val *v, size_t part, struct digits *d) {
     struct kl_buf text = {0};
     kl_val_to_text(v, &text);
     kl_buf_puts(&text, text.len > 0 ? "" : "0");
@@ -191,7 +191,7 @@ static void take_decimal(const struct kl_val *v, size_t part, struct digits *d) 
 }
 
 /* Converts NaN or Infinity. As in PostgreSQL, the letters of the name occupy the digit positions. */
-static enum kl_rc take_name(double v, const struct template *t, struct digits *d, struct kl_err *err) {
+static enum kl_rc digits_from_nonfinite(double v, const struct template *t, struct digits *d, struct kl_err *err) {
     const char *name = isnan(v) ? "NaN" : "Infinity";
     d->negative = v < 0;
     d->whole = strlen(name);
@@ -205,7 +205,7 @@ static enum kl_rc take_name(double v, const struct template *t, struct digits *d
 
 /* Converts a finite double to digits. The `part` fractional digits are reduced so that they do not exceed the precision
  * of a double. */
-static void take_double(double v, size_t part, struct digits *d) {
+static void digits_from_double(double v, size_t part, struct digits *d) {
     char text[2 * MAX_DIGITS];
     size_t whole = (size_t)snprintf(text, sizeof(text), "%.0f", fabs(v));
     part = whole >= DBL_DIG ? 0 : KL_MIN(part, DBL_DIG - whole);
@@ -219,7 +219,7 @@ static void take_double(double v, size_t part, struct digits *d) {
 
 /* ---- writing the output ---- */
 
-struct filler {
+struct formatter {
     const struct template *t;
     const struct digits *d;
     struct kl_buf *out;
@@ -229,21 +229,21 @@ struct filler {
 };
 
 /* Appends `symbol` if `is_shown` is set. Otherwise appends a space in its place, unless the template has FM. */
-static void put_symbol(struct filler *f, bool is_shown, const char *symbol) {
+static void put_symbol(struct formatter *f, bool is_shown, const char *symbol) {
     const char *blank = f->t->trim ? "" : " ";
     kl_buf_puts(f->out, is_shown ? symbol : blank);
 }
 
 /* Appends the leading sign or opening angle bracket, if the template calls for one. Only the first call has an
  * effect. */
-static void put_sign(struct filler *f) {
+static void put_sign(struct formatter *f) {
     const struct template *t = f->t;
     if (f->signed_) {
         return;
     }
     f->signed_ = true;
     if (t->sign) {
-        if (!t->sign_behind) {
+        if (!t->sign_trails) {
             kl_buf_putc(f->out, f->d->negative ? '-' : '+');
         }
     } else if (t->angles) {
@@ -253,17 +253,17 @@ static void put_sign(struct filler *f) {
     }
 }
 
-static void put_blank(struct filler *f) { kl_buf_puts(f->out, f->t->trim ? "" : " "); }
+static void put_blank(struct formatter *f) { kl_buf_puts(f->out, f->t->trim ? "" : " "); }
 
 /* Appends the digit, leading zero or padding for one position before the decimal point. */
-static void put_whole(struct filler *f) {
+static void put_integer_digit(struct formatter *f) {
     const struct template *t = f->t;
-    size_t spaces = t->whole - f->d->whole, place = f->at + 1;
-    bool filled = t->first_zero > 0 && place >= t->first_zero;
+    size_t spaces = t->whole - f->d->whole, position = f->at + 1;
+    bool zero_padded = t->first_zero > 0 && position >= t->first_zero;
     /* 0.5 is written as .5 unless a 0 pattern requires the zero. FM keeps the zero if no digits follow the decimal
      * point. */
     bool hidden = f->at == spaces && f->d->text[0] == '0' && t->part > 0 && !t->first_zero;
-    if (f->at < spaces && !filled) {
+    if (f->at < spaces && !zero_padded) {
         put_blank(f);
         return;
     }
@@ -276,7 +276,7 @@ static void put_whole(struct filler *f) {
     f->begun = true;
 }
 
-static void put_part(struct filler *f, bool zero) {
+static void put_fraction_digit(struct formatter *f, bool zero) {
     size_t i = f->at - f->t->whole;
     if (i < f->d->part && (i < f->relevant || zero)) {
         put_sign(f);
@@ -286,25 +286,25 @@ static void put_part(struct filler *f, bool zero) {
 
 /* Returns true if the decimal point is written. With the template "99.", the number 12 has no point, but the overflow
  * marker ## has one. */
-static bool has_point(const struct filler *f) { return f->d->part > 0 || (f->d->too_long && f->t->point); }
+static bool has_point(const struct formatter *f) { return f->d->part > 0 || (f->d->too_long && f->t->point); }
 
 /* Appends the trailing sign or closing angle bracket once the last displayed digit has been written, or the decimal
  * point if FM leaves no digits after it. */
-static void put_end(struct filler *f) {
+static void put_trailing_sign(struct formatter *f) {
     const struct template *t = f->t;
     bool pointed = f->pointed || !has_point(f);
     if (f->ended || !pointed || f->at < t->whole + f->relevant) {
         return;
     }
     f->ended = true;
-    if (t->sign && t->sign_behind) {
+    if (t->sign && t->sign_trails) {
         kl_buf_putc(f->out, f->d->negative ? '-' : '+');
     } else if (t->angles) {
         put_symbol(f, f->d->negative, ">");
     }
 }
 
-static void put_ordinal(struct filler *f, bool upper) {
+static void put_ordinal(struct formatter *f, bool upper) {
     const struct digits *d = f->d;
     if (d->negative || d->too_long || f->t->point) {
         return;
@@ -320,25 +320,25 @@ static void put_ordinal(struct filler *f, bool upper) {
 }
 
 /* Appends the output for one pattern or literal of the template. */
-static void put_item(struct filler *f, const struct item *item) {
+static void put_item(struct formatter *f, const struct item *item) {
     bool negative = f->d->negative;
     switch (item->pattern) {
     case NINE:
     case ZERO:
         if (f->at < f->t->whole) {
-            put_whole(f);
+            put_integer_digit(f);
         } else {
-            put_part(f, item->pattern == ZERO);
+            put_fraction_digit(f, item->pattern == ZERO);
         }
         f->at++;
-        put_end(f);
+        put_trailing_sign(f);
         return;
     case POINT:
         if (has_point(f)) {
             put_sign(f);
             kl_buf_putc(f->out, '.');
             f->pointed = true;
-            put_end(f);
+            put_trailing_sign(f);
         }
         return;
     case GROUP:
@@ -373,8 +373,8 @@ static size_t relevant_part(const struct template *t, const struct digits *d) {
     while (t->trim && n > 0 && d->text[d->whole + n - 1] == '0') {
         n--;
     }
-    size_t asked = t->last_zero > t->whole ? t->last_zero - t->whole : 0;
-    return KL_MIN(d->part, KL_MAX(n, asked));
+    size_t required = t->last_zero > t->whole ? t->last_zero - t->whole : 0;
+    return KL_MIN(d->part, KL_MAX(n, required));
 }
 
 enum kl_rc kl_func__number_to_char(KL_FUNC_ARGS) {
@@ -383,11 +383,11 @@ enum kl_rc kl_func__number_to_char(KL_FUNC_ARGS) {
     struct digits d = {0};
     KL_TRY(read_template(format, &t, err));
     if (args[0].type == KL_T_DOUBLE && !isfinite(args[0].d)) {
-        KL_TRY(take_name(args[0].d, &t, &d, err));
+        KL_TRY(digits_from_nonfinite(args[0].d, &t, &d, err));
     } else if (args[0].type == KL_T_DOUBLE) {
-        take_double(args[0].d, t.part, &d);
+        digits_from_double(args[0].d, t.part, &d);
     } else {
-        take_decimal(&args[0], t.part, &d);
+        digits_from_decimal(&args[0], t.part, &d);
     }
     d.too_long = d.whole > t.whole;
     if (d.too_long) {
@@ -396,11 +396,11 @@ enum kl_rc kl_func__number_to_char(KL_FUNC_ARGS) {
     }
     struct kl_buf out;
     kl_buf_init(&out, 0);
-    struct filler f = {.t = &t, .d = &d, .out = &out, .relevant = relevant_part(&t, &d)};
+    struct formatter f = {.t = &t, .d = &d, .out = &out, .relevant = relevant_part(&t, &d)};
     struct item item;
     bool in_quotes = false;
     while (next_item(&format, &in_quotes, &item)) {
         put_item(&f, &item);
     }
-    return kl_func__take(ev, &out, KL_T_TEXT, ret, err);
+    return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }

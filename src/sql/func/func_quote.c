@@ -57,7 +57,7 @@ enum kl_rc kl_func__quote_literal(KL_FUNC_ARGS) {
     struct kl_buf out;
     kl_buf_init(&out, 0);
     put_literal(&out, kl_val_slice(&args[0]));
-    return kl_func__take(ev, &out, KL_T_TEXT, ret, err);
+    return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }
 
 enum kl_rc kl_func__quote_nullable(KL_FUNC_ARGS) {
@@ -72,7 +72,7 @@ enum kl_rc kl_func__quote_ident(KL_FUNC_ARGS) {
     struct kl_buf out;
     kl_buf_init(&out, 0);
     kl_sql_quote_ident(kl_val_slice(&args[0]), &out);
-    return kl_func__take(ev, &out, KL_T_TEXT, ret, err);
+    return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }
 
 /* ---- format(template, arguments...) ---- */
@@ -98,7 +98,7 @@ static bool read_digits(struct kl_slice s, size_t *at, int64_t *ret) {
     return *at > start;
 }
 
-static enum kl_rc ends_early(struct kl_err *err) {
+static enum kl_rc fail_unterminated(struct kl_err *err) {
     enum kl_rc rc = kl_fail(err, KL_E_EXEC, "unterminated format() type specifier");
     kl_err_hint(err, "For a single \"%%\" use \"%%%%\".");
     return rc;
@@ -138,13 +138,13 @@ static enum kl_rc read_directive(struct kl_slice s, size_t *at, struct directive
         ret->width = n;
     }
     if (*at >= s.len) {
-        return ends_early(err);
+        return fail_unterminated(err);
     }
     ret->kind = s.ptr[(*at)++];
     return KL_OK;
 }
 
-static enum kl_rc argument(
+static enum kl_rc select_argument(
     const struct kl_expr *e, int64_t *next, int64_t position, uint32_t *ret, struct kl_err *err) {
     *next = position > 0 ? position : *next + 1;
     if (*next >= (int64_t)e->n_args) {
@@ -155,13 +155,13 @@ static enum kl_rc argument(
 }
 
 /* Reads the width from an argument if the specifier uses an asterisk. A negative width selects left alignment. */
-static enum kl_rc width_of(
+static enum kl_rc resolve_width(
     const struct kl_expr *e, const struct kl_val *args, int64_t *next, struct directive *d, struct kl_err *err) {
     uint32_t i = 0;
     if (!d->width_from_args) {
         return KL_OK;
     }
-    KL_TRY(argument(e, next, d->width_position, &i, err));
+    KL_TRY(select_argument(e, next, d->width_position, &i, err));
     const struct kl_val *v = &args[i];
     if (!v->null && (!kl_type_is_text(v->type) || !kl_parse_i64(kl_val_slice(v), &d->width))) {
         if (!kl_type_is_integer(v->type)) {
@@ -199,15 +199,16 @@ static enum kl_rc put_directive(
     enum kl_rc rc = d->kind == 'I' && v->null
                         ? kl_fail(err, KL_E_EXEC, "null values cannot be formatted as an SQL identifier")
                         : KL_OK;
-    uint64_t have = kl_utf8_len(kl_buf_view(&cell)), fill = (uint64_t)d->width > have ? (uint64_t)d->width - have : 0;
-    if (fill > (64u << 20)) {
+    uint64_t have = kl_utf8_len(kl_buf_view(&cell)),
+             padding = (uint64_t)d->width > have ? (uint64_t)d->width - have : 0;
+    if (padding > (64u << 20)) {
         rc = kl_fail(err, KL_E_TOO_LARGE, "requested length too large");
-        fill = 0;
+        padding = 0;
     }
     if (d->left) {
         kl_buf_slice(out, kl_buf_view(&cell));
     }
-    for (; fill > 0; fill--) {
+    for (; padding > 0; padding--) {
         kl_buf_putc(out, ' ');
     }
     if (!d->left) {
@@ -232,7 +233,7 @@ static enum kl_rc format_into(
             continue;
         }
         if (++at >= s.len) {
-            return ends_early(err);
+            return fail_unterminated(err);
         }
         if (s.ptr[at] == '%') {
             kl_buf_putc(out, s.ptr[at++]);
@@ -244,8 +245,8 @@ static enum kl_rc format_into(
             kl_err_hint(err, "For a single \"%%\" use \"%%%%\".");
             return rc;
         }
-        KL_TRY(width_of(e, args, &next, &d, err));
-        KL_TRY(argument(e, &next, d.position, &i, err));
+        KL_TRY(resolve_width(e, args, &next, &d, err));
+        KL_TRY(select_argument(e, &next, d.position, &i, err));
         KL_TRY(kl_eval_charge(ev, DIRECTIVE_STEPS + args[i].len + (uint64_t)d.width, err));
         KL_TRY(put_directive(&d, &args[i], out, err));
     }
@@ -263,5 +264,5 @@ enum kl_rc kl_func__format(KL_FUNC_ARGS) {
         kl_buf_deinit(&out);
         return rc;
     }
-    return kl_func__take(ev, &out, KL_T_TEXT, ret, err);
+    return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }

@@ -24,15 +24,16 @@ static const struct kl_val *arg(const struct kl_expr *e, const struct kl_val *ar
     return i < e->n_args ? &args[i] : NULL;
 }
 
-static enum kl_rc positive(const struct kl_val *v, int64_t least, const char *what, int64_t *ret, struct kl_err *err) {
+static enum kl_rc read_int_option(
+    const struct kl_val *v, int64_t min, const char *name, int64_t *ret, struct kl_err *err) {
     *ret = v ? v->i : 1;
-    if (*ret < least) {
-        return kl_fail(err, KL_E_EXEC, "invalid value for parameter \"%s\": %lld", what, (long long)*ret);
+    if (*ret < min) {
+        return kl_fail(err, KL_E_EXEC, "invalid value for parameter \"%s\": %lld", name, (long long)*ret);
     }
     return KL_OK;
 }
 
-static enum kl_rc no_global(bool global, const char *func, struct kl_err *err) {
+static enum kl_rc reject_global(bool global, const char *func, struct kl_err *err) {
     return global ? kl_fail(err, KL_E_EXEC, "%s() does not support the \"global\" option", func) : KL_OK;
 }
 
@@ -48,8 +49,8 @@ struct search {
     struct kl_regex_span m[GROUPS];
 };
 
-static enum kl_rc begin(struct search *s, struct kl_eval *ev, const struct kl_val *args, unsigned flags, int64_t start,
-    struct kl_err *err) {
+static enum kl_rc begin_search(struct search *s, struct kl_eval *ev, const struct kl_val *args, unsigned flags,
+    int64_t start, struct kl_err *err) {
     s->ev = ev;
     s->text = kl_val_slice(&args[0]);
     s->at = 0;
@@ -65,7 +66,7 @@ static enum kl_rc begin(struct search *s, struct kl_eval *ev, const struct kl_va
 
 /* Finds the next match and sets *ret to false if there is none. After an empty match, the search advances by one
  * character. */
-static enum kl_rc next(struct search *s, bool *ret, struct kl_err *err) {
+static enum kl_rc next_match(struct search *s, bool *ret, struct kl_err *err) {
     *ret = false;
     if (s->done) {
         return KL_OK;
@@ -96,7 +97,7 @@ static struct kl_slice capture(const struct search *s, unsigned i) {
     return kl_slice((s->text.ptr ? s->text.ptr : "") + m->from, (size_t)(m->to - m->from));
 }
 
-static void give(struct kl_val *ret, struct kl_slice s) {
+static void return_capture(struct kl_val *ret, struct kl_slice s) {
     if (s.ptr) {
         *ret = kl_val_text(s);
     }
@@ -108,7 +109,7 @@ enum kl_rc kl_func__regexp_like(KL_FUNC_ARGS) {
     unsigned flags;
     bool global, match;
     KL_TRY(read_flags(arg(e, args, 2), &flags, &global, err));
-    KL_TRY(no_global(global, "regexp_like", err));
+    KL_TRY(reject_global(global, "regexp_like", err));
     KL_TRY(kl_regex_match(ev->steps, kl_val_slice(&args[0]), kl_val_slice(&args[1]), flags, &match, err));
     *ret = kl_val_bool(match);
     return KL_OK;
@@ -119,10 +120,10 @@ enum kl_rc kl_func__regexp_like(KL_FUNC_ARGS) {
 enum kl_rc kl_func__regexp_substring(KL_FUNC_ARGS) {
     struct search s;
     bool found;
-    KL_TRY(begin(&s, ev, args, 0, 1, err));
-    KL_TRY(next(&s, &found, err));
+    KL_TRY(begin_search(&s, ev, args, 0, 1, err));
+    KL_TRY(next_match(&s, &found, err));
     if (found) {
-        give(ret, capture(&s, (s.n - 1) ? 1 : 0));
+        return_capture(ret, capture(&s, (s.n - 1) ? 1 : 0));
     }
     return KL_OK;
 }
@@ -133,19 +134,19 @@ enum kl_rc kl_func__regexp_substr(KL_FUNC_ARGS) {
     int64_t start, nth, part = e->n_args > 5 ? args[5].i : 0;
     unsigned flags;
     bool global, found;
-    KL_TRY(positive(arg(e, args, 2), 1, "start", &start, err));
-    KL_TRY(positive(arg(e, args, 3), 1, "n", &nth, err));
+    KL_TRY(read_int_option(arg(e, args, 2), 1, "start", &start, err));
+    KL_TRY(read_int_option(arg(e, args, 3), 1, "n", &nth, err));
     KL_TRY(read_flags(arg(e, args, 4), &flags, &global, err));
-    KL_TRY(no_global(global, "regexp_substr", err));
+    KL_TRY(reject_global(global, "regexp_substr", err));
     if (part < 0) {
-        return positive(&args[5], 0, "subexpr", &part, err);
+        return read_int_option(&args[5], 0, "subexpr", &part, err);
     }
-    KL_TRY(begin(&s, ev, args, flags, start, err));
+    KL_TRY(begin_search(&s, ev, args, flags, start, err));
     do {
-        KL_TRY(next(&s, &found, err));
+        KL_TRY(next_match(&s, &found, err));
     } while (found && --nth > 0);
     if (found && part <= (int64_t)(s.n - 1)) {
-        give(ret, capture(&s, (unsigned)part));
+        return_capture(ret, capture(&s, (unsigned)part));
     }
     return KL_OK;
 }
@@ -156,12 +157,12 @@ enum kl_rc kl_func__regexp_count(KL_FUNC_ARGS) {
     int64_t start, n = 0;
     unsigned flags;
     bool global, found;
-    KL_TRY(positive(arg(e, args, 2), 1, "start", &start, err));
+    KL_TRY(read_int_option(arg(e, args, 2), 1, "start", &start, err));
     KL_TRY(read_flags(arg(e, args, 3), &flags, &global, err));
-    KL_TRY(no_global(global, "regexp_count", err));
-    KL_TRY(begin(&s, ev, args, flags, start, err));
+    KL_TRY(reject_global(global, "regexp_count", err));
+    KL_TRY(begin_search(&s, ev, args, flags, start, err));
     for (;; n++) {
-        KL_TRY(next(&s, &found, err));
+        KL_TRY(next_match(&s, &found, err));
         if (!found) {
             break;
         }
@@ -176,19 +177,19 @@ enum kl_rc kl_func__regexp_instr(KL_FUNC_ARGS) {
     int64_t start, nth, at_end = e->n_args > 4 ? args[4].i : 0, part = e->n_args > 6 ? args[6].i : 0;
     unsigned flags;
     bool global, found;
-    KL_TRY(positive(arg(e, args, 2), 1, "start", &start, err));
-    KL_TRY(positive(arg(e, args, 3), 1, "n", &nth, err));
+    KL_TRY(read_int_option(arg(e, args, 2), 1, "start", &start, err));
+    KL_TRY(read_int_option(arg(e, args, 3), 1, "n", &nth, err));
     KL_TRY(read_flags(arg(e, args, 5), &flags, &global, err));
-    KL_TRY(no_global(global, "regexp_instr", err));
+    KL_TRY(reject_global(global, "regexp_instr", err));
     if (at_end < 0 || at_end > 1) {
         return kl_fail(err, KL_E_EXEC, "invalid value for parameter \"endoption\": %lld", (long long)at_end);
     }
     if (part < 0) {
-        return positive(&args[6], 0, "subexpr", &part, err);
+        return read_int_option(&args[6], 0, "subexpr", &part, err);
     }
-    KL_TRY(begin(&s, ev, args, flags, start, err));
+    KL_TRY(begin_search(&s, ev, args, flags, start, err));
     do {
-        KL_TRY(next(&s, &found, err));
+        KL_TRY(next_match(&s, &found, err));
     } while (found && --nth > 0);
     struct kl_slice hit = found && part <= (int64_t)(s.n - 1) ? capture(&s, (unsigned)part) : KL_SLICE_NONE;
     *ret = kl_val_int(KL_T_INT, 0);
@@ -228,7 +229,7 @@ static enum kl_rc replace(
     size_t copied = 0;
     for (int64_t i = 1; !out->failed; i++) {
         bool found;
-        KL_TRY(next(s, &found, err));
+        KL_TRY(next_match(s, &found, err));
         if (!found) {
             break;
         }
@@ -246,8 +247,8 @@ static enum kl_rc replace(
     return KL_OK;
 }
 
-static enum kl_rc replaced(struct kl_eval *ev, struct search *s, const struct kl_val *with, int64_t nth, bool all,
-    struct kl_val *ret, struct kl_err *err) {
+static enum kl_rc return_replaced(struct kl_eval *ev, struct search *s, const struct kl_val *with, int64_t nth,
+    bool all, struct kl_val *ret, struct kl_err *err) {
     struct kl_buf out;
     kl_buf_init(&out, 0);
     enum kl_rc rc = replace(s, kl_val_slice(with), nth, all, &out, err);
@@ -255,7 +256,7 @@ static enum kl_rc replaced(struct kl_eval *ev, struct search *s, const struct kl
         kl_buf_deinit(&out);
         return rc;
     }
-    return kl_func__take(ev, &out, KL_T_TEXT, ret, err);
+    return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }
 
 /* Implements regexp_replace(string, pattern, replacement [, flags]). */
@@ -264,8 +265,8 @@ enum kl_rc kl_func__regexp_replace(KL_FUNC_ARGS) {
     unsigned flags;
     bool global;
     KL_TRY(read_flags(arg(e, args, 3), &flags, &global, err));
-    KL_TRY(begin(&s, ev, args, flags, 1, err));
-    return replaced(ev, &s, &args[2], 1, global, ret, err);
+    KL_TRY(begin_search(&s, ev, args, flags, 1, err));
+    return return_replaced(ev, &s, &args[2], 1, global, ret, err);
 }
 
 /* Implements regexp_replace(string, pattern, replacement, start [, n [, flags]]). */
@@ -274,11 +275,11 @@ enum kl_rc kl_func__regexp_replace_from(KL_FUNC_ARGS) {
     int64_t start, nth;
     unsigned flags;
     bool global;
-    KL_TRY(positive(&args[3], 1, "start", &start, err));
-    KL_TRY(positive(arg(e, args, 4), 0, "n", &nth, err));
+    KL_TRY(read_int_option(&args[3], 1, "start", &start, err));
+    KL_TRY(read_int_option(arg(e, args, 4), 0, "n", &nth, err));
     KL_TRY(read_flags(arg(e, args, 5), &flags, &global, err));
-    KL_TRY(begin(&s, ev, args, flags, start, err));
-    return replaced(ev, &s, &args[2], nth, nth == 0 || (e->n_args < 5 && global), ret, err);
+    KL_TRY(begin_search(&s, ev, args, flags, start, err));
+    return return_replaced(ev, &s, &args[2], nth, nth == 0 || (e->n_args < 5 && global), ret, err);
 }
 
 /* ---- functions that return arrays in PostgreSQL; these return the arrays as JSON text ---- */
@@ -303,22 +304,22 @@ enum kl_rc kl_func__regexp_match(KL_FUNC_ARGS) {
     unsigned flags;
     bool global, found;
     KL_TRY(read_flags(arg(e, args, 2), &flags, &global, err));
-    KL_TRY(no_global(global, "regexp_match", err));
-    KL_TRY(begin(&s, ev, args, flags, 1, err));
-    KL_TRY(next(&s, &found, err));
+    KL_TRY(reject_global(global, "regexp_match", err));
+    KL_TRY(begin_search(&s, ev, args, flags, 1, err));
+    KL_TRY(next_match(&s, &found, err));
     if (!found) {
         return KL_OK;
     }
     kl_buf_init(&out, 0);
     put_captures(&s, &out);
-    return kl_func__take(ev, &out, KL_T_TEXT, ret, err);
+    return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }
 
-static enum kl_rc put_all(struct search *s, bool all, struct kl_buf *out, struct kl_err *err) {
+static enum kl_rc put_matches(struct search *s, bool all, struct kl_buf *out, struct kl_err *err) {
     bool found = true;
     kl_buf_putc(out, '[');
     for (size_t n = 0; found && (all || n == 0); n++) {
-        KL_TRY(next(s, &found, err));
+        KL_TRY(next_match(s, &found, err));
         if (found) {
             kl_buf_puts(out, n ? "," : "");
             put_captures(s, out);
@@ -335,7 +336,7 @@ static enum kl_rc put_split(struct search *s, struct kl_buf *out, struct kl_err 
     kl_buf_putc(out, '[');
     for (;;) {
         bool found;
-        KL_TRY(next(s, &found, err));
+        KL_TRY(next_match(s, &found, err));
         if (!found) {
             break;
         }
@@ -354,26 +355,26 @@ static enum kl_rc put_split(struct search *s, struct kl_buf *out, struct kl_err 
 
 /* Returns a JSON array of the substrings between the matches if `split` is set, or otherwise of the capture groups of
  * the matches. */
-static enum kl_rc listed(const struct kl_expr *e, struct kl_eval *ev, const struct kl_val *args, bool split,
+static enum kl_rc return_json_array(const struct kl_expr *e, struct kl_eval *ev, const struct kl_val *args, bool split,
     struct kl_val *ret, struct kl_err *err) {
     struct search s;
     struct kl_buf out;
     unsigned flags;
     bool global;
     KL_TRY(read_flags(arg(e, args, 2), &flags, &global, err));
-    KL_TRY(begin(&s, ev, args, flags, 1, err));
+    KL_TRY(begin_search(&s, ev, args, flags, 1, err));
     kl_buf_init(&out, 0);
-    enum kl_rc rc = split ? put_split(&s, &out, err) : put_all(&s, global, &out, err);
+    enum kl_rc rc = split ? put_split(&s, &out, err) : put_matches(&s, global, &out, err);
     if (rc != KL_OK) {
         kl_buf_deinit(&out);
         return rc;
     }
-    return kl_func__take(ev, &out, KL_T_TEXT, ret, err);
+    return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }
 
-enum kl_rc kl_func__regexp_matches(KL_FUNC_ARGS) { return listed(e, ev, args, false, ret, err); }
+enum kl_rc kl_func__regexp_matches(KL_FUNC_ARGS) { return return_json_array(e, ev, args, false, ret, err); }
 
-enum kl_rc kl_func__regexp_split(KL_FUNC_ARGS) { return listed(e, ev, args, true, ret, err); }
+enum kl_rc kl_func__regexp_split(KL_FUNC_ARGS) { return return_json_array(e, ev, args, true, ret, err); }
 
 /* ---- SIMILAR TO ---- */
 
@@ -423,7 +424,7 @@ enum kl_rc kl_func__similar_to(KL_FUNC_ARGS) {
     kl_buf_init(&pattern, 0);
     similar_pattern(kl_val_slice(&args[1]), escape, &pattern);
     enum kl_rc rc = pattern.failed
-                        ? kl_sql__no_room(err)
+                        ? kl_sql__no_memory(err)
                         : kl_regex_match(ev->steps, kl_val_slice(&args[0]), kl_buf_view(&pattern), 0, &match, err);
     kl_buf_deinit(&pattern);
     if (rc == KL_OK) {

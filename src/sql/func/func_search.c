@@ -3,11 +3,11 @@
 #include "sql/func/family.h"
 #include "text/text.h"
 
-#define LANGUAGE KL_S("english") /* default for calls without a language argument */
+#define DEFAULT_LANGUAGE KL_S("english") /* default for calls without a language argument */
 
 /* Resolves a language argument. Uses the default language if `v` is NULL. */
 static enum kl_rc language_of(const struct kl_val *v, int *ret, struct kl_err *err) {
-    return kl_text_language(v ? kl_val_slice(v) : LANGUAGE, ret, err);
+    return kl_text_language(v ? kl_val_slice(v) : DEFAULT_LANGUAGE, ret, err);
 }
 
 /* ---- building tsvector and tsquery values ---- */
@@ -23,10 +23,10 @@ enum kl_rc kl_func__to_tsvector(KL_FUNC_ARGS) {
         kl_buf_deinit(&out);
         return rc;
     }
-    return kl_func__take(ev, &out, KL_T_TEXT, ret, err);
+    return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }
 
-static enum kl_rc make_query(KL_FUNC_ARGS, enum kl_text_syntax syntax) {
+static enum kl_rc build_query(KL_FUNC_ARGS, enum kl_text_syntax syntax) {
     size_t last = e->n_args - 1;
     struct kl_text_query *q;
     struct kl_buf out;
@@ -35,14 +35,14 @@ static enum kl_rc make_query(KL_FUNC_ARGS, enum kl_text_syntax syntax) {
     KL_TRY(kl_text_query_get(language, syntax, kl_val_slice(&args[last]), &q, err));
     kl_buf_init(&out, 0);
     kl_text_query_print(q, &out);
-    return kl_func__take(ev, &out, KL_T_TEXT, ret, err);
+    return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }
 
-enum kl_rc kl_func__to_tsquery(KL_FUNC_ARGS) { return make_query(e, ev, args, ret, err, KL_TEXT_FORMULA); }
-enum kl_rc kl_func__plainto_tsquery(KL_FUNC_ARGS) { return make_query(e, ev, args, ret, err, KL_TEXT_PLAIN); }
-enum kl_rc kl_func__phraseto_tsquery(KL_FUNC_ARGS) { return make_query(e, ev, args, ret, err, KL_TEXT_PHRASE); }
-enum kl_rc kl_func__websearch_to_tsquery(KL_FUNC_ARGS) { return make_query(e, ev, args, ret, err, KL_TEXT_WEB); }
-enum kl_rc kl_func__question_to_tsquery(KL_FUNC_ARGS) { return make_query(e, ev, args, ret, err, KL_TEXT_QUESTION); }
+enum kl_rc kl_func__to_tsquery(KL_FUNC_ARGS) { return build_query(e, ev, args, ret, err, KL_TEXT_FORMULA); }
+enum kl_rc kl_func__plainto_tsquery(KL_FUNC_ARGS) { return build_query(e, ev, args, ret, err, KL_TEXT_PLAIN); }
+enum kl_rc kl_func__phraseto_tsquery(KL_FUNC_ARGS) { return build_query(e, ev, args, ret, err, KL_TEXT_PHRASE); }
+enum kl_rc kl_func__websearch_to_tsquery(KL_FUNC_ARGS) { return build_query(e, ev, args, ret, err, KL_TEXT_WEB); }
+enum kl_rc kl_func__question_to_tsquery(KL_FUNC_ARGS) { return build_query(e, ev, args, ret, err, KL_TEXT_QUESTION); }
 
 enum kl_rc kl_func__join_vectors(KL_FUNC_ARGS) {
     struct kl_buf out;
@@ -52,7 +52,7 @@ enum kl_rc kl_func__join_vectors(KL_FUNC_ARGS) {
         kl_buf_deinit(&out);
         return rc;
     }
-    return kl_func__take(ev, &out, KL_T_TEXT, ret, err);
+    return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }
 
 enum kl_rc kl_func__tsvector_length(KL_FUNC_ARGS) {
@@ -69,10 +69,10 @@ enum kl_rc kl_func__tsvector_length(KL_FUNC_ARGS) {
 static enum kl_rc match_vector(struct kl_eval *ev, const struct kl_val *vector, const struct kl_val *query,
     struct kl_val *ret, struct kl_err *err) {
     struct kl_text_query *q;
-    bool is;
+    bool matches;
     KL_TRY(kl_text_query_stored(kl_val_slice(query), &q, err));
-    KL_TRY(kl_text_match_vector(q, kl_val_slice(vector), ev->steps, &is, err));
-    *ret = kl_val_bool(is);
+    KL_TRY(kl_text_match_vector(q, kl_val_slice(vector), ev->steps, &matches, err));
+    *ret = kl_val_bool(matches);
     return KL_OK;
 }
 
@@ -92,10 +92,10 @@ static enum kl_rc query_of(const struct kl_expr *e, const struct kl_val *args, b
 static enum kl_rc match(KL_FUNC_ARGS, bool stored) {
     struct kl_text_query *q;
     int language;
-    bool is;
+    bool matches;
     KL_TRY(query_of(e, args, stored, &language, &q, err));
-    KL_TRY(kl_text_match(q, language, kl_val_slice(&args[0]), ev->steps, &is, err));
-    *ret = kl_val_bool(is);
+    KL_TRY(kl_text_match(q, language, kl_val_slice(&args[0]), ev->steps, &matches, err));
+    *ret = kl_val_bool(matches);
     return KL_OK;
 }
 
@@ -143,7 +143,7 @@ static enum kl_rc highlight(struct kl_eval *ev, struct kl_text_query *q, int lan
         kl_buf_deinit(&out);
         return rc;
     }
-    return kl_func__take(ev, &out, KL_T_TEXT, ret, err);
+    return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }
 
 /* Implements highlight(). The input text is HTML-escaped, so the result is safe to display. */
@@ -159,7 +159,7 @@ enum kl_rc kl_func__highlight(KL_FUNC_ARGS) { return highlight_html(e, ev, args,
 enum kl_rc kl_func__highlight_query(KL_FUNC_ARGS) { return highlight_html(e, ev, args, ret, err, true); }
 
 /* Applies one ts_headline option. Returns false if the name is unknown or the value is invalid. */
-static bool read_option(struct kl_slice name, struct kl_slice value, struct kl_text_marks *m, int64_t *least) {
+static bool read_option(struct kl_slice name, struct kl_slice value, struct kl_text_marks *m, int64_t *min_words) {
     int64_t n = 0;
     if (kl_slice_ieq_str(name, "StartSel")) {
         m->before = value;
@@ -167,14 +167,14 @@ static bool read_option(struct kl_slice name, struct kl_slice value, struct kl_t
         m->after = value;
     } else if (kl_slice_ieq_str(name, "HighlightAll")) {
         bool all = kl_slice_ieq_str(value, "true") || kl_slice_ieq_str(value, "on") || kl_slice_eq_str(value, "1");
-        m->most_words = all ? 0 : m->most_words;
+        m->max_words = all ? 0 : m->max_words;
     } else if (kl_slice_ieq_str(name, "MaxWords")) {
         if (!kl_parse_i64(value, &n) || n < 1 || n > 10000) {
             return false;
         }
-        m->most_words = m->most_words ? (uint32_t)n : 0;
+        m->max_words = m->max_words ? (uint32_t)n : 0;
     } else if (kl_slice_ieq_str(name, "MinWords")) {
-        return kl_parse_i64(value, least);
+        return kl_parse_i64(value, min_words);
     } else {
         return false;
     }
@@ -184,7 +184,7 @@ static bool read_option(struct kl_slice name, struct kl_slice value, struct kl_t
 /* Parses the options of ts_headline, such as "StartSel=<b>, StopSel=</b>, MaxWords=35, MinWords=15,
  * HighlightAll=false". MinWords is only validated, because an excerpt always has as many words as MaxWords allows. */
 static enum kl_rc read_options(struct kl_slice s, struct kl_text_marks *m, struct kl_err *err) {
-    int64_t least = 0;
+    int64_t min_words = 0;
     while (s.len > 0) {
         const char *comma = memchr(s.ptr, ',', s.len);
         struct kl_slice one = kl_slice(s.ptr, comma ? (size_t)(comma - s.ptr) : s.len);
@@ -195,12 +195,12 @@ static enum kl_rc read_options(struct kl_slice s, struct kl_text_marks *m, struc
         if (value.len > 1 && value.ptr[0] == '"' && value.ptr[value.len - 1] == '"') {
             value = kl_slice(value.ptr + 1, value.len - 2);
         }
-        if (!read_option(name, value, m, &least)) {
+        if (!read_option(name, value, m, &min_words)) {
             return kl_fail(err, KL_E_EXEC, "unrecognized headline parameter: \"%.*s\"", KL_FMT(one));
         }
         s = kl_slice_from(s, one.len + (comma != NULL));
     }
-    if (m->most_words && least >= m->most_words) {
+    if (m->max_words && min_words >= m->max_words) {
         return kl_fail(err, KL_E_EXEC, "MinWords should be less than MaxWords");
     }
     return KL_OK;

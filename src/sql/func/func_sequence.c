@@ -52,5 +52,5 @@ enum kl_rc kl_func__serial_sequence(KL_FUNC_ARGS) {
     const struct kl_sequence_call c = {.op = KL_SEQUENCE_OF, .column = kl_val_slice(&args[1]), .text = &text};
     enum kl_rc rc = call(ev, &args[0], c, ret, err);
     *ret = kl_val_null(KL_T_TEXT);
-    return text.len > 0 ? kl_func__take(ev, &text, KL_T_TEXT, ret, err) : rc;
+    return text.len > 0 ? kl_func__return_buf(ev, &text, KL_T_TEXT, ret, err) : rc;
 }

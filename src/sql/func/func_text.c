@@ -3,7 +3,7 @@
  * memory. */
 #include "sql/func/family.h"
 
-size_t kl_func__bytes_of(struct kl_slice s, uint64_t n) {
+size_t kl_func__prefix_bytes(struct kl_slice s, uint64_t n) {
     size_t i = 0;
     for (; i < s.len && n > 0; n--) {
         i += kl_utf8_char(kl_slice_from(s, i), NULL);
@@ -23,23 +23,23 @@ enum kl_rc kl_func__octet_length(KL_FUNC_ARGS) {
     return KL_OK;
 }
 
-static const char *find(struct kl_slice s, struct kl_slice what) {
-    if (what.len == 0) {
+static const char *find(struct kl_slice s, struct kl_slice needle) {
+    if (needle.len == 0) {
         return s.ptr;
     }
-    return s.len == 0 ? NULL : memmem(s.ptr, s.len, what.ptr, what.len);
+    return s.len == 0 ? NULL : memmem(s.ptr, s.len, needle.ptr, needle.len);
 }
 
 enum kl_rc kl_func__strpos(KL_FUNC_ARGS) {
-    struct kl_slice s = kl_val_slice(&args[0]), what = kl_val_slice(&args[1]);
-    const char *at = find(s, what);
-    int64_t place = 0;
-    if (what.len == 0) {
-        place = 1;
+    struct kl_slice s = kl_val_slice(&args[0]), needle = kl_val_slice(&args[1]);
+    const char *at = find(s, needle);
+    int64_t position = 0;
+    if (needle.len == 0) {
+        position = 1;
     } else if (at) {
-        place = (int64_t)kl_utf8_len(kl_slice(s.ptr, (size_t)(at - s.ptr))) + 1;
+        position = (int64_t)kl_utf8_len(kl_slice(s.ptr, (size_t)(at - s.ptr))) + 1;
     }
-    *ret = kl_val_int(KL_T_INT, place);
+    *ret = kl_val_int(KL_T_INT, position);
     return KL_OK;
 }
 
@@ -63,16 +63,16 @@ enum kl_rc kl_func__substr(KL_FUNC_ARGS) {
     }
     start = KL_MAX(start, (int64_t)1);
     if (end <= start) {
-        kl_func__give(ret, KL_SLICE_NONE);
+        kl_func__return_text(ret, KL_SLICE_NONE);
         return KL_OK;
     }
-    s = kl_slice_from(s, kl_func__bytes_of(s, (uint64_t)(start - 1)));
-    kl_func__give(ret, kl_slice(s.ptr, kl_func__bytes_of(s, (uint64_t)(end - start))));
+    s = kl_slice_from(s, kl_func__prefix_bytes(s, (uint64_t)(start - 1)));
+    kl_func__return_text(ret, kl_slice(s.ptr, kl_func__prefix_bytes(s, (uint64_t)(end - start))));
     return KL_OK;
 }
 
 /* Returns the number of characters that left() or right() keeps. A negative n means all but -n characters. */
-static uint64_t keep(struct kl_slice s, int64_t n) {
+static uint64_t chars_to_keep(struct kl_slice s, int64_t n) {
     if (n >= 0) {
         return (uint64_t)n;
     }
@@ -82,14 +82,14 @@ static uint64_t keep(struct kl_slice s, int64_t n) {
 
 enum kl_rc kl_func__left(KL_FUNC_ARGS) {
     struct kl_slice s = kl_val_slice(&args[0]);
-    kl_func__give(ret, kl_slice(s.ptr, kl_func__bytes_of(s, keep(s, args[1].i))));
+    kl_func__return_text(ret, kl_slice(s.ptr, kl_func__prefix_bytes(s, chars_to_keep(s, args[1].i))));
     return KL_OK;
 }
 
 enum kl_rc kl_func__right(KL_FUNC_ARGS) {
     struct kl_slice s = kl_val_slice(&args[0]);
-    uint64_t all = kl_utf8_len(s), wanted = keep(s, args[1].i);
-    kl_func__give(ret, kl_slice_from(s, kl_func__bytes_of(s, wanted >= all ? 0 : all - wanted)));
+    uint64_t all = kl_utf8_len(s), wanted = chars_to_keep(s, args[1].i);
+    kl_func__return_text(ret, kl_slice_from(s, kl_func__prefix_bytes(s, wanted >= all ? 0 : all - wanted)));
     return KL_OK;
 }
 
@@ -122,12 +122,12 @@ enum kl_rc kl_func__split_part(KL_FUNC_ARGS) {
         return kl_fail(err, KL_E_EXEC, "field position must not be zero");
     }
     if (s.len == 0) {
-        kl_func__give(ret, KL_SLICE_NONE);
+        kl_func__return_text(ret, KL_SLICE_NONE);
     } else if (delimiter.len == 0) {
-        kl_func__give(ret, n == 1 || n == -1 ? s : KL_SLICE_NONE);
+        kl_func__return_text(ret, n == 1 || n == -1 ? s : KL_SLICE_NONE);
     } else {
         n = n < 0 ? count_fields(s, delimiter) + 1 + n : n;
-        kl_func__give(ret, n > 0 ? field(s, delimiter, n) : KL_SLICE_NONE);
+        kl_func__return_text(ret, n > 0 ? field(s, delimiter, n) : KL_SLICE_NONE);
     }
     return KL_OK;
 }
@@ -135,15 +135,15 @@ enum kl_rc kl_func__split_part(KL_FUNC_ARGS) {
 enum kl_rc kl_func__replace(KL_FUNC_ARGS) {
     struct kl_slice s = kl_val_slice(&args[0]), from = kl_val_slice(&args[1]), to = kl_val_slice(&args[2]);
     if (from.len == 0 || s.len == 0) {
-        kl_func__give(ret, s);
+        kl_func__return_text(ret, s);
         return KL_OK;
     }
     size_t hits = (size_t)count_fields(s, from) - 1, len, grown;
     if (__builtin_mul_overflow(hits, to.len, &grown) || __builtin_add_overflow(s.len - hits * from.len, grown, &len)) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     char *out;
-    KL_TRY(kl_expr__text_room(ev, len, &out, err));
+    KL_TRY(kl_expr__alloc_text(ev, len, &out, err));
     size_t n = 0;
     for (const char *at; (at = find(s, from)) != NULL;) {
         size_t before = (size_t)(at - s.ptr);
@@ -161,7 +161,7 @@ enum kl_rc kl_func__replace(KL_FUNC_ARGS) {
     if (s.len) {
         memcpy(out + n, s.ptr, s.len);
     }
-    kl_func__give(ret, kl_slice(out, len));
+    kl_func__return_text(ret, kl_slice(out, len));
     return KL_OK;
 }
 
@@ -175,7 +175,7 @@ enum kl_rc kl_func__concat(KL_FUNC_ARGS) {
             kl_func__put_plain(&out, &args[i]);
         }
     }
-    return kl_func__take(ev, &out, KL_T_TEXT, ret, err);
+    return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }
 
 enum kl_rc kl_func__concat_ws(KL_FUNC_ARGS) {
@@ -197,7 +197,7 @@ enum kl_rc kl_func__concat_ws(KL_FUNC_ARGS) {
         first = false;
         kl_func__put_plain(&out, &args[i]);
     }
-    return kl_func__take(ev, &out, KL_T_TEXT, ret, err);
+    return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }
 
 enum kl_rc kl_func__bit_length(KL_FUNC_ARGS) {
@@ -216,10 +216,10 @@ enum kl_rc kl_func__overlay(KL_FUNC_ARGS) {
     }
     struct kl_buf out;
     kl_buf_init(&out, 0);
-    kl_buf_append(&out, s.ptr, kl_func__bytes_of(s, (uint64_t)(from - 1)));
+    kl_buf_append(&out, s.ptr, kl_func__prefix_bytes(s, (uint64_t)(from - 1)));
     kl_buf_slice(&out, with);
-    kl_buf_slice(&out, kl_slice_from(s, kl_func__bytes_of(s, (uint64_t)KL_MAX(end - 1, 0))));
-    return kl_func__take(ev, &out, KL_T_TEXT, ret, err);
+    kl_buf_slice(&out, kl_slice_from(s, kl_func__prefix_bytes(s, (uint64_t)KL_MAX(end - 1, 0))));
+    return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }
 
 enum kl_rc kl_func__num_nonnulls(KL_FUNC_ARGS) {

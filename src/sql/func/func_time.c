@@ -153,14 +153,14 @@ static enum kl_rc bad_unit(struct kl_slice name, enum unit unit, uint8_t type, s
 
 /* ---- extract ---- */
 
-struct moment {
+struct date_fields {
     int32_t day; /* days since 1970-01-01 */
     int year, month, mday;
     int64_t us; /* microseconds since midnight */
 };
 
-static struct moment moment_of(const struct kl_val *v) {
-    struct moment m;
+static struct date_fields date_fields_of(const struct kl_val *v) {
+    struct date_fields m;
     if (v->type == KL_T_DATE) {
         m.day = (int32_t)v->i;
         m.us = 0;
@@ -212,7 +212,7 @@ static bool time_part(enum unit unit, int64_t us, struct kl_val *ret) {
 }
 
 /* Extracts a calendar unit, such as the month or the day of the week, from a date. Returns false for any other unit. */
-static bool date_part_of(enum unit unit, const struct moment *m, struct kl_val *ret) {
+static bool date_part_of(enum unit unit, const struct date_fields *m, struct kl_val *ret) {
     int year = 0, week = 0;
     if (unit == U_WEEK || unit == U_ISOYEAR) {
         iso_week(m->day, &year, &week);
@@ -274,8 +274,8 @@ static bool interval_part(enum unit unit, struct kl_interval iv, struct kl_val *
     }
 }
 
-static bool point_part(enum unit unit, const struct kl_val *v, struct kl_val *ret) {
-    struct moment m = moment_of(v);
+static bool timestamp_part(enum unit unit, const struct kl_val *v, struct kl_val *ret) {
+    struct date_fields m = date_fields_of(v);
     if (unit == U_EPOCH) {
         return v->type == KL_T_DATE ? set_int(ret, v->i * 86400) : set_scaled(ret, v->i, 6);
     }
@@ -296,7 +296,7 @@ static enum kl_rc extract(struct kl_slice name, const struct kl_val *v, struct k
     } else if (v->type == KL_T_TIME) {
         ok = unit == U_EPOCH ? set_scaled(ret, v->i, 6) : time_part(unit, v->i, ret);
     } else {
-        ok = point_part(unit, v, ret);
+        ok = timestamp_part(unit, v, ret);
     }
     return ok ? KL_OK : bad_unit(name, unit, v->type, err);
 }
@@ -360,10 +360,11 @@ static int first_year(enum unit unit, int year) {
 }
 
 /* Truncates a timestamp to the start of the named unit. Weeks start on Monday. */
-static enum kl_rc trunc_point(struct kl_slice name, int64_t us, uint8_t type, struct kl_val *ret, struct kl_err *err) {
+static enum kl_rc trunc_timestamp(
+    struct kl_slice name, int64_t us, uint8_t type, struct kl_val *ret, struct kl_err *err) {
     enum unit unit = unit_of(name);
     struct kl_val v = kl_val_int(KL_T_TIMESTAMP, us);
-    struct moment m = moment_of(&v);
+    struct date_fields m = date_fields_of(&v);
     int64_t day;
     if (unit_us[unit]) {
         *ret = kl_val_int(type, kl_floor_div(us, unit_us[unit]) * unit_us[unit]);
@@ -411,19 +412,19 @@ enum kl_rc kl_func__date_trunc(KL_FUNC_ARGS) {
         return KL_OK;
     }
     int64_t us = v->type == KL_T_DATE ? v->i * KL_US_PER_DAY : v->i;
-    return trunc_point(kl_val_slice(&args[0]), us, e->type.id, ret, err);
+    return trunc_timestamp(kl_val_slice(&args[0]), us, e->type.id, ret, err);
 }
 
 /* ---- constructors ---- */
 
-static int64_t last_us(void) { return ((int64_t)kl_date_from_ymd(9999, 12, 31) + 1) * KL_US_PER_DAY - 1; }
+static int64_t max_timestamp_us(void) { return ((int64_t)kl_date_from_ymd(9999, 12, 31) + 1) * KL_US_PER_DAY - 1; }
 
 enum kl_rc kl_func__to_timestamp(KL_FUNC_ARGS) {
     double seconds = kl_expr__to_double(&args[0]), us = rint(seconds * 1e6);
     if (isnan(seconds)) {
         return kl_fail(err, KL_E_TYPE, "timestamp cannot be NaN");
     }
-    if (us > (double)last_us() || us < (double)kl_date_from_ymd(1, 1, 1) * (double)KL_US_PER_DAY) {
+    if (us > (double)max_timestamp_us() || us < (double)kl_date_from_ymd(1, 1, 1) * (double)KL_US_PER_DAY) {
         return kl_fail(err, KL_E_TYPE, "timestamp out of range: \"%g\"", seconds);
     }
     *ret = kl_val_int(KL_T_DATETIME, (int64_t)us);

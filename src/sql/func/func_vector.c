@@ -7,20 +7,20 @@
 
 #define MAX_DIM 8192
 
-static enum kl_rc fail(const char *name, enum kl_rc rc, const char *what, struct kl_err *err) {
+static enum kl_rc fail(const char *name, enum kl_rc rc, const char *message, struct kl_err *err) {
     char upper[32];
     size_t n = 0;
     for (; name[n] && n + 1 < sizeof(upper); n++) {
         upper[n] = (char)kl_utf8_upper((unsigned char)name[n]);
     }
     upper[n] = '\0';
-    return kl_fail(err, rc, "%s() %s", upper, what);
+    return kl_fail(err, rc, "%s() %s", upper, message);
 }
 
 static enum kl_rc fail_dims(const char *name, uint32_t a, uint32_t b, struct kl_err *err) {
-    char what[80];
-    snprintf(what, sizeof(what), "dimension mismatch: row has %u, query has %u", a, b);
-    return fail(name, KL_E_TYPE, what, err);
+    char message[80];
+    snprintf(message, sizeof(message), "dimension mismatch: row has %u, query has %u", a, b);
+    return fail(name, KL_E_TYPE, message, err);
 }
 
 struct vector {
@@ -60,18 +60,19 @@ static bool parse_numbers(struct kl_slice s, float *out, uint32_t *ret_dim) {
 /* Parses a non-empty vector from a string into the arena. `name` is the SQL function to report in errors. */
 static enum kl_rc parse_vector(
     const char *name, struct kl_slice s, struct kl_arena *arena, struct vector *ret, struct kl_err *err) {
-    size_t most = 1;
+    size_t max_dim = 1;
     for (size_t i = 0; i < s.len; i++) {
-        most += s.ptr[i] == ',';
+        max_dim += s.ptr[i] == ',';
     }
-    float *data = kl_arena_alloc(arena, KL_MIN(most, (size_t)MAX_DIM) * sizeof(float));
+    float *data = kl_arena_alloc(arena, KL_MIN(max_dim, (size_t)MAX_DIM) * sizeof(float));
     if (!data) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     if (!parse_numbers(s, data, &ret->dim)) {
-        char what[160];
-        snprintf(what, sizeof(what), "failed to parse JSON query vector: %.*s", (int)KL_MIN(s.len, (size_t)80), s.ptr);
-        return fail(name, KL_E_TYPE, what, err);
+        char message[160];
+        snprintf(
+            message, sizeof(message), "failed to parse JSON query vector: %.*s", (int)KL_MIN(s.len, (size_t)80), s.ptr);
+        return fail(name, KL_E_TYPE, message, err);
     }
     if (ret->dim == 0) {
         return fail(name, KL_E_EXEC, "query vector cannot be empty", err);
@@ -89,7 +90,7 @@ static enum kl_rc vector_of(
     return parse_vector(e->func->name, kl_val_slice(v), ev->arena, ret, err);
 }
 
-static enum kl_rc measure(KL_FUNC_ARGS, enum kl_metric m, double sign) {
+static enum kl_rc eval_distance(KL_FUNC_ARGS, enum kl_metric m, double sign) {
     struct vector a, b;
     KL_TRY(vector_of(e, ev, &args[0], &a, err));
     KL_TRY(vector_of(e, ev, &args[1], &b, err));
@@ -100,13 +101,13 @@ static enum kl_rc measure(KL_FUNC_ARGS, enum kl_metric m, double sign) {
     return KL_OK;
 }
 
-enum kl_rc kl_func__cosine_distance(KL_FUNC_ARGS) { return measure(e, ev, args, ret, err, KL_METRIC_COSINE, 1); }
+enum kl_rc kl_func__cosine_distance(KL_FUNC_ARGS) { return eval_distance(e, ev, args, ret, err, KL_METRIC_COSINE, 1); }
 
-enum kl_rc kl_func__l2_distance(KL_FUNC_ARGS) { return measure(e, ev, args, ret, err, KL_METRIC_L2, 1); }
+enum kl_rc kl_func__l2_distance(KL_FUNC_ARGS) { return eval_distance(e, ev, args, ret, err, KL_METRIC_L2, 1); }
 
-enum kl_rc kl_func__dot_distance(KL_FUNC_ARGS) { return measure(e, ev, args, ret, err, KL_METRIC_DOT, 1); }
+enum kl_rc kl_func__dot_distance(KL_FUNC_ARGS) { return eval_distance(e, ev, args, ret, err, KL_METRIC_DOT, 1); }
 
-enum kl_rc kl_func__inner_product(KL_FUNC_ARGS) { return measure(e, ev, args, ret, err, KL_METRIC_DOT, -1); }
+enum kl_rc kl_func__inner_product(KL_FUNC_ARGS) { return eval_distance(e, ev, args, ret, err, KL_METRIC_DOT, -1); }
 
 enum kl_rc kl_func__prepare_vectors(
     struct kl_expr_builder *b, const char *name, struct kl_expr **pair, int position, struct kl_err *err) {

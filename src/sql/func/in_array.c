@@ -32,7 +32,7 @@ static enum kl_rc read_elements(
         return kl_fail(err, KL_E_TYPE, "malformed array literal: \"%.*s\"", KL_FMT(kl_val_slice(&text)));
     }
     *ret = (struct kl_expr_set){
-        .of = e->args[1], .cmp = kl_expr__cmp_fn(type, type), .vals = a.vals, .has_null = text.null};
+        .node = e->args[1], .cmp = kl_expr__cmp_fn(type, type), .vals = a.vals, .has_null = text.null};
     for (size_t i = 0; i < a.n; i++) {
         struct kl_val element = a.vals[i];
         element.flags |= text.flags & KL_VAL_IGNORE_ZONE;
@@ -54,13 +54,13 @@ static struct kl_expr_set *copy_to_heap(const struct kl_expr_set *from) {
     struct kl_expr_set *set = kl_xcalloc(1, bytes);
     *set = *from;
     set->vals = (struct kl_val *)(set + 1);
-    char *room = (char *)(set->vals + set->n);
+    char *data = (char *)(set->vals + set->n);
     for (size_t i = 0; i < set->n; i++) {
         size_t len = kl_val_borrowed(&from->vals[i]);
         set->vals[i] = from->vals[i];
         if (len > 0) {
-            set->vals[i].s = memcpy(room, from->vals[i].s, len);
-            room += len;
+            set->vals[i].s = memcpy(data, from->vals[i].s, len);
+            data += len;
         }
     }
     return set;
@@ -72,7 +72,7 @@ enum kl_rc kl_in_array_elements(
     if (set == NULL) {
         set = KL_ARENA_NEW(ev->arena, struct kl_expr_set);
         if (set == NULL) {
-            return kl_sql__no_room(err);
+            return kl_sql__no_memory(err);
         }
         KL_TRY(read_elements(e, ev, set, err));
         if (ev->sets != NULL) {

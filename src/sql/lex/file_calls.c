@@ -32,7 +32,7 @@ enum kl_rc kl_sql_file_calls(
     struct kl_lexer s;
     size_t n = 0;
     if (calls == NULL) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     kl_sql__scan_init(&s, sql);
     do {

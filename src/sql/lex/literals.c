@@ -21,7 +21,7 @@ static bool code_point(const char *p, const char *end, int digits, uint32_t *ret
 
 /* Decodes one escape sequence into *out and advances both pointers. *p must point just after the backslash. Never
  * writes more bytes than it reads. Returns false if the sequence is invalid. */
-static bool escape(const char **p, const char *end, char **out) {
+static bool decode_escape(const char **p, const char *end, char **out) {
     static const char names[] = "bfnrtv", chars[] = "\b\f\n\r\t\v";
     char c = *(*p)++;
     const char *known = memchr(names, c, strlen(names));
@@ -82,7 +82,7 @@ enum kl_rc kl_sql__string(const struct kl_tok *t, struct kl_arena *arena, struct
     while (p < end) {
         if (*p == '\\' && escapes) {
             p++;
-            if (p == end || !escape(&p, end, &out)) {
+            if (p == end || !decode_escape(&p, end, &out)) {
                 return KL_E_INVALID_SQL;
             }
         } else {

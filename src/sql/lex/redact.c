@@ -19,7 +19,7 @@ static bool is_word(const struct kl_tok *t, const char *word) {
     return t->kind == KL_TOK_WORD && t->text.len == w.len && strncasecmp(t->text.ptr, w.ptr, w.len) == 0;
 }
 
-static bool names_secret(const struct kl_tok *t) { return is_word(t, "password") || is_word(t, "credentials"); }
+static bool is_secret_keyword(const struct kl_tok *t) { return is_word(t, "password") || is_word(t, "credentials"); }
 
 static bool is_one_of(const struct kl_tok *t, const char *const *words, size_t n) {
     while (n > 0 && !is_word(t, words[n - 1])) {
@@ -29,24 +29,26 @@ static bool is_one_of(const struct kl_tok *t, const char *const *words, size_t n
 }
 
 /* Returns true if white space or a comment separates two consecutive tokens. */
-static bool apart(const struct kl_tok *a, const struct kl_tok *b) { return a->text.ptr + a->text.len != b->text.ptr; }
+static bool are_separated(const struct kl_tok *a, const struct kl_tok *b) {
+    return a->text.ptr + a->text.len != b->text.ptr;
+}
 
 /* Returns true if t is part of a secret value. `before` is the previous token, which is either part of the secret or
  * the keyword that introduces it. */
-static bool goes_on(const struct kl_tok *before, const struct kl_tok *t) {
-    if (names_secret(before)) {
+static bool continues_secret(const struct kl_tok *before, const struct kl_tok *t) {
+    if (is_secret_keyword(before)) {
         /* before any other punctuation, the keyword was a column name */
         return t->punct == '\0' || t->punct == '(' || t->punct == '[';
     }
-    return before->kind == KL_TOK_OP || !apart(before, t);
+    return before->kind == KL_TOK_OP || !are_separated(before, t);
 }
 
 /* Returns true if values rather than names follow `word`. Only certain keywords change this state; any other token
  * keeps the current state, `in_values`. */
-static bool begins_values(const struct kl_tok *word, bool now) {
+static bool begins_values(const struct kl_tok *word, bool in_values) {
     static const char *const yes[] = {"values", "in", "like", "ilike"};
     static const char *const no[] = {"and", "from", "group", "on", "or", "order", "returning", "select", "where"};
-    return is_one_of(word, yes, KL_LEN(yes)) || (now && !is_one_of(word, no, KL_LEN(no)));
+    return is_one_of(word, yes, KL_LEN(yes)) || (in_values && !is_one_of(word, no, KL_LEN(no)));
 }
 
 /* Returns true if a double-quoted identifier is probably a MySQL-style string. That is the case if it appears among
@@ -70,7 +72,7 @@ static bool begins_with_curly_quote(struct kl_slice word) {
 
 /* Returns true if every quote is closed and no quoted token is directly followed by a word or literal, as in 'it's'.
  * Returns false for a statement longer than READ_BYTES. */
-static bool has_sound_quotes(struct kl_slice stmt) {
+static bool has_balanced_quotes(struct kl_slice stmt) {
     struct kl_lexer s;
     struct kl_tok t, before = {0};
     if (stmt.len > READ_BYTES) {
@@ -79,7 +81,7 @@ static bool has_sound_quotes(struct kl_slice stmt) {
     kl_sql__scan_init(&s, stmt);
     for (kl_sql__scan(&s, &t); t.kind != KL_TOK_END && t.kind != KL_TOK_BAD; kl_sql__scan(&s, &t)) {
         bool follows = t.kind == KL_TOK_WORD || t.kind == KL_TOK_INT || t.kind == KL_TOK_NUMBER || is_quoted(&t);
-        if (follows && is_quoted(&before) && !apart(&before, &t)) {
+        if (follows && is_quoted(&before) && !are_separated(&before, &t)) {
             return false;
         }
         before = t;
@@ -91,29 +93,29 @@ void kl_sql_redact(struct kl_slice stmt, size_t max, struct kl_buf *out) {
     struct kl_lexer s;
     struct kl_tok t, before = {0};
     size_t start = out->len;
-    bool sound = has_sound_quotes(stmt);
+    bool balanced = has_balanced_quotes(stmt);
     stmt.len = KL_MIN(stmt.len, READ_BYTES);
     bool secret = false; /* true within a secret, which is redacted whatever its token kind: PASSWORD x, PASSWORD = x */
     bool values = false;
     kl_sql__scan_init(&s, stmt);
     for (kl_sql__scan(&s, &t); t.kind != KL_TOK_END; kl_sql__scan(&s, &t)) {
         bool first = before.text.ptr == NULL, value = is_value(&t);
-        bool readable = t.kind != KL_TOK_BAD && !begins_with_curly_quote(t.text) && (sound || !is_quoted(&t));
+        bool readable = t.kind != KL_TOK_BAD && !begins_with_curly_quote(t.text) && (balanced || !is_quoted(&t));
         if (!readable || out->len - start + t.text.len + 1 > max) {
             kl_buf_puts(out, "...");
             return;
         }
-        if (!first && apart(&before, &t)) {
+        if (!first && are_separated(&before, &t)) {
             kl_buf_putc(out, ' ');
         }
-        secret = secret && goes_on(&before, &t);
+        secret = secret && continues_secret(&before, &t);
         values = begins_values(&t, values);
         if (value || (secret && t.kind != KL_TOK_OP) || is_misquoted(&s, &before, &t, values)) {
             kl_buf_putc(out, '?');
         } else {
             kl_buf_slice(out, t.text);
         }
-        secret = secret || names_secret(&t);
+        secret = secret || is_secret_keyword(&t);
         before = t;
     }
 }
@@ -125,7 +127,7 @@ bool kl_sql_has_secret(struct kl_slice stmt) {
     kl_sql__scan_init(&s, stmt);
     do {
         kl_sql__scan(&s, &t);
-    } while (t.kind != KL_TOK_END && t.kind != KL_TOK_BAD && !names_secret(&t));
+    } while (t.kind != KL_TOK_END && t.kind != KL_TOK_BAD && !is_secret_keyword(&t));
     return t.kind != KL_TOK_END;
 }
 
@@ -152,7 +154,7 @@ static struct kl_slice last_word(struct kl_slice text) {
     return kl_slice(text.ptr + start, end - start);
 }
 
-static bool has(struct kl_slice text, struct kl_slice part) {
+static bool contains(struct kl_slice text, struct kl_slice part) {
     return part.len > 0 && part.len <= text.len && memmem(text.ptr, text.len, part.ptr, part.len) != NULL;
 }
 
@@ -172,9 +174,9 @@ void kl_sql_redact_message(
         struct kl_slice name = end != NULL ? kl_slice(text, (size_t)(end - text)) : KL_SLICE_NONE;
         /* the name with its quotes, to detect a misquoted string as in: column "some text" does not exist */
         struct kl_slice quoted = kl_slice(text - 1, name.len + 2);
-        bool known =
-            has(redacted_stmt, name) || (is_named_kind(last_word(kl_slice(message.ptr, i))) &&
-                                            !begins_with_curly_quote(name) && !(quote == '"' && has(stmt, quoted)));
+        bool known = contains(redacted_stmt, name) ||
+                     (is_named_kind(last_word(kl_slice(message.ptr, i))) && !begins_with_curly_quote(name) &&
+                         !(quote == '"' && contains(stmt, quoted)));
         if (end != NULL && known && !is_key) {
             i = (size_t)(end - message.ptr);
             continue;

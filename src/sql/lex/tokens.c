@@ -57,13 +57,13 @@ static inline bool is_word_part(const char *p) {
     return c == C_WORD || c == C_DIGIT || c == C_DOLLAR;
 }
 
-static void make(struct kl_lexer *s, struct kl_tok *t, enum kl_tok_kind kind, const char *from, const char *to) {
+static void make_token(struct kl_lexer *s, struct kl_tok *t, enum kl_tok_kind kind, const char *from, const char *to) {
     *t = (struct kl_tok){.kind = (uint8_t)kind, .text = kl_slice(from, (size_t)(to - from))};
     s->cur = to;
 }
 
-static void bad(struct kl_lexer *s, struct kl_tok *t, const char *from, const char *to, uint8_t flags) {
-    make(s, t, KL_TOK_BAD, from, to);
+static void make_bad_token(struct kl_lexer *s, struct kl_tok *t, const char *from, const char *to, uint8_t flags) {
+    make_token(s, t, KL_TOK_BAD, from, to);
     t->flags = flags;
 }
 
@@ -104,7 +104,7 @@ static bool skip_blank(struct kl_lexer *s) {
 
 /* Reads a quoted token of this kind. `from` is the start of the token, including any prefix, and `open` is its opening
  * quote. */
-static void quoted(
+static void read_quoted(
     struct kl_lexer *s, struct kl_tok *t, enum kl_tok_kind kind, const char *from, const char *open, bool escapes) {
     char q = *open;
     uint8_t flags = escapes ? KL_TOK_ESCAPES : 0;
@@ -123,14 +123,14 @@ static void quoted(
                 p++;
                 continue;
             }
-            make(s, t, kind, from, p + 1);
+            make_token(s, t, kind, from, p + 1);
             t->flags = flags;
             t->body_off = (uint8_t)(open + 1 - from);
             t->body_tail = 1;
             return;
         }
     }
-    bad(s, t, from, s->end, KL_TOK_OPEN_QUOTE);
+    make_bad_token(s, t, from, s->end, KL_TOK_OPEN_QUOTE);
 }
 
 /* Returns the quote that continues the string before p, or NULL. Only white space and -- comments may come between
@@ -151,23 +151,23 @@ static const char *find_continuation(const char *p, const char *end) {
 }
 
 /* Reads E'...' with its continuations, in which a backslash also escapes a quote. */
-static void escape_string(struct kl_lexer *s, struct kl_tok *t) {
+static void read_escape_string(struct kl_lexer *s, struct kl_tok *t) {
     const char *from = s->cur, *open;
-    quoted(s, t, KL_TOK_STRING, from, from + 1, true);
+    read_quoted(s, t, KL_TOK_STRING, from, from + 1, true);
     while ((open = find_continuation(s->cur, s->end)) != NULL) {
-        quoted(s, t, KL_TOK_OTHER, from, open, true);
+        read_quoted(s, t, KL_TOK_OTHER, from, open, true);
         t->body_off = 2;
     }
 }
 
 /* Reads a token that starts with $, which is either a parameter or a dollar-quoted string. */
-static void dollar(struct kl_lexer *s, struct kl_tok *t) {
+static void read_dollar(struct kl_lexer *s, struct kl_tok *t) {
     const char *from = s->cur, *p = from + 1;
     if (p < s->end && class_of(p) == C_DIGIT) {
         while (p < s->end && class_of(p) == C_DIGIT) {
             p++;
         }
-        make(s, t, p < s->end && is_word_part(p) ? KL_TOK_BAD : KL_TOK_PARAM, from, p);
+        make_token(s, t, p < s->end && is_word_part(p) ? KL_TOK_BAD : KL_TOK_PARAM, from, p);
         return;
     }
     while (p < s->end && (class_of(p) == C_WORD || class_of(p) == C_DIGIT)) {
@@ -175,25 +175,25 @@ static void dollar(struct kl_lexer *s, struct kl_tok *t) {
     }
     size_t tag = (size_t)(p - from) + 1;
     if (p == s->end || *p != '$' || tag > 200) {
-        bad(s, t, from, from + 1, 0);
+        make_bad_token(s, t, from, from + 1, 0);
         return;
     }
     const char *body = p + 1, *q = body;
     while ((q = memchr(q, '$', (size_t)(s->end - q))) && (size_t)(s->end - q) >= tag) {
         if (memcmp(q, from, tag) == 0) {
-            make(s, t, KL_TOK_STRING, from, q + tag);
+            make_token(s, t, KL_TOK_STRING, from, q + tag);
             t->flags = KL_TOK_DOLLAR;
             t->body_off = t->body_tail = (uint8_t)tag;
             return;
         }
         q++;
     }
-    bad(s, t, from, s->end, KL_TOK_OPEN_QUOTE);
+    make_bad_token(s, t, from, s->end, KL_TOK_OPEN_QUOTE);
 }
 
 /* Reads an integer, or a number with a decimal point or an exponent. It becomes KL_TOK_BAD if a letter follows
  * directly. */
-static void number(struct kl_lexer *s, struct kl_tok *t) {
+static void read_number(struct kl_lexer *s, struct kl_tok *t) {
     const char *from = s->cur, *p = from;
     enum kl_tok_kind kind = KL_TOK_INT;
     while (p < s->end && class_of(p) == C_DIGIT) {
@@ -221,49 +221,49 @@ static void number(struct kl_lexer *s, struct kl_tok *t) {
         }
         kind = KL_TOK_BAD;
     }
-    make(s, t, kind, from, p);
+    make_token(s, t, kind, from, p);
 }
 
 /* Reads a keyword or an unquoted identifier, or a literal with one of the prefixes E, X, B, N and U&. */
-static void word(struct kl_lexer *s, struct kl_tok *t) {
+static void read_word(struct kl_lexer *s, struct kl_tok *t) {
     const char *from = s->cur, *p = from + 1, *end = s->end;
     if (p < end && *p == '\'') {
         switch (*from) {
         case 'e':
         case 'E':
-            escape_string(s, t);
+            read_escape_string(s, t);
             return;
         case 'x':
         case 'X':
-            quoted(s, t, KL_TOK_BYTES, from, p, false);
+            read_quoted(s, t, KL_TOK_BYTES, from, p, false);
             return;
         case 'b':
         case 'B':
         case 'n':
         case 'N':
-            quoted(s, t, KL_TOK_OTHER, from, p, false);
+            read_quoted(s, t, KL_TOK_OTHER, from, p, false);
             return;
         default:
             break;
         }
     }
     if ((*from == 'u' || *from == 'U') && end - p >= 2 && p[0] == '&' && (p[1] == '\'' || p[1] == '"')) {
-        quoted(s, t, KL_TOK_OTHER, from, p + 1, false);
+        read_quoted(s, t, KL_TOK_OTHER, from, p + 1, false);
         return;
     }
     while (p < end && is_word_part(p)) {
         p++;
     }
-    make(s, t, KL_TOK_WORD, from, p);
+    make_token(s, t, KL_TOK_WORD, from, p);
 }
 
 /* Reads an operator. Remembers the trailing + and - signs that it excludes, so that a long run of them is scanned only
  * once. */
-static void operator_(struct kl_lexer *s, struct kl_tok *t) {
+static void read_operator(struct kl_lexer *s, struct kl_tok *t) {
     const char *from = s->cur, *p = from;
     bool keeps_sign = false;
     if (from >= s->signs && from < s->signs_end) {
-        make(s, t, KL_TOK_OP, from, from + 1);
+        make_token(s, t, KL_TOK_OP, from, from + 1);
         return;
     }
     for (; p < s->end && class_of(p) == C_OP; p++) {
@@ -277,64 +277,64 @@ static void operator_(struct kl_lexer *s, struct kl_tok *t) {
         p--;
     }
     s->signs = p;
-    make(s, t, KL_TOK_OP, from, p);
+    make_token(s, t, KL_TOK_OP, from, p);
 }
 
 static void punct(struct kl_lexer *s, struct kl_tok *t) {
     char c = *s->cur;
-    make(s, t, KL_TOK_PUNCT, s->cur, s->cur + 1);
+    make_token(s, t, KL_TOK_PUNCT, s->cur, s->cur + 1);
     t->punct = c;
 }
 
 void kl_sql__scan(struct kl_lexer *s, struct kl_tok *t) {
     if (!skip_blank(s)) {
-        bad(s, t, s->cur, s->end, KL_TOK_OPEN_COMMENT);
+        make_bad_token(s, t, s->cur, s->end, KL_TOK_OPEN_COMMENT);
         return;
     }
     if (s->cur == s->end) {
-        make(s, t, KL_TOK_END, s->cur, s->cur);
+        make_token(s, t, KL_TOK_END, s->cur, s->cur);
         return;
     }
     const char *p = s->cur;
     bool more = p + 1 < s->end;
     switch (class_of(p)) {
     case C_WORD:
-        word(s, t);
+        read_word(s, t);
         return;
     case C_DIGIT:
-        number(s, t);
+        read_number(s, t);
         return;
     case C_QUOTE:
-        quoted(s, t, KL_TOK_STRING, p, p, false);
+        read_quoted(s, t, KL_TOK_STRING, p, p, false);
         return;
     case C_IDENT:
-        quoted(s, t, KL_TOK_IDENT, p, p, false);
+        read_quoted(s, t, KL_TOK_IDENT, p, p, false);
         return;
     case C_DOLLAR:
-        dollar(s, t);
+        read_dollar(s, t);
         return;
     case C_OP:
-        operator_(s, t);
+        read_operator(s, t);
         return;
     case C_PUNCT:
         punct(s, t);
         return;
     case C_DOT:
         if (more && class_of(p + 1) == C_DIGIT) {
-            number(s, t);
+            read_number(s, t);
         } else {
             punct(s, t);
         }
         return;
     case C_COLON:
         if (more && (p[1] == ':' || p[1] == '=')) {
-            make(s, t, KL_TOK_OP, p, p + 2);
+            make_token(s, t, KL_TOK_OP, p, p + 2);
         } else {
             punct(s, t);
         }
         return;
     default:
-        bad(s, t, p, p + 1, 0);
+        make_bad_token(s, t, p, p + 1, 0);
         return;
     }
 }

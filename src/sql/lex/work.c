@@ -29,11 +29,11 @@ static enum kl_rc budget_error(const struct kl_sql_budget *b, struct kl_err *err
         kl_err_hint(err, "Use fewer tables, conditions or values.");
         return KL_E_COSTLY;
     case KL_E_TOO_LARGE:
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     case KL_E_MEMORY_LOW:
         return kl_fail(err, b->rc, "the server has too little memory left for this statement; try again later");
     default:
-        return kl_until_fail(b->rc, err);
+        return kl_deadline_fail(b->rc, err);
     }
 }
 
@@ -64,7 +64,7 @@ enum kl_rc kl_sql__budget_leave(struct kl_sql_budget *previous, enum kl_rc rc, s
 
 /* Returns KL_OK if the budget allows `steps` more steps, and otherwise the reason why it does not. */
 static enum kl_rc check(struct kl_sql_budget *b, uint64_t steps) {
-    KL_TRY(kl_until_over(&b->until));
+    KL_TRY(kl_deadline_status(&b->until));
     if (b->cpu_ns == 0) {
         return KL_OK;
     }

@@ -1,4 +1,4 @@
-/* The budget for parsing and binding (docs/adr/086).
+/* The budget for parsing and binding (ADR 086).
  *
  * The parser and the binder report their work in steps of about a nanosecond. The steps only decide when to look at
  * the clock, the deadline and the cancellation flag, so work that is underestimated is still bounded.
@@ -9,7 +9,7 @@
 #define KL_SQL_LEX_WORK_H
 
 #include "base/budget.h"
-#include "base/until.h"
+#include "base/deadline.h"
 
 #define KL_SQL_NODE_STEPS 200 /* cost of visiting one node of a parse tree */
 
@@ -17,7 +17,7 @@
  * share it. */
 struct kl_sql_budget {
     int64_t cpu_ns;           /* CPU time after which binding fails with KL_E_COSTLY; 0: no limit */
-    struct kl_until until;    /* deadline and cancellation */
+    struct kl_deadline until; /* deadline and cancellation */
     struct kl_charge *charge; /* memory account that is charged for parse trees; may be NULL */
     enum kl_rc rc;            /* output: KL_OK, or the reason why the budget is exhausted, which is permanent */
     /* The remaining fields are private. */

@@ -1,5 +1,5 @@
 /* Creation, reference counting and inspection of plans. */
-#include "sql/plan/guard.h"
+#include "sql/plan/policy_filter.h"
 #include "sql/plan/plan_cache.h"
 #include "sql/plan/step.h"
 
@@ -59,10 +59,10 @@ static void drop_content(struct kl_plan *p) {
 }
 
 void kl_sql__plan_reset(struct kl_plan *p, enum kl_plan_kind kind) {
-    struct kl_plan fresh = {.kind = kind, .id = p->id, .catalog_version = p->catalog_version};
+    struct kl_plan empty = {.kind = kind, .id = p->id, .catalog_version = p->catalog_version};
     drop_content(p);
-    fresh.refs = 1;
-    *p = fresh;
+    empty.refs = 1;
+    *p = empty;
     kl_arena_init(&p->arena, PLAN_BYTES);
 }
 
@@ -74,7 +74,7 @@ void kl_sql__plan_set_table(struct kl_plan *p, struct kl_table *t) {
 
 enum kl_rc kl_sql__plan_dup(struct kl_plan *p, struct kl_slice s, struct kl_slice *ret, struct kl_err *err) {
     *ret = kl_arena_dup(&p->arena, s);
-    return ret->ptr ? KL_OK : kl_sql__no_room(err);
+    return ret->ptr ? KL_OK : kl_sql__no_memory(err);
 }
 
 struct kl_table *kl_plan_next_table(const struct kl_plan *p, size_t *position) {
@@ -102,8 +102,8 @@ struct kl_table *kl_plan_next_table(const struct kl_plan *p, size_t *position) {
 bool kl_plan_output_is_seq(const struct kl_plan *p, const struct kl_sink_col *cols, size_t n, size_t i) {
     for (size_t k = 0; k < p->n_seq_outputs && cols[i].type.id == KL_T_BIGINT; k++) {
         const struct kl_seq_output *o = &p->seq_outputs[k];
-        int place = o->place < 0 ? o->place + (int)n : o->place;
-        if (o->name != NULL ? kl_slice_ieq_str(cols[i].name, o->name) : place == (int)i) {
+        int position = o->position < 0 ? o->position + (int)n : o->position;
+        if (o->name != NULL ? kl_slice_ieq_str(cols[i].name, o->name) : position == (int)i) {
             return true;
         }
     }
@@ -156,7 +156,7 @@ bool kl_plan_is_write(const struct kl_plan *p) {
     case KL_PLAN_SET:
     case KL_PLAN_SET_CONSTRAINTS:
     case KL_PLAN_LOCK:
-    case KL_PLAN_NOTHING:
+    case KL_PLAN_NO_OP:
     case KL_PLAN_COPY_TO:
     case KL_PLAN_CLUSTER:
     case KL_PLAN_SHOW_CHANGE:
@@ -238,7 +238,7 @@ const char *kl_plan_kind_name(enum kl_plan_kind k) {
         [KL_PLAN_UNDO] = "undo",
         [KL_PLAN_SHOW_CHANGE] = "show change",
         [KL_PLAN_STANDING] = "alter topic",
-        [KL_PLAN_NOTHING] = "this statement",
+        [KL_PLAN_NO_OP] = "this statement",
         [KL_PLAN_COPY] = "copy",
         [KL_PLAN_CLUSTER] = "cluster",
     };

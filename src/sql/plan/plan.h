@@ -7,10 +7,10 @@
 #include "sql/expr/expr.h"
 #include "sql/lex/lex.h"
 
-struct kl_select;   /* sql/exec/exec.h */
-struct kl_guard;    /* sql/plan/guard.h */
-struct kl_subquery; /* sql/plan/policy_filter.h */
-struct kl_step;     /* sql/plan/step.h */
+struct kl_select;        /* sql/exec/exec.h */
+struct kl_policy_filter; /* sql/plan/policy_filter.h */
+struct kl_subquery;      /* sql/plan/policy_filter.h */
+struct kl_step;          /* sql/plan/step.h */
 
 /* The kinds of plans. Each comment names the fields of struct kl_plan that the kind uses. */
 enum kl_plan_kind {
@@ -92,7 +92,7 @@ enum kl_plan_kind {
     KL_PLAN_DROP_TYPE,       /* uses if_exists */
     KL_PLAN_SET_CONSTRAINTS, /* uses constraints */
     KL_PLAN_LOCK,            /* adds all rows of `table` to the transaction's read set */
-    KL_PLAN_NOTHING, /* accepted statement that has no effect; name is the statement, and notice gives the reason */
+    KL_PLAN_NO_OP, /* accepted statement that has no effect; name is the statement, and notice gives the reason */
     KL_PLAN_CREATE_TOKEN, /* uses token, as do ALTER TOKEN and DROP TOKEN */
     KL_PLAN_ALTER_TOKEN,
     KL_PLAN_DROP_TOKEN,  /* uses if_exists */
@@ -155,7 +155,7 @@ struct kl_access_bound {
 
 /* A residual filter: the parts of a filter that a source may evaluate itself, because they read only its table and are
  * deterministic. */
-struct kl_access_sieve {
+struct kl_residual_filter {
     const struct kl_expr *test; /* the condition, or NULL if no part qualifies */
     const int16_t *slots;       /* columns that the condition reads, which are the first slots of the scan */
     size_t n_slots;
@@ -166,7 +166,7 @@ struct kl_access_sieve {
  * that the path returns. A NULL value matches nothing. */
 struct kl_access_path {
     const struct kl_expr **pk; /* for a point lookup, one value per primary key column; otherwise NULL */
-    bool key_alone;            /* in a point lookup: the filter reads no columns outside the primary key */
+    bool key_only;             /* in a point lookup: the filter reads no columns outside the primary key */
     uint32_t index_id;         /* index to use, which is READY; 0 if the path uses no index */
     bool by_key;               /* with index_id 0: the path reads ranges of the primary key */
 
@@ -208,10 +208,10 @@ struct kl_access_path {
     /* Alternative paths, each of which also covers every row that matches the filter. At run time, the engine counts
      * index entries and may read one of them, or the whole partition, instead. Rows are still returned in the order
      * that this path promises. */
-    const struct kl_access_path *others;
-    size_t n_others;
+    const struct kl_access_path *alternatives;
+    size_t n_alternatives;
     /* residual filter of an ordered path, or NULL if the ranges leave nothing to test */
-    const struct kl_access_sieve *sieve;
+    const struct kl_residual_filter *residual;
     /* the statement's LIMIT and OFFSET, or NULL; used to choose among the alternatives */
     const struct kl_expr *limit, *offset;
     /* For MIN and MAX, these paths replace all of the above. Only the first row of each path that passes its residual
@@ -260,10 +260,10 @@ struct kl_plan_write {
      * - DELETE: the target row's _seq. */
     struct kl_plan *query;
     /* Filters that an inserted row and an updated row must pass, or NULL. */
-    const struct kl_guard *insert_guard, *update_guard;
+    const struct kl_policy_filter *insert_policy_filter, *update_policy_filter;
     /* Set along with either of the filters above if the table has FILE columns. It selects the rows whose files the
      * user may reference again. */
-    const struct kl_guard *file_guard;
+    const struct kl_policy_filter *file_policy_filter;
 };
 /* The ON CONFLICT clause of an INSERT. */
 struct kl_plan_conflict {
@@ -315,7 +315,7 @@ struct kl_plan_live {
 /* One ORDER BY key of a subscription, which the client needs to sort the rows. */
 struct kl_live_order {
     struct kl_slice name; /* name of an output column; if empty, `position` identifies the column */
-    int place;            /* index of the output column; a negative index counts from the end */
+    int position;         /* index of the output column; a negative index counts from the end */
     bool descending, nulls_first;
     bool hidden; /* the query does not select the column, which was added only for sorting */
 };
@@ -324,7 +324,7 @@ struct kl_plan_scan {
     const int16_t *slots;   /* columns of the table that the statement can read; cols[i] describes slot i */
     const struct kl_sink_col *cols;
     size_t n_slots;
-    const struct kl_guard *guard; /* policy filter, or NULL if the user may read every row */
+    const struct kl_policy_filter *policy_filter; /* policy filter, or NULL if the user may read every row */
     struct kl_access_path access; /* access path derived from the statement's conditions on this table */
 };
 /* Formats of data files in a storage, which functions such as read_parquet(STORAGE 'id', 'path') read and COPY ... TO
@@ -332,24 +332,24 @@ struct kl_plan_scan {
 enum kl_data_format { KL_DATA_PARQUET, KL_DATA_CSV, KL_DATA_JSON };
 /* Whether the first line of a CSV file holds column names. With MATCH, the names determine which field belongs to which
  * column. */
-enum kl_header { KL_HEADER_UNSAID, KL_HEADER_NO, KL_HEADER_YES, KL_HEADER_MATCH };
+enum kl_header { KL_HEADER_UNSPECIFIED, KL_HEADER_NO, KL_HEADER_YES, KL_HEADER_MATCH };
 /* A data file and its options. Options that were not specified are zero. */
 struct kl_plan_file {
     enum kl_data_format format;
     enum kl_header header;
     struct kl_slice storage, path;
-    unsigned path_value;         /* when reading: 1-based index of the statement value that replaces `path`, or 0 */
-    char delimiter;              /* field delimiter for CSV */
-    bool all_text;               /* for read_csv: read every column as TEXT */
-    bool lines;                  /* for JSON: the file has one object per line */
-    bool overwrite;              /* whether COPY may replace an existing file */
-    const char *compression;     /* compression codec for COPY to Parquet */
-    const char *ending, *packed; /* for COPY: an extension such as ".csv", and ".gz", ".zst" or "" */
+    unsigned path_value;     /* when reading: 1-based index of the statement value that replaces `path`, or 0 */
+    char delimiter;          /* field delimiter for CSV */
+    bool all_text;           /* for read_csv: read every column as TEXT */
+    bool lines;              /* for JSON: the file has one object per line */
+    bool overwrite;          /* whether COPY may replace an existing file */
+    const char *compression; /* compression codec for COPY to Parquet */
+    const char *extension, *compression_suffix; /* for COPY: an extension such as ".csv", and ".gz", ".zst" or "" */
 };
 /* Sets format, delimiter, lines, extension and compression_suffix from the extension of a path. Returns false if the
  * extension is not supported. */
-bool kl_data_file_name(struct kl_slice path, struct kl_plan_file *ret);
-#define KL_DATA_ENDINGS                                                                                                \
+bool kl_data_file_parse_name(struct kl_slice path, struct kl_plan_file *ret);
+#define KL_DATA_EXTENSIONS                                                                                             \
     ".parquet, .csv, .tsv, .json, .jsonl or .ndjson (all except .parquet may be followed by .gz or .zst)"
 /* Returns the CSV delimiter that s specifies, or 0 if s is not a valid delimiter. */
 char kl_data_delimiter(struct kl_slice s);
@@ -393,7 +393,7 @@ struct kl_plan_user {
  * and those that return rows. */
 enum kl_plan_uses {
     KL_USES_CLOCK = 1,
-    KL_USES_CHANCE = 2 /* random() and functions that generate IDs */,
+    KL_USES_RANDOM = 2 /* random() and functions that generate IDs */,
     KL_USES_SESSION = 4,
     KL_USES_SETS = 8,
     KL_USES_CLAIMS = 16,  /* token claims, which may differ between logins of one user; set with KL_USES_SESSION */
@@ -420,7 +420,7 @@ struct kl_plan_topic {
         KL_TOPIC_DROP_GROUP          /* uses group */
     } change;                        /* action of ALTER TOPIC */
     struct kl_topic_options options; /* CREATE sets all options; ALTER sets only those in `specified` */
-    unsigned given;                  /* bit mask of enum kl_topic_option */
+    unsigned specified;              /* bit mask of enum kl_topic_option */
     struct kl_topic_source source;
     bool any_op;
     struct kl_slice group, consumer;
@@ -443,7 +443,7 @@ struct kl_plan_copy {
     const char *encoding; /* encoding of the input, as named by kl_copy_encoding */
     enum kl_header header;
     bool skips_existing;
-    unsigned may_refuse; /* number of invalid rows that may be skipped before the COPY fails */
+    unsigned max_rejected; /* number of invalid rows that may be skipped before the COPY fails */
 };
 /* The arguments of RESTORE TABLE. */
 struct kl_plan_restore_table {
@@ -481,7 +481,7 @@ struct kl_plan_constraints {
 /* A result column that holds a _seq, which is provisional for rows that the transaction has written. */
 struct kl_seq_output {
     const char *name; /* name of a column that * expands to; if NULL, `position` identifies the column */
-    int place;        /* 0-based column index; a negative index counts from the end */
+    int position;     /* 0-based column index; a negative index counts from the end */
 };
 
 struct kl_plan {
@@ -499,11 +499,12 @@ struct kl_plan {
     bool cascade;  /* set for DROP or TRUNCATE with CASCADE */
     bool drop_on_commit; /* for CREATE TEMPORARY TABLE: drop the table at commit */
     bool replace, with_data, read_only, extended, force;
-    struct kl_slice name; /* name whose meaning depends on the kind, such as a namespace or a live query ID */
-    struct kl_slice text; /* string whose meaning depends on the kind, such as options in JSON */
-    int64_t moment_us;    /* target of RESTORE ... TO TIMESTAMP, or 0 for the time of the backup */
+    struct kl_slice name;    /* name whose meaning depends on the kind, such as a namespace or a live query ID */
+    struct kl_slice text;    /* string whose meaning depends on the kind, such as options in JSON */
+    int64_t restore_time_us; /* target of RESTORE ... TO TIMESTAMP, or 0 for the time of the backup */
     struct kl_access_path access;
-    const struct kl_guard *guard;          /* policy filter for `table`, or NULL if the user may access every row */
+    const struct kl_policy_filter
+        *policy_filter;                    /* policy filter for `table`, or NULL if the user may access every row */
     const struct kl_subquery **subqueries; /* subqueries of all policy filters of the plan, innermost first */
     size_t n_subqueries;
     /* For SELECT, the join steps of all its queries, indexed by step number. The plan holds references to their
@@ -598,7 +599,7 @@ void kl_plan_cache_stats(const struct kl_plan_cache *c, struct kl_plan_cache_sta
 
 enum kl_executor { KL_EXECUTOR_AUTO, KL_EXECUTOR_NATIVE, KL_EXECUTOR_DUCKDB };
 /* The rows that an earlier step of the statement produced, available under the name of its WITH item. */
-struct kl_given {
+struct kl_cte_result {
     struct kl_slice name;
     struct kl_table *table;
     const struct kl_plan *plan; /* plan of the step that produced the rows */
@@ -606,8 +607,8 @@ struct kl_given {
 /* The CPU time limit for binding on an event loop, if the caller cannot move the work to the query pool. */
 #define KL_SQL_LOOP_ONLY_NS 50000000
 struct kl_sql_ctx {
-    const struct kl_given *given;
-    size_t n_given;
+    const struct kl_cte_result *cte_results;
+    size_t n_cte_results;
     struct kl_plan_cache *cache; /* may be NULL, and always is if there are CTE results */
     struct kl_cat *cat;
     const struct kl_session *session;

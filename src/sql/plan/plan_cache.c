@@ -7,7 +7,7 @@
  * another table of the same name. */
 #include "sql/plan/plan_cache.h"
 #include "catalog/compare.h"
-#include "sql/plan/guard.h"
+#include "sql/plan/policy_filter.h"
 #include <ctype.h>
 #include <stdlib.h>
 
@@ -102,13 +102,14 @@ static bool is_in_a_view(const struct kl_cat *cat, const struct kl_table *t) {
     return is;
 }
 
-static bool concerns(const struct kl_table *changed, const struct entry *e) {
+static bool affects(const struct kl_table *changed, const struct entry *e) {
     const struct kl_plan *p = e->content.plan;
-    bool does = mentions(kl_slice(e->key, e->key_len), changed->name);
-    for (size_t i = 0; !does && i < p->n_subqueries; i++) { /* Also check the tables that the plan's policies read. */
-        does = kl_name_same(kl_slice_str(p->subqueries[i]->table->name), kl_slice_str(changed->name));
+    bool affected = mentions(kl_slice(e->key, e->key_len), changed->name);
+    for (size_t i = 0; !affected && i < p->n_subqueries;
+         i++) { /* Also check the tables that the plan's policies read. */
+        affected = kl_name_same(kl_slice_str(p->subqueries[i]->table->name), kl_slice_str(changed->name));
     }
-    return does;
+    return affected;
 }
 
 /* Lists the old and new versions of the tables that differ between two catalog snapshots. Returns false if the change
@@ -118,7 +119,7 @@ static bool list_changed(
     bool few = from && kl_cat_same_namespaces(from, to);
     *ret_n = 0;
     for (struct kl_cat_diff d = {0}; few && kl_cat_diff(from, to, &d);) {
-        const struct kl_table *both[] = {d.was, d.is};
+        const struct kl_table *both[] = {d.old_table, d.new_table};
         for (size_t i = 0; few && i < KL_LEN(both); i++) {
             few = !both[i] || (*ret_n < MAX_CHANGED && !is_in_a_view(to, both[i]));
             if (few && both[i]) {
@@ -129,12 +130,12 @@ static bool list_changed(
     return few;
 }
 
-static bool may_stay(const struct kl_plan *p) {
+static bool may_survive_change(const struct kl_plan *p) {
     return p &&
            (p->kind == KL_PLAN_SELECT || (p->kind == KL_PLAN_DUCK && !p->duck->reads_catalog && p->duck->n_files == 0));
 }
 
-void kl_sql__cache_follow(struct kl_plan_cache *c, const struct kl_cat *cat) {
+void kl_sql__cache_sync(struct kl_plan_cache *c, const struct kl_cat *cat) {
     const struct kl_table *changed[MAX_CHANGED];
     size_t n;
     if (c->cat && kl_cat_version(cat) <= c->version) {
@@ -144,10 +145,10 @@ void kl_sql__cache_follow(struct kl_plan_cache *c, const struct kl_cat *cat) {
     c->version = kl_cat_version(cat);
     for (struct entry *e = c->oldest, *next; e; e = next) {
         struct kl_plan *old = e->content.plan;
-        bool stays = few && may_stay(old);
+        bool stays = few && may_survive_change(old);
         next = e->newer;
         for (size_t i = 0; stays && i < n; i++) {
-            stays = !concerns(changed[i], e);
+            stays = !affects(changed[i], e);
         }
         if (stays) {
             e->content.plan = kl_sql__plan_renew(old, c->version);
@@ -157,7 +158,7 @@ void kl_sql__cache_follow(struct kl_plan_cache *c, const struct kl_cat *cat) {
         }
     }
     kl_cat_release(c->cat);
-    c->cat = kl_cat_hold(cat);
+    c->cat = kl_cat_ref(cat);
 }
 
 /* ---- entries ---- */

@@ -1,4 +1,4 @@
-/* Join steps, which describe a native SELECT over several tables as nested loops (docs/adr/065). exec/join.h executes
+/* Join steps, which describe a native SELECT over several tables as nested loops (ADR 065). exec/join.h executes
  * them.
  *
  * A query (struct kl_select) has one step for each relation in its FROM clause, in the order in which they are read.
@@ -48,13 +48,14 @@ struct kl_step_list {
 enum kl_set_operation { KL_SET_UNION, KL_SET_INTERSECT, KL_SET_EXCEPT };
 
 struct kl_step {
-    struct kl_table *table;        /* table to read, or NULL if the rows come from `query` */
-    const struct kl_guard *guard;  /* the table's policy filter, or NULL if the user may read every row */
+    struct kl_table *table; /* table to read, or NULL if the rows come from `query` */
+    const struct kl_policy_filter
+        *policy_filter;            /* the table's policy filter, or NULL if the user may read every row */
     const struct kl_select *query; /* a LATERAL subquery, derived table, view or WITH item */
     /* The query's outer parameters, evaluated over the slots of earlier steps. Without any, the query runs once per
      * statement. */
-    const struct kl_expr **given;
-    size_t n_given;
+    const struct kl_expr **outer_params;
+    size_t n_outer_params;
     const struct kl_select **more; /* further queries to combine with `query`; they have the same outer parameters */
     size_t n_more;
     enum kl_set_operation operation;
@@ -83,17 +84,17 @@ struct kl_step {
 
     /* kl_sql__add_step sets the remaining fields. A step that runs often may be read once and materialized
      * (exec/materialized.h). */
-    unsigned number;                /* index in the plan's array of steps */
-    const struct kl_expr *fixed;    /* conditions of `on` that do not depend on the outer row, or NULL */
-    struct kl_access_path whole;    /* access path for the fixed conditions alone */
-    const struct kl_step_key *keys; /* equijoin keys by which materialized rows are looked up */
+    unsigned number;                  /* index in the plan's array of steps */
+    const struct kl_expr *fixed;      /* conditions of `on` that do not depend on the outer row, or NULL */
+    struct kl_access_path fixed_path; /* access path for the fixed conditions alone */
+    const struct kl_step_key *keys;   /* equijoin keys by which materialized rows are looked up */
     size_t n_keys;
-    bool is_tied;  /* whether `on` has conditions other than the fixed ones */
-    bool may_keep; /* for a table: whether materialized rows can replace its access path */
+    bool is_correlated;   /* whether `on` has conditions other than the fixed ones */
+    bool may_materialize; /* for a table: whether materialized rows can replace its access path */
 };
 
 /* Returns true if the step's query returns the same rows for every outer row. */
-static inline bool kl_step_runs_once(const struct kl_step *s) { return s->n_given == s->n_carried; }
+static inline bool kl_step_runs_once(const struct kl_step *s) { return s->n_outer_params == s->n_carried; }
 
 /* A subquery in an expression. The arguments of its node (KL_EXPR_KIND_QUERY) are the query's outer parameters,
  * followed by the values on the left side of ANY or ALL. A subquery without outer parameters runs once per
@@ -106,7 +107,7 @@ struct kl_expr_query {
         KL_QUERY_ALL,
     } kind;
     const struct kl_select *select;
-    size_t n_given, n_left;
+    size_t n_outer_params, n_left;
     const struct kl_expr *test; /* for ANY and ALL: the comparison, over the left values followed by a query row */
     bool is_set;     /* can use a hash lookup: IN or <> ALL without outer parameters, over hash-compatible types */
     unsigned number; /* index among the plan's subqueries */

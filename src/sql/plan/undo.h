@@ -16,7 +16,8 @@ struct kl_undo_rules {
     /* An owned reference to a plan that holds the CHECK constraints and, in their usual fields, the policy filters for
      * UPDATE and INSERT. */
     struct kl_plan *plan;
-    const struct kl_guard *read_guard, *delete_guard; /* NULL if policies do not apply to the calling user */
+    const struct kl_policy_filter *read_policy_filter,
+        *delete_policy_filter; /* NULL if policies do not apply to the calling user */
 };
 /* Binds the undo rules for a table. Returns KL_E_PERMISSION_DENIED if the user may not read the table, or if `writes`
  * is set and the user may not write to it. */

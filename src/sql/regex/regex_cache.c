@@ -4,24 +4,24 @@
 #include <pthread.h>
 #include <stdlib.h>
 
-#define KEPT_PATTERNS 16
-#define KEPT_BYTES (2u << 20) /* limit on the cache size, not counting the most recently compiled pattern */
+#define CACHE_SLOTS 16
+#define CACHE_BYTES (2u << 20) /* limit on the cache size, not counting the most recently compiled pattern */
 
-struct kept_pattern {
+struct cached_pattern {
     char *text;
     size_t len;
     uint64_t used;
     unsigned flags;
     struct kl_regex *re;
 };
-struct kept_patterns {
-    struct kept_pattern slots[KEPT_PATTERNS];
+struct pattern_cache {
+    struct cached_pattern slots[CACHE_SLOTS];
     uint64_t clock;
 };
 
-static pthread_key_t kept_key;
+static pthread_key_t cache_key;
 
-static void drop_pattern(struct kept_pattern *k) {
+static void drop_pattern(struct cached_pattern *k) {
     if (k->text) {
         kl_regex_free(k->re);
         free(k->text);
@@ -30,51 +30,51 @@ static void drop_pattern(struct kept_pattern *k) {
 }
 
 static void drop_patterns(void *p) {
-    struct kept_patterns *all = p;
-    for (size_t i = 0; i < KEPT_PATTERNS; i++) {
-        drop_pattern(&all->slots[i]);
+    struct pattern_cache *cache = p;
+    for (size_t i = 0; i < CACHE_SLOTS; i++) {
+        drop_pattern(&cache->slots[i]);
     }
-    free(all);
+    free(cache);
 }
 
 /* Evicts the least recently used patterns until the cache is within CACHE_BYTES. Called before a new pattern is
  * added. */
-static void make_room(struct kept_patterns *all) {
+static void evict_to_limit(struct pattern_cache *cache) {
     for (;;) {
-        struct kept_pattern *oldest = NULL;
+        struct cached_pattern *oldest = NULL;
         size_t bytes = 0;
-        for (struct kept_pattern *k = all->slots; k < all->slots + KEPT_PATTERNS; k++) {
+        for (struct cached_pattern *k = cache->slots; k < cache->slots + CACHE_SLOTS; k++) {
             bytes += k->text ? k->len + kl_regex_memory(k->re) : 0;
             oldest = k->text && (!oldest || k->used < oldest->used) ? k : oldest;
         }
-        if (bytes <= KEPT_BYTES) {
+        if (bytes <= CACHE_BYTES) {
             return;
         }
         drop_pattern(oldest);
     }
 }
 
-static void make_key(void) { KL_ASSERT(pthread_key_create(&kept_key, drop_patterns) == 0); }
+static void create_key(void) { KL_ASSERT(pthread_key_create(&cache_key, drop_patterns) == 0); }
 
-static struct kept_patterns *kept_of_thread(void) {
+static struct pattern_cache *thread_cache(void) {
     static pthread_once_t once = PTHREAD_ONCE_INIT;
-    pthread_once(&once, make_key);
-    struct kept_patterns *all = pthread_getspecific(kept_key);
-    if (!all) {
-        all = kl_xcalloc(1, sizeof(*all));
-        KL_ASSERT(pthread_setspecific(kept_key, all) == 0);
+    pthread_once(&once, create_key);
+    struct pattern_cache *cache = pthread_getspecific(cache_key);
+    if (!cache) {
+        cache = kl_xcalloc(1, sizeof(*cache));
+        KL_ASSERT(pthread_setspecific(cache_key, cache) == 0);
     }
-    return all;
+    return cache;
 }
 
 enum kl_rc kl_regex_get(
     struct kl_steps *budget, struct kl_slice pattern, unsigned flags, struct kl_regex **ret, struct kl_err *err) {
-    struct kept_patterns *all = kept_of_thread();
-    struct kept_pattern *victim = &all->slots[0];
-    for (size_t i = 0; i < KEPT_PATTERNS; i++) {
-        struct kept_pattern *k = &all->slots[i];
+    struct pattern_cache *cache = thread_cache();
+    struct cached_pattern *victim = &cache->slots[0];
+    for (size_t i = 0; i < CACHE_SLOTS; i++) {
+        struct cached_pattern *k = &cache->slots[i];
         if (k->text && k->flags == flags && kl_slice_eq(kl_slice(k->text, k->len), pattern)) {
-            k->used = ++all->clock;
+            k->used = ++cache->clock;
             *ret = k->re;
             return KL_OK;
         }
@@ -86,7 +86,7 @@ enum kl_rc kl_regex_get(
         return kl_fail(err, KL_E_UNSUPPORTED, "regular expressions require the locale C.UTF-8 on the server");
     }
     struct kl_regex *re;
-    make_room(all);
+    evict_to_limit(cache);
     KL_TRY(kl_regex_new(pattern, flags, budget, &re, err));
     drop_pattern(victim);
     victim->text = kl_xmalloc(pattern.len + 1);
@@ -96,7 +96,7 @@ enum kl_rc kl_regex_get(
     victim->len = pattern.len;
     victim->flags = flags;
     victim->re = re;
-    victim->used = ++all->clock;
+    victim->used = ++cache->clock;
     *ret = victim->re;
     return KL_OK;
 }

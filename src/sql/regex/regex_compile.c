@@ -11,13 +11,13 @@
 #define MAX_PARTS (1u << 18)
 #define COST_OF_PART 6
 
-struct making {
+struct compiler {
     struct kl_regex *re;
     uint32_t parts; /* number of nodes visited so far, counting each copy */
     bool failed;
 };
 
-static uint32_t emit(struct making *m, enum kl_regex__op op, uint32_t arg, uint32_t a) {
+static uint32_t emit(struct compiler *m, enum kl_regex__op op, uint32_t arg, uint32_t a) {
     struct kl_regex *re = m->re;
     if (re->n_instrs == MAX_INSTRS) {
         m->failed = true;
@@ -28,78 +28,78 @@ static uint32_t emit(struct making *m, enum kl_regex__op op, uint32_t arg, uint3
     return (uint32_t)re->n_instrs++;
 }
 
-static uint32_t here(const struct making *m) { return (uint32_t)m->re->n_instrs; }
+static uint32_t next_pc(const struct compiler *m) { return (uint32_t)m->re->n_instrs; }
 
-static void make(struct making *m, uint32_t node, bool keep);
+static void compile_node(struct compiler *m, uint32_t node, bool record);
 
 /* Compiles an alternation. Each branch but the last ends with a jump past all branches. The jumps are linked in a list
  * and patched once their target is known. */
-static void make_branches(struct making *m, uint32_t node, bool keep) {
+static void compile_branches(struct compiler *m, uint32_t node, bool record) {
     struct kl_regex *re = m->re;
     uint32_t chain = 0;
     for (uint32_t i = re->nodes[node].child; i && !m->failed; i = re->nodes[i].sibling) {
         bool last = !re->nodes[i].sibling;
-        uint32_t split = last ? 0 : emit(m, KL_REGEX__OP_SPLIT, 0, here(m) + 1);
-        make(m, i, keep);
+        uint32_t split = last ? 0 : emit(m, KL_REGEX__OP_SPLIT, 0, next_pc(m) + 1);
+        compile_node(m, i, record);
         if (!last) {
             chain = emit(m, KL_REGEX__OP_JUMP, 0, chain);
-            re->instrs[split].b = here(m);
+            re->instrs[split].b = next_pc(m);
         }
     }
     while (chain && !m->failed) {
         uint32_t next = re->instrs[chain].a;
-        re->instrs[chain].a = here(m);
+        re->instrs[chain].a = next_pc(m);
         chain = next;
     }
 }
 
 /* Compiles a repetition as `min` required copies, followed by a loop if it is unbounded, or by optional copies up to
  * `max`. */
-static void make_repeat(struct making *m, uint32_t node, bool keep) {
+static void compile_repeat(struct compiler *m, uint32_t node, bool record) {
     struct kl_regex *re = m->re;
     uint32_t x = re->nodes[node].child, min = re->nodes[node].min, max = re->nodes[node].max;
-    uint32_t last = here(m), chain = 0;
-    for (uint32_t i = 0; i < min && !m->failed; i++, keep = false) {
-        last = here(m);
-        make(m, x, keep);
-        if (here(m) == last) {
+    uint32_t last = next_pc(m), chain = 0;
+    for (uint32_t i = 0; i < min && !m->failed; i++, record = false) {
+        last = next_pc(m);
+        compile_node(m, x, record);
+        if (next_pc(m) == last) {
             return; /* the operand emits no instructions, so further copies change nothing */
         }
     }
     if (max == KL_REGEX_NO_MAX && min > 0) {
         uint32_t again = emit(m, KL_REGEX__OP_SPLIT, 0, last);
-        re->instrs[again].b = here(m);
+        re->instrs[again].b = next_pc(m);
         return;
     }
     if (max == KL_REGEX_NO_MAX) {
-        uint32_t loop = emit(m, KL_REGEX__OP_SPLIT, 0, here(m) + 1);
-        make(m, x, keep);
+        uint32_t loop = emit(m, KL_REGEX__OP_SPLIT, 0, next_pc(m) + 1);
+        compile_node(m, x, record);
         emit(m, KL_REGEX__OP_JUMP, 0, loop);
-        re->instrs[loop].b = here(m);
+        re->instrs[loop].b = next_pc(m);
         return;
     }
-    for (uint32_t i = min; i < max && !m->failed; i++, keep = false) {
-        uint32_t split = emit(m, KL_REGEX__OP_SPLIT, 0, here(m) + 1);
+    for (uint32_t i = min; i < max && !m->failed; i++, record = false) {
+        uint32_t split = emit(m, KL_REGEX__OP_SPLIT, 0, next_pc(m) + 1);
         re->instrs[split].b = chain;
         chain = split + 1; /* offset by one, so that 0 can terminate the list */
-        make(m, x, keep);
-        if (here(m) == split + 1) {
+        compile_node(m, x, record);
+        if (next_pc(m) == split + 1) {
             break;
         }
     }
     while (chain && !m->failed) {
         uint32_t next = re->instrs[chain - 1].b;
-        re->instrs[chain - 1].b = here(m);
+        re->instrs[chain - 1].b = next_pc(m);
         chain = next;
     }
 }
 
 /* Emits the instructions for a node and its subtree. If `record` is set, each node stores the instruction range of this
  * copy, which is later run to locate capture groups. */
-static void make(struct making *m, uint32_t node, bool keep) {
+static void compile_node(struct compiler *m, uint32_t node, bool record) {
     struct kl_regex *re = m->re;
     struct kl_regex__node saved = re->nodes[node];
-    uint32_t start = here(m), look;
+    uint32_t start = next_pc(m), look;
     if (m->failed || m->parts++ == MAX_PARTS) {
         m->failed = true;
         return;
@@ -113,32 +113,32 @@ static void make(struct making *m, uint32_t node, bool keep) {
         break;
     case KL_REGEX__RE_LOOK:
         look = emit(m, KL_REGEX__OP_LOOK, saved.arg, 0);
-        make(m, saved.child, false);
-        re->instrs[look].b = here(m);
+        compile_node(m, saved.child, false);
+        re->instrs[look].b = next_pc(m);
         break;
     case KL_REGEX__RE_GROUP:
-        make(m, saved.child, keep);
+        compile_node(m, saved.child, record);
         break;
     case KL_REGEX__RE_CAT:
         for (uint32_t i = saved.child; i && !m->failed; i = re->nodes[i].sibling) {
-            make(m, i, keep);
+            compile_node(m, i, record);
         }
         break;
     case KL_REGEX__RE_ALT:
-        make_branches(m, node, keep);
+        compile_branches(m, node, record);
         break;
     case KL_REGEX__RE_REPEAT:
-        make_repeat(m, node, keep);
+        compile_repeat(m, node, record);
         break;
     case KL_REGEX__RE_BACKREF:
-        make(m, saved.child, false);
+        compile_node(m, saved.child, false);
         break;
     default:
         break;
     }
-    if (keep) {
+    if (record) {
         re->nodes[node].start = start;
-        re->nodes[node].end = here(m);
+        re->nodes[node].end = next_pc(m);
     }
 }
 
@@ -154,7 +154,7 @@ static void find_first(struct kl_regex *re) {
     stack[depth++] = 0;
     seen[0] = true;
     while (depth > 0) {
-        uint32_t pc = stack[--depth], ways[2], n_ways = 0;
+        uint32_t pc = stack[--depth], targets[2], n_targets = 0;
         if (pc == re->n_instrs) {
             re->maybe_empty = true;
             continue;
@@ -164,17 +164,17 @@ static void find_first(struct kl_regex *re) {
             ascii[0] |= re->sets[in->a].ascii[0];
             ascii[1] |= re->sets[in->a].ascii[1];
         } else if (in->op == KL_REGEX__OP_ASSERT) {
-            ways[n_ways++] = pc + 1;
+            targets[n_targets++] = pc + 1;
         } else if (in->op == KL_REGEX__OP_LOOK) {
-            ways[n_ways++] = in->b;
+            targets[n_targets++] = in->b;
         } else {
-            ways[n_ways++] = in->a;
+            targets[n_targets++] = in->a;
             if (in->op == KL_REGEX__OP_SPLIT) {
-                ways[n_ways++] = in->b;
+                targets[n_targets++] = in->b;
             }
         }
-        while (n_ways > 0) {
-            uint32_t to = ways[--n_ways];
+        while (n_targets > 0) {
+            uint32_t to = targets[--n_targets];
             if (!seen[to]) {
                 seen[to] = true;
                 stack[depth++] = to;
@@ -189,8 +189,8 @@ static void find_first(struct kl_regex *re) {
 }
 
 bool kl_regex__compile(struct kl_regex *re) {
-    struct making m = {.re = re};
-    make(&m, re->root, true);
+    struct compiler m = {.re = re};
+    compile_node(&m, re->root, true);
     re->cost = (m.parts + (uint32_t)re->n_nodes) * COST_OF_PART;
     if (m.failed) {
         return false;

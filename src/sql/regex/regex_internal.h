@@ -41,9 +41,9 @@ enum kl_regex__prefers { KL_REGEX__PREFERS_NONE, KL_REGEX__PREFERS_LONG, KL_REGE
 struct kl_regex__node {
     uint8_t kind;
     uint8_t prefers;
-    bool captures; /* true if the subtree contains capture groups */
-    bool refers;   /* true if the subtree contains back references */
-    bool mixed;    /* true if the subtree contains both greedy and non-greedy parts */
+    bool captures;     /* true if the subtree contains capture groups */
+    bool has_backrefs; /* true if the subtree contains back references */
+    bool mixed;        /* true if the subtree contains both greedy and non-greedy parts */
     uint32_t arg;
     uint32_t min, max;          /* repetition bounds of a REPEAT node */
     uint32_t child, sibling;    /* indexes of the first child and the next sibling, or 0 if there is none */
@@ -79,10 +79,10 @@ struct kl_regex__thread {
 /* Working memory for one run of the automaton. A lookaround runs nested inside another run, and has its own. */
 struct kl_regex__work {
     struct kl_regex__work *next;
-    struct kl_regex__thread *now, *then;
+    struct kl_regex__thread *current, *pending;
     uint64_t *seen; /* for each instruction, the generation in which it was last visited */
     uint32_t *stack;
-    uint64_t turn;
+    uint64_t generation;
 };
 
 struct kl_regex {

@@ -17,7 +17,7 @@
 #define WORD_COST 4      /* steps charged for testing a word boundary */
 #define SMALL_WORK 16384 /* size in bytes up to which spare working memory is retained after a search */
 
-struct matching {
+struct matcher {
     struct kl_regex *re;
     struct kl_steps *budget;
     struct kl_slice text;
@@ -29,12 +29,12 @@ struct matching {
 
 /* One run of the instructions [pc, end) over the input, starting at byte offset `from`. */
 struct run {
-    struct matching *m;
+    struct matcher *m;
     struct kl_regex__work *w;
     uint32_t pc, end;
     size_t from;
-    size_t least, most; /* inclusive range of offsets at which the match may end */
-    bool floats;        /* true if the match may start anywhere at or after `from` */
+    size_t min_end, max_end; /* inclusive range of offsets at which the match may end */
+    bool unanchored;         /* true if the match may start anywhere at or after `from` */
     bool shortest;
     bool found;
     size_t at, upto; /* start and end offsets of the best match found so far */
@@ -45,10 +45,10 @@ struct run {
 
 size_t kl_regex__work_size(const struct kl_regex *re) {
     const struct kl_regex__work *w;
-    return sizeof(*w) + (re->n_instrs + 1) * (2 * sizeof(*w->now) + sizeof(*w->seen) + sizeof(*w->stack));
+    return sizeof(*w) + (re->n_instrs + 1) * (2 * sizeof(*w->current) + sizeof(*w->seen) + sizeof(*w->stack));
 }
 
-static bool charge(struct matching *m, uint64_t steps) {
+static bool charge(struct matcher *m, uint64_t steps) {
     m->steps += steps;
     if (m->steps >= CHARGE_EVERY && m->rc == KL_OK) {
         m->rc = kl_steps_charge(m->budget, m->steps, m->err);
@@ -59,7 +59,7 @@ static bool charge(struct matching *m, uint64_t steps) {
 
 /* Returns working memory from the pattern's free list, or allocates it if the list is empty. The caller returns it with
  * release_work. */
-static struct kl_regex__work *take_work(struct matching *m) {
+static struct kl_regex__work *acquire_work(struct matcher *m) {
     struct kl_regex *re = m->re;
     struct kl_regex__work *w = re->work;
     if (w) {
@@ -70,20 +70,20 @@ static struct kl_regex__work *take_work(struct matching *m) {
     char *mem = kl_xcalloc(1, kl_regex__work_size(re));
     charge(m, kl_regex__work_size(re) / 16);
     w = (struct kl_regex__work *)mem;
-    w->now = (struct kl_regex__thread *)(mem + sizeof(*w));
-    w->then = w->now + n;
-    w->seen = (uint64_t *)(w->then + n);
+    w->current = (struct kl_regex__thread *)(mem + sizeof(*w));
+    w->pending = w->current + n;
+    w->seen = (uint64_t *)(w->pending + n);
     w->stack = (uint32_t *)(w->seen + n);
     return w;
 }
 
-static void give_work(struct kl_regex *re, struct kl_regex__work *w) {
+static void release_work(struct kl_regex *re, struct kl_regex__work *w) {
     w->next = re->work;
     re->work = w;
 }
 
 /* Frees all but one block of working memory after a search, unless the blocks are small. */
-static void free_most_work(struct kl_regex *re) {
+static void free_spare_work(struct kl_regex *re) {
     while (re->work && re->work->next && kl_regex__work_size(re) > SMALL_WORK) {
         struct kl_regex__work *w = re->work;
         re->work = w->next;
@@ -105,9 +105,9 @@ static bool word_at(struct kl_slice text, size_t at) {
 }
 
 /* Returns true if an anchor or word boundary (an enum kl_regex__assert) holds at byte offset `at`. */
-static bool holds(const struct matching *m, unsigned what, size_t at) {
+static bool assertion_holds(const struct matcher *m, unsigned assertion, size_t at) {
     struct kl_slice text = m->text;
-    switch (what) {
+    switch (assertion) {
     case KL_REGEX__AT_START:
         return at == 0;
     case KL_REGEX__AT_END:
@@ -120,7 +120,7 @@ static bool holds(const struct matching *m, unsigned what, size_t at) {
         break;
     }
     bool before = at > 0 && word_at(text, char_before(text, at)), after = word_at(text, at);
-    switch (what) {
+    switch (assertion) {
     case KL_REGEX__AT_WORD_START:
         return !before && after;
     case KL_REGEX__AT_WORD_END:
@@ -132,27 +132,28 @@ static bool holds(const struct matching *m, unsigned what, size_t at) {
     }
 }
 
-static void run_over(struct run *r);
+static void run_automaton(struct run *r);
 
-static bool looks(struct matching *m, uint32_t pc, size_t at) {
+static bool lookaround_holds(struct matcher *m, uint32_t pc, size_t at) {
     const struct kl_regex__instr *in = &m->re->instrs[pc];
     bool behind = in->arg & KL_REGEX__LOOK_BEHIND;
     struct run r = {.m = m,
         .pc = pc + 1,
         .end = in->b,
         .from = behind ? 0 : at,
-        .least = behind ? at : 0,
-        .most = behind ? at : m->text.len,
-        .floats = behind,
+        .min_end = behind ? at : 0,
+        .max_end = behind ? at : m->text.len,
+        .unanchored = behind,
         .shortest = true};
-    run_over(&r);
+    run_automaton(&r);
     return r.found != (bool)(in->arg & KL_REGEX__LOOK_NOT);
 }
 
 /* ---- simulating the automaton ---- */
 
-static void arrive(struct run *r, size_t start, size_t at) {
-    if (at < r->least || at > r->most || (r->found && start > r->at) || (r->found && start == r->at && r->shortest)) {
+static void record_match(struct run *r, size_t start, size_t at) {
+    if (at < r->min_end || at > r->max_end || (r->found && start > r->at) ||
+        (r->found && start == r->at && r->shortest)) {
         return;
     }
     r->found = true;
@@ -160,46 +161,46 @@ static void arrive(struct run *r, size_t start, size_t at) {
     r->upto = at;
 }
 
-static void go(struct run *r, uint32_t pc, size_t *depth) {
-    if (r->w->seen[pc] != r->w->turn) {
-        r->w->seen[pc] = r->w->turn;
+static void push_unvisited(struct run *r, uint32_t pc, size_t *depth) {
+    if (r->w->seen[pc] != r->w->generation) {
+        r->w->seen[pc] = r->w->generation;
         r->w->stack[(*depth)++] = pc;
     }
 }
 
 /* Adds a thread at instruction `pc`. Follows all transitions that consume no input, queues each reached instruction
  * that needs a character, and records a match if the end is reached. */
-static void add_way(struct run *r, uint32_t pc, size_t start, size_t at) {
+static void add_thread(struct run *r, uint32_t pc, size_t start, size_t at) {
     size_t depth = 0, visited = 0;
-    go(r, pc, &depth);
+    push_unvisited(r, pc, &depth);
     while (depth > 0) {
         pc = r->w->stack[--depth];
         visited++;
         if (pc == r->end) {
-            arrive(r, start, at);
+            record_match(r, start, at);
             continue;
         }
         const struct kl_regex__instr *in = &r->m->re->instrs[pc];
         switch (in->op) {
         case KL_REGEX__OP_SET:
-            r->w->then[r->n++] = (struct kl_regex__thread){pc, start};
+            r->w->pending[r->n++] = (struct kl_regex__thread){pc, start};
             break;
         case KL_REGEX__OP_SPLIT:
-            go(r, in->b, &depth);
-            go(r, in->a, &depth);
+            push_unvisited(r, in->b, &depth);
+            push_unvisited(r, in->a, &depth);
             break;
         case KL_REGEX__OP_JUMP:
-            go(r, in->a, &depth);
+            push_unvisited(r, in->a, &depth);
             break;
         case KL_REGEX__OP_ASSERT:
             visited += in->arg >= KL_REGEX__AT_WORD_START ? WORD_COST : 0;
-            if (holds(r->m, in->arg, at)) {
-                go(r, pc + 1, &depth);
+            if (assertion_holds(r->m, in->arg, at)) {
+                push_unvisited(r, pc + 1, &depth);
             }
             break;
         default:
-            if (looks(r->m, pc, at)) {
-                go(r, in->b, &depth);
+            if (lookaround_holds(r->m, pc, at)) {
+                push_unvisited(r, in->b, &depth);
             }
         }
     }
@@ -210,19 +211,19 @@ static void add_way(struct run *r, uint32_t pc, size_t start, size_t at) {
  * character. */
 static void step(struct run *r, size_t n, uint32_t code, size_t to) {
     const struct kl_regex *re = r->m->re;
-    uint64_t looks = 0; /* steps to charge for set lookups of non-ASCII characters */
+    uint64_t lookup_steps = 0; /* steps to charge for set lookups of non-ASCII characters */
     for (size_t i = 0; i < n; i++) {
-        struct kl_regex__thread *t = &r->w->now[i];
+        struct kl_regex__thread *t = &r->w->current[i];
         if (r->found && (t->start > r->at || (t->start == r->at && r->shortest))) {
             break; /* threads are sorted by start offset, so the rest cannot yield a better match */
         }
         const struct kl_regex__set *s = &re->sets[re->instrs[t->pc].a];
-        looks += code < 128 ? 0 : s->cost;
+        lookup_steps += code < 128 ? 0 : s->cost;
         if (kl_regex__set_has(re, s, code)) {
-            add_way(r, t->pc + 1, t->start, to);
+            add_thread(r, t->pc + 1, t->start, to);
         }
     }
-    charge(r->m, looks);
+    charge(r->m, lookup_steps);
 }
 
 /* Returns the next offset at which a match can start, judging by its first byte. Skips input only if the run covers the
@@ -239,66 +240,67 @@ static size_t skip(const struct run *r, size_t at) {
 }
 
 /* Runs the automaton as `r` describes. Sets r->found, and if there is a match, stores its span in `r`. */
-static void run_over(struct run *r) {
-    struct matching *m = r->m;
-    struct kl_regex__work *w = r->w = take_work(m);
+static void run_automaton(struct run *r) {
+    struct matcher *m = r->m;
+    struct kl_regex__work *w = r->w = acquire_work(m);
     size_t at = r->from;
     bool starts = true;
-    w->turn++;
+    w->generation++;
     r->n = 0;
     charge(m, RUN_COST);
     while (m->rc == KL_OK) {
-        if (starts && r->n == 0 && r->floats) {
+        if (starts && r->n == 0 && r->unanchored) {
             size_t to = skip(r, at);
             charge(m, (to - at) / 16);
-            w->turn += to != at; /* an assertion that failed at the old offset may hold at the new one */
+            w->generation += to != at; /* an assertion that failed at the old offset may hold at the new one */
             at = to;
         }
         if (starts) {
-            add_way(r, r->pc, at, at);
+            add_thread(r, r->pc, at, at);
         }
-        starts = r->floats && !r->found && !(m->re->at_start && r->pc == 0);
-        if (at >= r->most || (r->n == 0 && !starts)) {
+        starts = r->unanchored && !r->found && !(m->re->at_start && r->pc == 0);
+        if (at >= r->max_end || (r->n == 0 && !starts)) {
             break;
         }
         uint32_t code;
         size_t n = r->n;
-        struct kl_regex__thread *now = w->then;
-        w->then = w->now;
-        w->now = now;
-        w->turn++;
+        struct kl_regex__thread *current = w->pending;
+        w->pending = w->current;
+        w->current = current;
+        w->generation++;
         r->n = 0;
         at += kl_utf8_char(kl_slice_from(m->text, at), &code);
         charge(m, n);
         step(r, n, code, at);
     }
     r->found = r->found && m->rc == KL_OK;
-    give_work(m->re, w);
+    release_work(m->re, w);
 }
 
 /* ---- captures ---- */
 
 /* Runs the instructions [pc, end) from offset `from`, and stores in *ret the last offset in [min_end, max_end] at which
  * they can end, or the first if `shortest` is set. Returns false if there is none. */
-static bool share(
-    struct matching *m, uint32_t pc, uint32_t end, size_t from, size_t least, size_t most, bool shortest, size_t *ret) {
-    struct run r = {.m = m, .pc = pc, .end = end, .from = from, .least = least, .most = most, .shortest = shortest};
-    if (least > most) {
+static bool find_end(struct matcher *m, uint32_t pc, uint32_t end, size_t from, size_t min_end, size_t max_end,
+    bool shortest, size_t *ret) {
+    struct run r = {
+        .m = m, .pc = pc, .end = end, .from = from, .min_end = min_end, .max_end = max_end, .shortest = shortest};
+    if (min_end > max_end) {
         return false;
     }
-    run_over(&r);
+    run_automaton(&r);
     *ret = r.upto;
     return r.found;
 }
 
-static bool fits(struct matching *m, uint32_t pc, uint32_t end, size_t from, size_t to) {
+static bool matches_span(struct matcher *m, uint32_t pc, uint32_t end, size_t from, size_t to) {
     size_t ignored;
-    return share(m, pc, end, from, to, to, true, &ignored);
+    return find_end(m, pc, end, from, to, to, true, &ignored);
 }
 
-static bool settle(struct matching *m, uint32_t node, size_t from, size_t to);
+static bool resolve_captures(struct matcher *m, uint32_t node, size_t from, size_t to);
 
-static void forget(struct matching *m, const struct kl_regex__node *n) {
+static void clear_captures(struct matcher *m, const struct kl_regex__node *n) {
     for (uint32_t i = n->group; i < n->end_groups; i++) {
         m->groups[i] = (struct kl_regex_span){-1, -1};
     }
@@ -306,24 +308,25 @@ static void forget(struct matching *m, const struct kl_regex__node *n) {
 
 /* Divides the span [from, to) among `unit` and its following siblings, whose instructions end at `end`, and resolves
  * their capture groups. Returns false if no division matches. */
-static bool settle_units(struct matching *m, uint32_t unit, uint32_t end, size_t from, size_t to) {
+static bool resolve_units(struct matcher *m, uint32_t unit, uint32_t end, size_t from, size_t to) {
     const struct kl_regex__node *n = &m->re->nodes[unit];
     bool shortest = n->prefers == KL_REGEX__PREFERS_SHORT;
-    size_t least = from, most = to, mid;
+    size_t min_end = from, max_end = to, mid;
     if (!n->sibling) {
-        return settle(m, unit, from, to);
+        return resolve_captures(m, unit, from, to);
     }
     uint32_t rest = m->re->nodes[n->sibling].start;
-    while (share(m, n->start, n->end, from, least, most, shortest, &mid)) {
-        if (fits(m, rest, end, mid, to) && settle(m, unit, from, mid) && settle_units(m, n->sibling, end, mid, to)) {
+    while (find_end(m, n->start, n->end, from, min_end, max_end, shortest, &mid)) {
+        if (matches_span(m, rest, end, mid, to) && resolve_captures(m, unit, from, mid) &&
+            resolve_units(m, n->sibling, end, mid, to)) {
             return true;
         }
         if (shortest) {
-            least = mid + 1;
+            min_end = mid + 1;
         } else if (mid == from) {
             return false;
         } else {
-            most = mid - 1;
+            max_end = mid - 1;
         }
     }
     return false;
@@ -331,28 +334,29 @@ static bool settle_units(struct matching *m, uint32_t unit, uint32_t end, size_t
 
 /* The iterations of a repeated subexpression. ends[i] is the offset at which iteration i ended, and ends[0] is the
  * start. */
-struct rounds {
+struct iterations {
     size_t *ends, cap, n;
 };
 
 /* Divides the input up to `to` into non-empty iterations of a repetition, backtracking as needed, and resolves the
  * capture groups of the last iteration. Returns false if no division matches. */
-static bool settle_rounds(struct matching *m, const struct kl_regex__node *n, size_t to, struct rounds *r) {
+static bool resolve_iterations(struct matcher *m, const struct kl_regex__node *n, size_t to, struct iterations *r) {
     const struct kl_regex__node *x = &m->re->nodes[n->child];
     bool shortest = x->prefers == KL_REGEX__PREFERS_SHORT;
     /* limit for the end of the next iteration: minimum if non-greedy, otherwise maximum */
     size_t bound = shortest ? r->ends[0] + 1 : to;
     while (m->rc == KL_OK) {
         size_t at = r->ends[r->n], end = 0;
-        bool more = r->n < n->max && at < to &&
-                    share(m, x->start, x->end, at, shortest ? bound : at + 1, shortest ? to : bound, shortest, &end) &&
-                    (!x->refers || settle(m, n->child, at, end));
+        bool more =
+            r->n < n->max && at < to &&
+            find_end(m, x->start, x->end, at, shortest ? bound : at + 1, shortest ? to : bound, shortest, &end) &&
+            (!x->has_backrefs || resolve_captures(m, n->child, at, end));
         if (more) {
             KL_GROW(r->ends, r->cap, r->n + 2);
             r->ends[++r->n] = end;
-            if (end == to && (r->n >= n->min || fits(m, x->start, x->end, to, to))) {
-                forget(m, x);
-                return settle(m, n->child, at, end);
+            if (end == to && (r->n >= n->min || matches_span(m, x->start, x->end, to, to))) {
+                clear_captures(m, x);
+                return resolve_captures(m, n->child, at, end);
             }
             bound = shortest ? end + 1 : to;
             continue;
@@ -370,74 +374,75 @@ static bool settle_rounds(struct matching *m, const struct kl_regex__node *n, si
     return false;
 }
 
-static bool settle_repeat(struct matching *m, const struct kl_regex__node *n, size_t from, size_t to) {
+static bool resolve_repeat(struct matcher *m, const struct kl_regex__node *n, size_t from, size_t to) {
     const struct kl_regex__node *x = &m->re->nodes[n->child];
-    struct rounds r = {0};
-    forget(m, n);
+    struct iterations r = {0};
+    clear_captures(m, n);
     if (from == to) { /* For an empty span, prefer one empty iteration to none, unless the operand is non-greedy. */
         bool none = n->min == 0 && x->prefers == KL_REGEX__PREFERS_SHORT;
-        return !none && fits(m, x->start, x->end, from, to) ? settle(m, n->child, from, to) : n->min == 0;
+        return !none && matches_span(m, x->start, x->end, from, to) ? resolve_captures(m, n->child, from, to)
+                                                                    : n->min == 0;
     }
     KL_GROW(r.ends, r.cap, 8);
     r.ends[0] = from;
-    bool ok = settle_rounds(m, n, to, &r);
+    bool ok = resolve_iterations(m, n, to, &r);
     free(r.ends);
     return ok;
 }
 
 /* Returns true if the span [from, to) equals the text of the referenced group, ignoring case with KL_REGEX_FOLD.
  * Returns false if the group has not matched. */
-static bool settle_backref(struct matching *m, const struct kl_regex__node *n, size_t from, size_t to) {
+static bool resolve_backref(struct matcher *m, const struct kl_regex__node *n, size_t from, size_t to) {
     const struct kl_regex_span *g = &m->groups[n->arg - 1];
-    struct kl_slice is = kl_slice(m->text.ptr + from, to - from);
+    struct kl_slice candidate = kl_slice(m->text.ptr + from, to - from);
     if (g->from < 0 || (size_t)(g->to - g->from) > m->text.len) {
         return false;
     }
-    struct kl_slice was = kl_slice(m->text.ptr + g->from, (size_t)(g->to - g->from));
-    charge(m, m->re->flags & KL_REGEX_FOLD ? is.len * 4 : is.len / 16);
-    if (!(m->re->flags & KL_REGEX_FOLD) || kl_slice_eq(is, was)) {
-        return kl_slice_eq(is, was);
+    struct kl_slice captured = kl_slice(m->text.ptr + g->from, (size_t)(g->to - g->from));
+    charge(m, m->re->flags & KL_REGEX_FOLD ? candidate.len * 4 : candidate.len / 16);
+    if (!(m->re->flags & KL_REGEX_FOLD) || kl_slice_eq(candidate, captured)) {
+        return kl_slice_eq(candidate, captured);
     }
-    while (is.len > 0 && was.len > 0) {
+    while (candidate.len > 0 && captured.len > 0) {
         uint32_t a, b;
-        is = kl_slice_from(is, kl_utf8_char(is, &a));
-        was = kl_slice_from(was, kl_utf8_char(was, &b));
+        candidate = kl_slice_from(candidate, kl_utf8_char(candidate, &a));
+        captured = kl_slice_from(captured, kl_utf8_char(captured, &b));
         if (kl_utf8_lower(a) != kl_utf8_lower(b)) {
             return false;
         }
     }
-    return is.len == was.len;
+    return candidate.len == captured.len;
 }
 
 /* Resolves the capture groups of a node for which the automaton has accepted the span [from, to). Returns false if the
  * span does not match after back references are compared. */
-static bool settle(struct matching *m, uint32_t node, size_t from, size_t to) {
+static bool resolve_captures(struct matcher *m, uint32_t node, size_t from, size_t to) {
     const struct kl_regex__node *n = &m->re->nodes[node];
-    if (!n->captures && !n->refers) {
+    if (!n->captures && !n->has_backrefs) {
         return true;
     }
     switch (n->kind) {
     case KL_REGEX__RE_GROUP:
-        if (!settle(m, n->child, from, to)) {
+        if (!resolve_captures(m, n->child, from, to)) {
             return false;
         }
         m->groups[n->arg - 1] = (struct kl_regex_span){(int64_t)from, (int64_t)to};
         return true;
     case KL_REGEX__RE_CAT:
-        return settle_units(m, n->child, n->end, from, to);
+        return resolve_units(m, n->child, n->end, from, to);
     case KL_REGEX__RE_ALT:
         for (uint32_t i = n->child; i; i = m->re->nodes[i].sibling) {
             const struct kl_regex__node *x = &m->re->nodes[i];
-            forget(m, n);
-            if (fits(m, x->start, x->end, from, to) && settle(m, i, from, to)) {
+            clear_captures(m, n);
+            if (matches_span(m, x->start, x->end, from, to) && resolve_captures(m, i, from, to)) {
                 return true;
             }
         }
         return false;
     case KL_REGEX__RE_REPEAT:
-        return settle_repeat(m, n, from, to);
+        return resolve_repeat(m, n, from, to);
     default:
-        return settle_backref(m, n, from, to);
+        return resolve_backref(m, n, from, to);
     }
 }
 
@@ -445,26 +450,26 @@ static bool settle(struct matching *m, uint32_t node, size_t from, size_t to) {
 
 /* Searches for a pattern that has back references. Tries each start offset, and each end that the automaton accepts in
  * order of preference, until the back references also match. */
-static bool search_references(struct matching *m, struct run *whole) {
+static bool search_references(struct matcher *m, struct run *whole) {
     const struct kl_regex__node *root = &m->re->nodes[m->re->root];
     while (whole->found) {
-        size_t from = whole->at, least = from, most = m->text.len, to = whole->upto;
+        size_t from = whole->at, min_end = from, max_end = m->text.len, to = whole->upto;
         do {
-            forget(m, &(struct kl_regex__node){.end_groups = m->re->n_captures});
-            if (settle(m, m->re->root, from, to)) {
+            clear_captures(m, &(struct kl_regex__node){.end_groups = m->re->n_captures});
+            if (resolve_captures(m, m->re->root, from, to)) {
                 whole->upto = to;
                 return true;
             }
-            least = whole->shortest ? to + 1 : least;
-            most = whole->shortest ? most : to - 1;
+            min_end = whole->shortest ? to + 1 : min_end;
+            max_end = whole->shortest ? max_end : to - 1;
         } while ((whole->shortest || to > from) &&
-                 share(m, root->start, root->end, from, least, most, whole->shortest, &to));
+                 find_end(m, root->start, root->end, from, min_end, max_end, whole->shortest, &to));
         if (from >= m->text.len) {
             return false;
         }
         whole->from = from + kl_utf8_char(kl_slice_from(m->text, from), NULL);
         whole->found = false;
-        run_over(whole);
+        run_automaton(whole);
     }
     return false;
 }
@@ -472,25 +477,25 @@ static bool search_references(struct matching *m, struct run *whole) {
 enum kl_rc kl_regex_search(struct kl_regex *re, struct kl_steps *budget, struct kl_slice text, size_t from,
     struct kl_regex_span *m, size_t n, bool *ret, struct kl_err *err) {
     struct kl_regex_span groups[KL_REGEX_MAX_CAPTURES];
-    struct matching x = {.re = re, .budget = budget, .text = text, .groups = groups, .err = err};
+    struct matcher x = {.re = re, .budget = budget, .text = text, .groups = groups, .err = err};
     const struct kl_regex__node *root = &re->nodes[re->root];
-    bool refers = root->refers;
+    bool has_backrefs = root->has_backrefs;
     struct run whole = {.m = &x,
         .end = (uint32_t)re->n_instrs,
         .from = from,
-        .most = text.len,
-        .floats = true,
-        .shortest = (n == 0 && !refers) || root->prefers == KL_REGEX__PREFERS_SHORT};
+        .max_end = text.len,
+        .unanchored = true,
+        .shortest = (n == 0 && !has_backrefs) || root->prefers == KL_REGEX__PREFERS_SHORT};
     if (!text.ptr) {
         x.text.ptr = "";
     }
     for (size_t i = 0; i < re->n_captures; i++) {
         groups[i] = (struct kl_regex_span){-1, -1};
     }
-    run_over(&whole);
-    bool found = refers ? search_references(&x, &whole) : whole.found;
-    if (found && !refers && n > 1) {
-        settle(&x, re->root, whole.at, whole.upto);
+    run_automaton(&whole);
+    bool found = has_backrefs ? search_references(&x, &whole) : whole.found;
+    if (found && !has_backrefs && n > 1) {
+        resolve_captures(&x, re->root, whole.at, whole.upto);
     }
     if (found && n > 0) {
         m[0] = (struct kl_regex_span){(int64_t)whole.at, (int64_t)whole.upto};
@@ -498,7 +503,7 @@ enum kl_rc kl_regex_search(struct kl_regex *re, struct kl_steps *budget, struct 
             m[i] = i <= re->n_captures ? groups[i - 1] : (struct kl_regex_span){-1, -1};
         }
     }
-    free_most_work(re);
+    free_spare_work(re);
     *ret = found && x.rc == KL_OK;
     return x.rc == KL_OK ? kl_steps_charge(budget, x.steps, err) : x.rc;
 }

@@ -11,37 +11,37 @@
 
 #define MAX_PATTERN 65536
 #define MAX_DEPTH 200
-#define MAX_LOOKING 8 /* limit on nested lookarounds; each level needs its own working memory */
+#define MAX_LOOKAROUND_DEPTH 8 /* limit on nested lookarounds; each level needs its own working memory */
 #define MAX_REPEAT 255
 /* limit on units in branches with captures or back references; resolving them recurses per unit */
 #define MAX_UNITS 2000
 #define COST_OF_BYTE 6
 
-struct parsing {
+struct parser {
     struct kl_regex *re;
     struct kl_slice in;
     size_t at;
-    unsigned flags, depth, looking; /* lookaround_depth is the number of enclosing lookarounds */
-    size_t units;                   /* total number of units in branches with capture groups or back references */
+    unsigned flags, depth, lookaround_depth; /* lookaround_depth is the number of enclosing lookarounds */
+    size_t units; /* total number of units in branches with capture groups or back references */
     uint32_t groups[KL_REGEX_MAX_CAPTURES + 1]; /* node of each capture group, or 0 until the group is closed */
     struct kl_err *err;
 };
 
-static enum kl_rc invalid(struct parsing *p, const char *why) {
-    return kl_fail(p->err, KL_E_EXEC, "invalid regular expression: %s", why);
+static enum kl_rc invalid(struct parser *p, const char *reason) {
+    return kl_fail(p->err, KL_E_EXEC, "invalid regular expression: %s", reason);
 }
 
-static char peek(const struct parsing *p, size_t ahead) {
+static char peek(const struct parser *p, size_t ahead) {
     return p->at + ahead < p->in.len ? p->in.ptr[p->at + ahead] : '\0';
 }
 
-static bool ended(const struct parsing *p) { return p->at >= p->in.len; }
+static bool at_end(const struct parser *p) { return p->at >= p->in.len; }
 
 static bool is_digit(char c) { return c >= '0' && c <= '9'; }
 
 static bool is_alnum(char c) { return is_digit(c) || (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z'); }
 
-static uint32_t take_char(struct parsing *p) {
+static uint32_t take_char(struct parser *p) {
     uint32_t code = 0;
     p->at += kl_utf8_char(kl_slice_from(p->in, p->at), &code);
     return code;
@@ -59,7 +59,7 @@ static uint32_t add_node(struct kl_regex *re, enum kl_regex__kind kind, uint32_t
 static void inherit(struct kl_regex *re, uint32_t node, uint32_t from) {
     struct kl_regex__node *n = &re->nodes[node], *c = &re->nodes[from];
     n->captures = n->captures || c->captures;
-    n->refers = n->refers || c->refers;
+    n->has_backrefs = n->has_backrefs || c->has_backrefs;
     n->mixed = n->mixed || c->mixed;
 }
 
@@ -109,7 +109,7 @@ static uint32_t close_list(struct kl_regex *re, enum kl_regex__kind kind, const 
 
 /* ---- sets ---- */
 
-static struct kl_regex__set *begin_set(struct parsing *p) {
+static struct kl_regex__set *begin_set(struct parser *p) {
     struct kl_regex *re = p->re;
     KL_GROW(re->sets, re->cap_sets, re->n_sets + 1);
     re->sets[re->n_sets] =
@@ -123,18 +123,18 @@ static void add_range(struct kl_regex *re, struct kl_regex__set *s, uint32_t fro
     s->n_ranges++;
 }
 
-static uint32_t end_set(struct parsing *p, struct kl_regex__set *s, bool no_newline) {
+static uint32_t end_set(struct parser *p, struct kl_regex__set *s, bool no_newline) {
     kl_regex__set_finish(p->re, s, no_newline);
     return add_node(p->re, KL_REGEX__RE_SET, (uint32_t)(s - p->re->sets));
 }
 
-static uint32_t one_char(struct parsing *p, uint32_t code) {
+static uint32_t one_char(struct parser *p, uint32_t code) {
     struct kl_regex__set *s = begin_set(p);
     add_range(p->re, s, code, code);
     return end_set(p, s, false);
 }
 
-static uint32_t any_char(struct parsing *p) {
+static uint32_t any_char(struct parser *p) {
     struct kl_regex__set *s = begin_set(p);
     s->negated = true;
     return end_set(p, s, p->flags & KL_REGEX_LINES);
@@ -142,18 +142,18 @@ static uint32_t any_char(struct parsing *p) {
 
 /* ---- escapes ---- */
 
-static enum kl_rc hex_digits(struct parsing *p, size_t least, size_t most, uint32_t *ret) {
+static enum kl_rc hex_digits(struct parser *p, size_t min_digits, size_t max_digits, uint32_t *ret) {
     size_t n = 0;
     *ret = 0;
-    for (int value; n < most && (value = kl_hex_value(peek(p, 0))) >= 0; n++, p->at++) {
+    for (int value; n < max_digits && (value = kl_hex_value(peek(p, 0))) >= 0; n++, p->at++) {
         *ret = *ret << 4 | (uint32_t)value;
     }
-    return n < least || *ret > 0x10FFFF ? invalid(p, "invalid escape \\ sequence") : KL_OK;
+    return n < min_digits || *ret > 0x10FFFF ? invalid(p, "invalid escape \\ sequence") : KL_OK;
 }
 
 /* Parses the escape after a backslash as a single character. Returns KL_E_NOT_FOUND if the escape does not denote a
  * character. */
-static enum kl_rc char_escape(struct parsing *p, uint32_t *ret) {
+static enum kl_rc char_escape(struct parser *p, uint32_t *ret) {
     char c = peek(p, 0);
     static const char letters[] = "abefnrtvB", codes[] = "\a\b\033\f\n\r\t\v\\";
     const char *known = c ? strchr(letters, c) : NULL;
@@ -165,7 +165,7 @@ static enum kl_rc char_escape(struct parsing *p, uint32_t *ret) {
     switch (c) {
     case 'c':
         p->at++;
-        if (ended(p)) {
+        if (at_end(p)) {
             return invalid(p, "invalid escape \\ sequence");
         }
         *ret = take_char(p) & 037;
@@ -216,7 +216,7 @@ static bool class_escape(char c, struct kl_regex__set *s) {
 
 /* Parses a back reference from \1 to \99. A number with several digits that exceeds the number of groups so far is
  * instead parsed as a character of up to three octal digits. */
-static enum kl_rc back_reference(struct parsing *p, uint32_t *ret) {
+static enum kl_rc back_reference(struct parser *p, uint32_t *ret) {
     uint32_t n = 0, octal = 0;
     size_t start = p->at, digits = 0;
     for (; is_digit(peek(p, 0)) && digits < 3; digits++, p->at++) {
@@ -229,25 +229,25 @@ static enum kl_rc back_reference(struct parsing *p, uint32_t *ret) {
         *ret = one_char(p, octal);
         return p->at > start ? KL_OK : invalid(p, "invalid backreference number");
     }
-    if (p->looking || n > p->re->n_captures || !p->groups[n]) {
+    if (p->lookaround_depth || n > p->re->n_captures || !p->groups[n]) {
         return invalid(p, "invalid backreference number");
     }
     *ret = add_node(p->re, KL_REGEX__RE_BACKREF, n);
     p->re->nodes[*ret].child = p->groups[n];
-    p->re->nodes[*ret].refers = true;
+    p->re->nodes[*ret].has_backrefs = true;
     return KL_OK;
 }
 
 /* Parses a backslash escape outside brackets: an assertion, a back reference, a class or a character. Sets
  * *ret_constraint for an assertion. */
-static enum kl_rc parse_escape(struct parsing *p, uint32_t *ret, bool *ret_constraint) {
+static enum kl_rc parse_escape(struct parser *p, uint32_t *ret, bool *ret_constraint) {
     static const char edges[] = "AZmMyY";
     static const uint8_t asserts[] = {KL_REGEX__AT_START, KL_REGEX__AT_END, KL_REGEX__AT_WORD_START,
         KL_REGEX__AT_WORD_END, KL_REGEX__AT_WORD_EDGE, KL_REGEX__AT_NO_WORD_EDGE};
     p->at++;
     char c = peek(p, 0);
     uint32_t code;
-    if (ended(p)) {
+    if (at_end(p)) {
         return invalid(p, "invalid escape \\ sequence");
     }
     if (c && strchr(edges, c)) {
@@ -279,7 +279,7 @@ static enum kl_rc parse_escape(struct parsing *p, uint32_t *ret, bool *ret_const
 
 /* Parses [:alpha:], [=a=] or [.a.]. A class is added to the set and reported in *ret_class. Otherwise the character is
  * stored in *ret. */
-static enum kl_rc bracket_name(struct parsing *p, struct kl_regex__set *s, uint32_t *ret, bool *ret_class) {
+static enum kl_rc bracket_name(struct parser *p, struct kl_regex__set *s, uint32_t *ret, bool *ret_class) {
     char kind = peek(p, 1);
     size_t start = p->at + 2, end = start;
     while (end + 1 < p->in.len && !(p->in.ptr[end] == kind && p->in.ptr[end + 1] == ']')) {
@@ -304,7 +304,7 @@ static enum kl_rc bracket_name(struct parsing *p, struct kl_regex__set *s, uint3
 
 /* Parses one item of a bracket expression: either a character, which is stored in *ret and may be a range endpoint, or
  * a class, which is added to the set. */
-static enum kl_rc bracket_item(struct parsing *p, struct kl_regex__set *s, uint32_t *ret, bool *ret_class) {
+static enum kl_rc bracket_item(struct parser *p, struct kl_regex__set *s, uint32_t *ret, bool *ret_class) {
     char c = peek(p, 0), after = peek(p, 1);
     *ret_class = false;
     if (c == '[' && (after == ':' || after == '.' || after == '=')) {
@@ -320,16 +320,16 @@ static enum kl_rc bracket_item(struct parsing *p, struct kl_regex__set *s, uint3
         *ret_class = true;
         return KL_OK;
     }
-    enum kl_rc rc = ended(p) ? KL_E_NOT_FOUND : char_escape(p, ret);
+    enum kl_rc rc = at_end(p) ? KL_E_NOT_FOUND : char_escape(p, ret);
     return rc == KL_E_NOT_FOUND ? invalid(p, "invalid escape \\ sequence") : rc;
 }
 
 /* Adds the characters, ranges and classes of a bracket expression to the set, and consumes the closing bracket. */
-static enum kl_rc fill_brackets(struct parsing *p, struct kl_regex__set *s) {
+static enum kl_rc parse_bracket_items(struct parser *p, struct kl_regex__set *s) {
     for (bool first = true; first || peek(p, 0) != ']'; first = false) {
         uint32_t from, to;
         bool class, end_class;
-        if (ended(p)) {
+        if (at_end(p)) {
             return invalid(p, "brackets [] not balanced");
         }
         KL_TRY(bracket_item(p, s, &from, &class));
@@ -355,7 +355,7 @@ static enum kl_rc fill_brackets(struct parsing *p, struct kl_regex__set *s) {
 }
 
 /* Parses a bracket expression, or one of the word boundaries [[:<:]] and [[:>:]], for which it sets *ret_constraint. */
-static enum kl_rc parse_brackets(struct parsing *p, uint32_t *ret, bool *ret_constraint) {
+static enum kl_rc parse_brackets(struct parser *p, uint32_t *ret, bool *ret_constraint) {
     struct kl_slice rest = kl_slice_from(p->in, p->at);
     bool opens = kl_slice_starts_with(rest, KL_S("[[:<:]]"));
     if (opens || kl_slice_starts_with(rest, KL_S("[[:>:]]"))) {
@@ -370,42 +370,42 @@ static enum kl_rc parse_brackets(struct parsing *p, uint32_t *ret, bool *ret_con
         s->negated = true;
         p->at++;
     }
-    KL_TRY(fill_brackets(p, s));
+    KL_TRY(parse_bracket_items(p, s));
     *ret = end_set(p, s, s->negated && p->flags & KL_REGEX_LINES);
     return KL_OK;
 }
 
 /* ---- atoms ---- */
 
-static enum kl_rc parse_branches(struct parsing *p, uint32_t *ret);
+static enum kl_rc parse_branches(struct parser *p, uint32_t *ret);
 
-static enum kl_rc parse_inside(struct parsing *p, uint32_t *ret) {
+static enum kl_rc parse_inside(struct parser *p, uint32_t *ret) {
     if (++p->depth > MAX_DEPTH) {
         return invalid(p, "regular expression is too complex");
     }
     KL_TRY(parse_branches(p, ret));
     p->depth--;
-    if (ended(p)) {
+    if (at_end(p)) {
         return invalid(p, "parentheses () not balanced");
     }
     p->at++;
     return KL_OK;
 }
 
-static enum kl_rc parse_look(struct parsing *p, unsigned how, uint32_t *ret) {
+static enum kl_rc parse_lookaround(struct parser *p, unsigned look_flags, uint32_t *ret) {
     uint32_t inside;
-    if (++p->looking > MAX_LOOKING) {
+    if (++p->lookaround_depth > MAX_LOOKAROUND_DEPTH) {
         return invalid(p, "regular expression is too complex");
     }
     KL_TRY(parse_inside(p, &inside));
-    p->looking--;
-    *ret = add_node(p->re, KL_REGEX__RE_LOOK, how);
+    p->lookaround_depth--;
+    *ret = add_node(p->re, KL_REGEX__RE_LOOK, look_flags);
     p->re->nodes[*ret].child = inside;
     return KL_OK;
 }
 
 /* Parses a capture group after its opening parenthesis, and assigns the next group number to it. */
-static enum kl_rc parse_capture(struct parsing *p, uint32_t *ret) {
+static enum kl_rc parse_capture(struct parser *p, uint32_t *ret) {
     struct kl_regex *re = p->re;
     uint32_t inside, number = re->n_captures + 1;
     if (number > KL_REGEX_MAX_CAPTURES) {
@@ -424,7 +424,7 @@ static enum kl_rc parse_capture(struct parsing *p, uint32_t *ret) {
 
 /* Parses a parenthesized expression: a lookaround, a non-capturing group or a capture group. Groups inside a lookaround
  * do not capture. */
-static enum kl_rc parse_group(struct parsing *p, uint32_t *ret, bool *ret_constraint) {
+static enum kl_rc parse_group(struct parser *p, uint32_t *ret, bool *ret_constraint) {
     static const struct {
         const char *text;
         unsigned how;
@@ -436,11 +436,11 @@ static enum kl_rc parse_group(struct parsing *p, uint32_t *ret, bool *ret_constr
         if (kl_slice_starts_with(kl_slice_from(p->in, p->at), text)) {
             p->at += text.len;
             *ret_constraint = true;
-            return parse_look(p, looks[i].how, ret);
+            return parse_lookaround(p, looks[i].how, ret);
         }
     }
     if (peek(p, 0) != '?') {
-        return p->looking ? parse_inside(p, ret) : parse_capture(p, ret);
+        return p->lookaround_depth ? parse_inside(p, ret) : parse_capture(p, ret);
     }
     if (peek(p, 1) != ':') {
         return invalid(p, "quantifier operand invalid");
@@ -451,7 +451,7 @@ static enum kl_rc parse_group(struct parsing *p, uint32_t *ret, bool *ret_constr
 
 /* Parses one atom. Sets *ret_constraint if the atom is an assertion or lookaround, which consumes no input and cannot
  * have a quantifier. */
-static enum kl_rc parse_atom(struct parsing *p, uint32_t *ret, bool *ret_constraint) {
+static enum kl_rc parse_atom(struct parser *p, uint32_t *ret, bool *ret_constraint) {
     char c = peek(p, 0);
     *ret_constraint = c == '^' || c == '$';
     switch (c) {
@@ -492,7 +492,7 @@ static enum kl_rc parse_atom(struct parsing *p, uint32_t *ret, bool *ret_constra
 
 /* ---- quantifiers ---- */
 
-static uint32_t read_count(struct parsing *p) {
+static uint32_t read_count(struct parser *p) {
     uint32_t n = 0;
     for (; is_digit(peek(p, 0)); p->at++) {
         n = KL_MIN(n * 10 + (uint32_t)(p->in.ptr[p->at] - '0'), MAX_REPEAT + 1u);
@@ -501,7 +501,7 @@ static uint32_t read_count(struct parsing *p) {
 }
 
 /* Parses {m}, {m,} or {m,n}. Sets *ret_fixed for {m}, which is neither greedy nor non-greedy. */
-static enum kl_rc read_braces(struct parsing *p, uint32_t *min, uint32_t *max, bool *ret_fixed) {
+static enum kl_rc read_braces(struct parser *p, uint32_t *min, uint32_t *max, bool *ret_fixed) {
     p->at++;
     *min = *max = read_count(p);
     *ret_fixed = peek(p, 0) != ',';
@@ -530,11 +530,11 @@ static uint32_t add_repeat(struct kl_regex *re, uint32_t x, uint32_t min, uint32
 
 /* Returns a node for x{min,max}. If x has capture groups but no back references and min is positive, the last iteration
  * becomes a separate node, and only that node captures. */
-static uint32_t repeated(struct kl_regex *re, uint32_t x, uint32_t min, uint32_t max, uint8_t prefers) {
+static uint32_t build_repetition(struct kl_regex *re, uint32_t x, uint32_t min, uint32_t max, uint8_t prefers) {
     if (max == 0) {
         return add_node(re, KL_REGEX__RE_EMPTY, 0);
     }
-    if (min == 0 || !re->nodes[x].captures || re->nodes[x].refers) {
+    if (min == 0 || !re->nodes[x].captures || re->nodes[x].has_backrefs) {
         return add_repeat(re, x, min, max, prefers);
     }
     if (max == 1) {
@@ -549,7 +549,7 @@ static uint32_t repeated(struct kl_regex *re, uint32_t x, uint32_t min, uint32_t
 }
 
 /* Parses an optional quantifier, and replaces *x with the repetition. */
-static enum kl_rc parse_quantifier(struct parsing *p, uint32_t *x) {
+static enum kl_rc parse_quantifier(struct parser *p, uint32_t *x) {
     char c = peek(p, 0);
     uint32_t min = c == '+', max = c == '?' ? 1 : KL_REGEX_NO_MAX;
     bool fixed = false;
@@ -566,23 +566,23 @@ static enum kl_rc parse_quantifier(struct parsing *p, uint32_t *x) {
     if (!fixed) {
         prefers = lazy ? KL_REGEX__PREFERS_SHORT : KL_REGEX__PREFERS_LONG;
     }
-    *x = repeated(p->re, *x, min, max, prefers);
+    *x = build_repetition(p->re, *x, min, max, prefers);
     return KL_OK;
 }
 
 /* ---- branches ---- */
 
 /* Skips (?#...) comments, and in expanded syntax also whitespace and # comments. */
-static void skip_comments(struct parsing *p) {
+static void skip_comments(struct parser *p) {
     for (;;) {
         char c = peek(p, 0);
         if (kl_slice_starts_with(kl_slice_from(p->in, p->at), KL_S("(?#"))) {
-            while (!ended(p) && p->in.ptr[p->at++] != ')') {
+            while (!at_end(p) && p->in.ptr[p->at++] != ')') {
             }
         } else if (p->flags & KL_REGEX_EXPANDED && c && strchr(" \t\n\r\f\v", c)) {
             p->at++;
         } else if (p->flags & KL_REGEX_EXPANDED && c == '#') {
-            while (!ended(p) && p->in.ptr[p->at] != '\n') {
+            while (!at_end(p) && p->in.ptr[p->at] != '\n') {
                 p->at++;
             }
         } else {
@@ -610,7 +610,7 @@ static void add_part(struct kl_regex *re, struct branch *b, uint32_t node) {
     const struct kl_regex__node *n = &re->nodes[node];
     uint8_t prefers = n->prefers;
     bool differs = prefers && b->prefers && prefers != b->prefers;
-    if (n->captures || n->refers || n->mixed || differs) {
+    if (n->captures || n->has_backrefs || n->mixed || differs) {
         end_run(re, b);
         append(re, &b->units, node);
         return;
@@ -621,14 +621,14 @@ static void add_part(struct kl_regex *re, struct branch *b, uint32_t node) {
 
 /* Parses a sequence of optionally quantified atoms, up to a vertical bar, a closing parenthesis or the end of the
  * pattern. */
-static enum kl_rc parse_branch(struct parsing *p, uint32_t *ret) {
+static enum kl_rc parse_branch(struct parser *p, uint32_t *ret) {
     struct branch b = {0};
     for (;;) {
         uint32_t x = 0;
         bool constraint;
         skip_comments(p);
         char c = peek(p, 0);
-        if (ended(p) || c == '|' || c == ')') {
+        if (at_end(p) || c == '|' || c == ')') {
             break;
         }
         KL_TRY(parse_atom(p, &x, &constraint));
@@ -644,23 +644,23 @@ static enum kl_rc parse_branch(struct parsing *p, uint32_t *ret) {
     end_run(p->re, &b);
     *ret = close_list(p->re, KL_REGEX__RE_CAT, &b.units);
     const struct kl_regex__node *n = &p->re->nodes[*ret];
-    p->units += n->captures || n->refers ? b.units.n : 0;
+    p->units += n->captures || n->has_backrefs ? b.units.n : 0;
     return p->units > MAX_UNITS ? invalid(p, "regular expression is too complex") : KL_OK;
 }
 
 /* Parses one or more branches separated by vertical bars. */
-static enum kl_rc parse_branches(struct parsing *p, uint32_t *ret) {
+static enum kl_rc parse_branches(struct parser *p, uint32_t *ret) {
     struct list all = {0};
     for (;;) {
         uint32_t x = 0;
         KL_TRY(parse_branch(p, &x));
         append(p->re, &all, x);
-        if (peek(p, 0) != '|' || ended(p)) {
+        if (peek(p, 0) != '|' || at_end(p)) {
             break;
         }
         p->at++;
     }
-    if (!ended(p) && p->depth == 0) {
+    if (!at_end(p) && p->depth == 0) {
         return invalid(p, "parentheses () not balanced");
     }
     *ret = close_list(p->re, KL_REGEX__RE_ALT, &all);
@@ -715,7 +715,7 @@ bool kl_regex_flag(char c, unsigned *flags) {
 }
 
 /* Parses an optional prefix of three asterisks followed by ":" or "=", and then embedded options such as (?i). */
-static enum kl_rc parse_start(struct parsing *p) {
+static enum kl_rc parse_start(struct parser *p) {
     if (kl_slice_starts_with(p->in, KL_S("***"))) {
         char c = peek(p, 3);
         if (c != ':' && c != '=') {
@@ -729,7 +729,7 @@ static enum kl_rc parse_start(struct parsing *p) {
         return KL_OK;
     }
     for (p->at += 2; peek(p, 0) != ')'; p->at++) {
-        if (ended(p) || !kl_regex_flag(peek(p, 0), &p->flags)) {
+        if (at_end(p) || !kl_regex_flag(peek(p, 0), &p->flags)) {
             return invalid(p, "invalid embedded option");
         }
     }
@@ -737,12 +737,12 @@ static enum kl_rc parse_start(struct parsing *p) {
     return KL_OK;
 }
 
-static enum kl_rc compile(struct parsing *p) {
+static enum kl_rc compile(struct parser *p) {
     struct kl_regex *re = p->re;
     enum kl_rc rc = parse_start(p);
     if (rc == KL_OK && p->flags & KL_REGEX_LITERAL) {
         struct list all = {0};
-        while (!ended(p)) {
+        while (!at_end(p)) {
             append(p->re, &all, one_char(p, take_char(p)));
         }
         re->root = close_list(p->re, KL_REGEX__RE_CAT, &all);
@@ -756,11 +756,11 @@ static enum kl_rc compile(struct parsing *p) {
 enum kl_rc kl_regex_new(
     struct kl_slice pattern, unsigned flags, struct kl_steps *budget, struct kl_regex **ret, struct kl_err *err) {
     if (pattern.len > MAX_PATTERN) {
-        return invalid(&(struct parsing){.err = err}, "regular expression is too complex");
+        return invalid(&(struct parser){.err = err}, "regular expression is too complex");
     }
     KL_TRY(kl_steps_charge(budget, pattern.len * COST_OF_BYTE, err));
     struct kl_regex *re = kl_xcalloc(1, sizeof(*re));
-    struct parsing p = {.re = re, .in = pattern, .flags = flags, .err = err};
+    struct parser p = {.re = re, .in = pattern, .flags = flags, .err = err};
     add_node(re, KL_REGEX__RE_EMPTY, 0); /* reserve index 0, which means no node */
     enum kl_rc rc = compile(&p), charged = kl_steps_charge(budget, re->cost, rc == KL_OK ? err : NULL);
     rc = rc == KL_OK ? charged : rc;

@@ -45,7 +45,7 @@ static bool in_ranges(const struct kl_regex *re, const struct kl_regex__set *s, 
     return low < s->n_ranges && r[low].from <= code;
 }
 
-static bool holds(const struct kl_regex *re, const struct kl_regex__set *s, uint32_t code) {
+static bool in_ranges_or_classes(const struct kl_regex *re, const struct kl_regex__set *s, uint32_t code) {
     if (in_ranges(re, s, code)) {
         return true;
     }
@@ -58,9 +58,9 @@ static bool holds(const struct kl_regex *re, const struct kl_regex__set *s, uint
 }
 
 bool kl_regex__set_slow(const struct kl_regex *re, const struct kl_regex__set *s, uint32_t code) {
-    bool in = holds(re, s, code);
+    bool in = in_ranges_or_classes(re, s, code);
     if (!in && s->fold) {
-        in = holds(re, s, kl_utf8_lower(code)) || holds(re, s, kl_utf8_upper(code));
+        in = in_ranges_or_classes(re, s, kl_utf8_lower(code)) || in_ranges_or_classes(re, s, kl_utf8_upper(code));
     }
     return in != s->negated;
 }
@@ -127,9 +127,9 @@ void kl_regex__set_finish(struct kl_regex *re, struct kl_regex__set *s, bool no_
     if (no_newline) {
         s->ascii[0] &= ~(1ull << '\n');
     }
-    unsigned looks = (unsigned)__builtin_popcount(s->classes) + (unsigned)__builtin_popcount(s->not_classes);
+    unsigned lookups = (unsigned)__builtin_popcount(s->classes) + (unsigned)__builtin_popcount(s->not_classes);
     for (uint32_t n = s->n_ranges; n > 1; n /= 2) {
-        looks++;
+        lookups++;
     }
-    s->cost = (uint16_t)(looks * (s->fold ? 4 : 1) + 1);
+    s->cost = (uint16_t)(lookups * (s->fold ? 4 : 1) + 1);
 }

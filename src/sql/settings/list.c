@@ -130,7 +130,7 @@ static void put_duration(int64_t ms, struct kl_buf *out) {
 
 /* Compares two values, ignoring case, spaces, single quotes, '-' and '_'. Quotes are ignored because asyncpg sends
  * 'utf-8' with its quotes. */
-static bool is_same(struct kl_slice a, struct kl_slice b) {
+static bool values_match(struct kl_slice a, struct kl_slice b) {
     for (size_t i = 0, k = 0;; i++, k++) {
         while (i < a.len && strchr(" '-_", a.ptr[i]) != NULL) {
             i++;
@@ -149,7 +149,7 @@ static bool is_same(struct kl_slice a, struct kl_slice b) {
 static struct kl_slice find_in(const char *list, struct kl_slice value) {
     for (size_t n; *list != '\0'; list += n + (list[n] == '|')) {
         n = strcspn(list, "|");
-        if (is_same(kl_slice(list, n), value)) {
+        if (values_match(kl_slice(list, n), value)) {
             return kl_slice(list, n);
         }
     }
@@ -157,7 +157,7 @@ static struct kl_slice find_in(const char *list, struct kl_slice value) {
 }
 
 /* Maps an alternative spelling such as "true" to the canonical one, "on". Returns any other value unchanged. */
-static struct kl_slice usual_spelling(const struct kl_setting_def *d, struct kl_slice value) {
+static struct kl_slice canonical_spelling(const struct kl_setting_def *d, struct kl_slice value) {
     static const struct {
         const char *setting; /* name of the setting, or NULL for all BOOL settings */
         const char *others, *usual;
@@ -177,7 +177,7 @@ static struct kl_slice usual_spelling(const struct kl_setting_def *d, struct kl_
     return value;
 }
 
-static enum kl_rc refuse_value(const struct kl_setting_def *d, struct kl_slice value, struct kl_err *err) {
+static enum kl_rc reject_value(const struct kl_setting_def *d, struct kl_slice value, struct kl_err *err) {
     enum kl_rc rc = kl_fail(err, KL_E_INVALID_INPUT, "invalid value for parameter \"%s\": \"%.*s\"", d->name,
         KL_FMT(kl_utf8_cut(value, 80)));
     if (strcmp(d->name, "TimeZone") == 0) {
@@ -195,7 +195,7 @@ enum kl_rc kl_setting__check(
     if (d->type == DURATION) {
         int64_t ms = kl_setting_ms(kl_slice_trim(value));
         if (ms < 0) {
-            return refuse_value(d, value, err);
+            return reject_value(d, value, err);
         }
         put_duration(ms, out);
         return KL_OK;
@@ -205,9 +205,9 @@ enum kl_rc kl_setting__check(
         values = "on|off";
     }
     bool negative = d->type != TEXT && value.len > 0 && value.ptr[0] == '-';
-    struct kl_slice known = values != NULL ? find_in(values, usual_spelling(d, value)) : value;
+    struct kl_slice known = values != NULL ? find_in(values, canonical_spelling(d, value)) : value;
     if (values != NULL && (known.ptr == NULL || negative)) {
-        return refuse_value(d, value, err);
+        return reject_value(d, value, err);
     }
     kl_buf_slice(out, known);
     return KL_OK;

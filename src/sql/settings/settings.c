@@ -24,7 +24,7 @@ struct change {
 struct kl_settings {
     pthread_mutex_t lock; /* protects all fields except `version` */
     struct change *changes;
-    size_t n, cap, n_kept, bytes;
+    size_t n, cap, n_committed, bytes;
     _Atomic uint64_t version;
 };
 
@@ -39,7 +39,7 @@ static void free_change(struct kl_settings *s, struct change *c) {
     free(c->name);
 }
 
-static void cut(struct kl_settings *s, size_t n) {
+static void truncate_changes(struct kl_settings *s, size_t n) {
     while (s->n > n) {
         free_change(s, &s->changes[--s->n]);
         s->version++;
@@ -48,7 +48,7 @@ static void cut(struct kl_settings *s, size_t n) {
 
 void kl_settings_free(struct kl_settings *s) {
     if (s != NULL) {
-        cut(s, 0);
+        truncate_changes(s, 0);
         pthread_mutex_destroy(&s->lock);
         free(s->changes);
         free(s);
@@ -60,18 +60,18 @@ uint64_t kl_settings_version(const struct kl_settings *s) { return s->version; }
 /* ---- reading ---- */
 
 /* Returns the value of the newest change to `name` whose scope is at most `max_scope`, or NULL if there is none. */
-static const char *changed_value(const struct kl_settings *s, struct kl_slice name, enum kl_setting_scope most) {
+static const char *changed_value(const struct kl_settings *s, struct kl_slice name, enum kl_setting_scope max_scope) {
     for (size_t i = s != NULL ? s->n : 0; i-- > 0;) {
-        if (s->changes[i].scope <= most && kl_slice_ieq_str(name, s->changes[i].name)) {
+        if (s->changes[i].scope <= max_scope && kl_slice_ieq_str(name, s->changes[i].name)) {
             return s->changes[i].value;
         }
     }
     return NULL;
 }
 
-static const char *value_of(const struct kl_settings *s, struct kl_slice name, enum kl_setting_scope most) {
+static const char *value_of(const struct kl_settings *s, struct kl_slice name, enum kl_setting_scope max_scope) {
     const struct kl_setting_def *d = kl_setting_find(name);
-    const char *value = changed_value(s, name, most);
+    const char *value = changed_value(s, name, max_scope);
     if (value == NULL && d != NULL && (d->flags & KL_SETTING_TRANSACTION)) {
         char other[NAME_MAX_BYTES];
         snprintf(other, sizeof other, "default_%s", d->name);
@@ -107,7 +107,7 @@ enum kl_rc kl_settings_get(
 
 /* ---- changing ---- */
 
-static bool has_room(const struct kl_settings *s, size_t bytes) {
+static bool has_capacity(const struct kl_settings *s, size_t bytes) {
     return s->n < CHANGES_MAX && s->bytes + bytes <= BYTES_MAX;
 }
 
@@ -136,19 +136,19 @@ static enum kl_rc change(struct kl_settings *s, struct kl_slice name, struct kl_
         /* The default applies to later transactions, so the current one keeps its mode. */
         KL_TRY(change(s, KL_S("transaction_read_only"), KL_S("on"), KL_SETTING_LOCAL, err));
     }
-    const struct change *last = s->n > s->n_kept ? &s->changes[s->n - 1] : NULL;
+    const struct change *last = s->n > s->n_committed ? &s->changes[s->n - 1] : NULL;
     if (last != NULL && last->scope == scope && kl_slice_ieq_str(name, last->name) &&
         kl_slice_eq_str(value, last->value)) {
         /* Skip a repeat of the last change, as happens when a query calls set_config for every row. */
         return KL_OK;
     }
-    if (!has_room(s, name.len + value.len)) {
+    if (!has_capacity(s, name.len + value.len)) {
         return kl_fail(err, KL_E_TOO_LARGE,
             "too many settings: a connection is limited to %d changes with a total size of %zu bytes", CHANGES_MAX,
             BYTES_MAX);
     }
     append(s, name, value, scope);
-    s->n_kept = scope <= KL_SETTING_START ? s->n : s->n_kept;
+    s->n_committed = scope <= KL_SETTING_START ? s->n : s->n_committed;
     return KL_OK;
 }
 
@@ -168,16 +168,16 @@ static enum kl_rc check_name(struct kl_slice name, const struct kl_setting_def *
 enum kl_rc kl_settings_set(struct kl_settings *s, struct kl_slice name, struct kl_slice value,
     enum kl_setting_scope scope, struct kl_err *err) {
     const struct kl_setting_def *d = kl_setting_find(name);
-    char room[KL_SETTING_VALUE_MAX + 1];
-    struct kl_buf usual = kl_buf_on(room, sizeof room);
+    char storage[KL_SETTING_VALUE_MAX + 1];
+    struct kl_buf canonical = kl_buf_on(storage, sizeof storage);
     if (!is_text(name) || !is_text(value) || value.len > KL_SETTING_VALUE_MAX) {
         return kl_fail(
             err, KL_E_INVALID_INPUT, "setting must be valid UTF-8 text of at most %d bytes", KL_SETTING_VALUE_MAX);
     }
     KL_TRY(check_name(name, d, scope == KL_SETTING_SERVER, err));
     if (d != NULL && value.ptr != NULL) {
-        KL_TRY(kl_setting__check(d, value, &usual, err));
-        value = kl_buf_view(&usual);
+        KL_TRY(kl_setting__check(d, value, &canonical, err));
+        value = kl_buf_view(&canonical);
     }
     pthread_mutex_lock(&s->lock);
     enum kl_rc rc = change(s, name, value, d && (d->flags & KL_SETTING_TRANSACTION) ? KL_SETTING_LOCAL : scope, err);
@@ -187,16 +187,16 @@ enum kl_rc kl_settings_set(struct kl_settings *s, struct kl_slice name, struct k
 
 enum kl_rc kl_settings_keep_read_only(
     struct kl_settings *s, struct kl_slice name, struct kl_slice value, struct kl_err *err) {
-    char room[8];
-    struct kl_buf usual = kl_buf_on(room, sizeof room);
+    char storage[8];
+    struct kl_buf canonical = kl_buf_on(storage, sizeof storage);
     if (!kl_slice_ieq_str(name, "transaction_read_only")) {
         return KL_OK;
     }
     if (value.ptr != NULL) {
-        KL_TRY(kl_setting__check(kl_setting_find(name), value, &usual, err));
+        KL_TRY(kl_setting__check(kl_setting_find(name), value, &canonical, err));
     }
     pthread_mutex_lock(&s->lock);
-    bool becomes_writable = is_read_only(s) && !kl_slice_eq_str(kl_buf_view(&usual), "on");
+    bool becomes_writable = is_read_only(s) && !kl_slice_eq_str(kl_buf_view(&canonical), "on");
     pthread_mutex_unlock(&s->lock);
     if (becomes_writable) {
         return kl_fail(err, KL_E_EXEC, "transaction read-write mode must be set before any query");
@@ -210,9 +210,9 @@ enum kl_rc kl_settings_reset_all(struct kl_settings *s, struct kl_err *err) {
     for (size_t i = 0, n = s->n; i < n && rc == KL_OK; i++) {
         struct kl_slice name = kl_slice_str(s->changes[i].name);
         const struct kl_setting_def *d = kl_setting_find(name);
-        bool stays = d != NULL && ((d->flags & KL_SETTING_TRANSACTION) || strcmp(d->name, "role") == 0);
+        bool is_exempt = d != NULL && ((d->flags & KL_SETTING_TRANSACTION) || strcmp(d->name, "role") == 0);
         bool is_newest = changed_value(s, name, KL_SETTING_LOCAL) == s->changes[i].value;
-        if (s->changes[i].scope > KL_SETTING_START && is_newest && !stays) {
+        if (s->changes[i].scope > KL_SETTING_START && is_newest && !is_exempt) {
             rc = change(s, name, KL_SLICE_NONE, KL_SETTING_SESSION, err);
         }
     }
@@ -224,19 +224,19 @@ enum kl_rc kl_settings_reset_all(struct kl_settings *s, struct kl_err *err) {
 
 size_t kl_settings_mark(struct kl_settings *s) {
     pthread_mutex_lock(&s->lock);
-    size_t mark = s->n - s->n_kept;
+    size_t mark = s->n - s->n_committed;
     pthread_mutex_unlock(&s->lock);
     return mark;
 }
 
 void kl_settings_roll_back(struct kl_settings *s, size_t mark) {
     pthread_mutex_lock(&s->lock);
-    cut(s, s->n_kept + mark);
+    truncate_changes(s, s->n_committed + mark);
     pthread_mutex_unlock(&s->lock);
 }
 
-static bool is_hidden(const struct kl_settings *s, size_t i) {
-    for (size_t k = KL_MAX(i + 1, s->n_kept); k < s->n; k++) {
+static bool is_overridden(const struct kl_settings *s, size_t i) {
+    for (size_t k = KL_MAX(i + 1, s->n_committed); k < s->n; k++) {
         if (s->changes[k].scope == KL_SETTING_SESSION &&
             kl_slice_ieq_str(kl_slice_str(s->changes[i].name), s->changes[k].name)) {
             return true;
@@ -247,17 +247,17 @@ static bool is_hidden(const struct kl_settings *s, size_t i) {
 
 void kl_settings_commit(struct kl_settings *s) {
     pthread_mutex_lock(&s->lock);
-    if (s->n > s->n_kept) {
+    if (s->n > s->n_committed) {
         size_t n = 0;
         for (size_t i = 0; i < s->n; i++) {
             struct change c = s->changes[i];
-            if (c.scope == KL_SETTING_LOCAL || (c.scope == KL_SETTING_SESSION && is_hidden(s, i))) {
+            if (c.scope == KL_SETTING_LOCAL || (c.scope == KL_SETTING_SESSION && is_overridden(s, i))) {
                 free_change(s, &c);
             } else {
                 s->changes[n++] = c;
             }
         }
-        s->n = s->n_kept = n;
+        s->n = s->n_committed = n;
         s->version++;
     }
     pthread_mutex_unlock(&s->lock);
@@ -268,7 +268,7 @@ void kl_settings_commit(struct kl_settings *s) {
 
 void kl_settings_encode(struct kl_settings *s, struct kl_buf *out) {
     pthread_mutex_lock(&s->lock);
-    kl_buf_varint(out, s->n_kept);
+    kl_buf_varint(out, s->n_committed);
     for (size_t i = 0; i < s->n; i++) {
         kl_buf_u8(out, (uint8_t)s->changes[i].scope);
         kl_buf_lstr(out, kl_slice_str(s->changes[i].name));
@@ -280,18 +280,19 @@ void kl_settings_encode(struct kl_settings *s, struct kl_buf *out) {
 bool kl_settings_decode(struct kl_settings *s, struct kl_slice bytes) {
     struct kl_reader r;
     kl_reader_init(&r, bytes);
-    uint64_t n_kept = kl_read_varint(&r);
+    uint64_t n_committed = kl_read_varint(&r);
     pthread_mutex_lock(&s->lock);
-    cut(s, 0);
+    truncate_changes(s, 0);
     while (!r.failed && r.ptr != r.end) {
         uint8_t scope = kl_read_u8(&r);
         struct kl_slice name = kl_read_lstr(&r), value = kl_read_lstr(&r);
-        r.failed |= scope > KL_SETTING_LOCAL || !is_text(name) || !is_text(value) || !has_room(s, name.len + value.len);
+        r.failed |=
+            scope > KL_SETTING_LOCAL || !is_text(name) || !is_text(value) || !has_capacity(s, name.len + value.len);
         if (!r.failed) {
             append(s, name, value, (enum kl_setting_scope)scope);
         }
     }
-    s->n_kept = KL_MIN((size_t)n_kept, s->n);
+    s->n_committed = KL_MIN((size_t)n_committed, s->n);
     pthread_mutex_unlock(&s->lock);
     return !r.failed;
 }

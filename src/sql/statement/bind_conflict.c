@@ -47,12 +47,12 @@ static enum kl_rc named_columns(
 
 /* Finds the primary key or ready unique index whose columns match the conflict target. Sets c->index_id for an index,
  * and leaves it unchanged for the primary key. */
-static enum kl_rc by_columns(
+static enum kl_rc arbiter_by_columns(
     struct kl_binder *b, const PgQuery__InferClause *infer, struct kl_plan_conflict *c, struct kl_err *err) {
     const struct kl_table *t = b->table;
     bool *named = KL_ARENA_ARRAY(b->eb.arena, bool, t->n_cols + 1);
     if (!named) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     if (infer->where_clause) {
         return kl_fail_at(err, KL_E_UNSUPPORTED, kl_sql__at(b, infer->location),
@@ -74,7 +74,7 @@ static enum kl_rc by_columns(
 
 /* Finds the primary key or UNIQUE constraint that ON CONSTRAINT names. Sets c->index_id for a UNIQUE constraint, and
  * leaves it unchanged for the primary key. */
-static enum kl_rc by_name(
+static enum kl_rc arbiter_by_name(
     struct kl_binder *b, const PgQuery__InferClause *infer, struct kl_plan_conflict *c, struct kl_err *err) {
     const struct kl_table *t = b->table;
     struct kl_slice name = kl_pg__slice(infer->conname);
@@ -114,7 +114,7 @@ enum kl_rc kl_sql__bind_set_cols(
     struct kl_binder *b, PgQuery__Node *const *list, size_t n, uint16_t **ret, struct kl_err *err) {
     uint16_t *cols = KL_ARENA_ARRAY(b->eb.arena, uint16_t, n + 1);
     if (!cols) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     for (size_t i = 0; i < n; i++) {
         const PgQuery__ResTarget *r = list[i]->res_target;
@@ -155,7 +155,7 @@ enum kl_rc kl_sql__bind_set_exprs(
     struct kl_binder *b, PgQuery__Node *const *list, size_t n, const struct kl_expr ***ret, struct kl_err *err) {
     const struct kl_expr **exprs = KL_ARENA_ARRAY(b->eb.arena, const struct kl_expr *, n + 1);
     if (!exprs) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     for (size_t i = 0; i < n; i++) {
         const PgQuery__Node *val;
@@ -204,7 +204,7 @@ enum kl_rc kl_sql__bind_conflict(
     struct kl_plan_conflict *c = KL_ARENA_NEW(b->eb.arena, struct kl_plan_conflict);
     bool update = o->action == PG_QUERY__ON_CONFLICT_ACTION__ONCONFLICT_UPDATE;
     if (!c) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     if (b->table->type == KL_TABLE_STREAM) {
         return kl_fail_at(err, KL_E_UNSUPPORTED, kl_sql__at(b, o->location),
@@ -219,9 +219,9 @@ enum kl_rc kl_sql__bind_conflict(
     if (o->infer) {
         bool named = o->infer->conname && o->infer->conname[0];
         if (named) {
-            KL_TRY(by_name(b, o->infer, c, err));
+            KL_TRY(arbiter_by_name(b, o->infer, c, err));
         } else {
-            KL_TRY(by_columns(b, o->infer, c, err));
+            KL_TRY(arbiter_by_columns(b, o->infer, c, err));
         }
     }
     if (update) {

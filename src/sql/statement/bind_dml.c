@@ -17,11 +17,11 @@ enum kl_rc kl_sql__may_write(struct kl_binder *b, struct kl_table *t, const char
         }
         return kl_fail(err, KL_E_EXEC, "cannot %s view \"%s\"", action, t->name);
     }
-    if (kl_auth_is_guarded(b->ctx->session, t)) {
+    if (kl_auth_has_policy_filter(b->ctx->session, t)) {
         return KL_OK;
     }
-    KL_TRY(kl_auth_may_write(kl_auth_role_at(b->ctx->session, t), t, err));
-    return kl_sql__may_change_unguarded(b->ctx, t, err);
+    KL_TRY(kl_auth_may_write(kl_auth_role_for_table(b->ctx->session, t), t, err));
+    return kl_sql__may_change_policy_source(b->ctx, t, err);
 }
 
 enum kl_rc kl_sql__may_assign(const struct kl_column *c, struct kl_err *err) {
@@ -42,7 +42,7 @@ static enum kl_rc open_target(
     struct kl_table *t;
     struct kl_plan_dml *dml = KL_ARENA_NEW(b->eb.arena, struct kl_plan_dml);
     if (!dml) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     KL_TRY(kl_sql__find_table(b->ctx, &name, &t, err));
     KL_TRY(kl_sql__may_write(b, t, verb, err));
@@ -82,7 +82,7 @@ static enum kl_rc choose_access(struct kl_binder *b, const struct kl_plan_dml *d
         .slots = b->slots,
         .n_slots = b->n_slots,
         .filter = dml->filter,
-        .guard = b->plan->guard,
+        .policy_filter = b->plan->policy_filter,
         .plan = b->plan,
         .arena = b->eb.arena};
     return kl_sql__choose_access(&in, &b->plan->access, err);
@@ -93,16 +93,16 @@ static enum kl_rc choose_access(struct kl_binder *b, const struct kl_plan_dml *d
  * the rows of the source query. */
 static enum kl_rc mark_defaults(
     struct kl_binder *b, const struct kl_change_parts *parts, struct kl_plan_dml *dml, struct kl_err *err) {
-    struct kl_expr *given;
-    KL_TRY(kl_expr_const(&b->eb, kl_val_null(KL_T_NULL), &given, err));
+    struct kl_expr *placeholder;
+    KL_TRY(kl_expr_const(&b->eb, kl_val_null(KL_T_NULL), &placeholder, err));
     dml->set_exprs = KL_ARENA_ARRAY(b->eb.arena, const struct kl_expr *, parts->n_set + 1);
     if (!dml->set_exprs) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     for (size_t i = 0; i < parts->n_set; i++) {
         const PgQuery__Node *val;
         KL_TRY(kl_sql__set_value(b, parts->set[i]->res_target, &val, err));
-        dml->set_exprs[i] = kl_pg__is_default(val) ? NULL : given;
+        dml->set_exprs[i] = kl_pg__is_default(val) ? NULL : placeholder;
     }
     return KL_OK;
 }
@@ -142,7 +142,7 @@ static enum kl_rc bind_change(
         }
     }
     KL_TRY(kl_sql__bind_returning(b, parts->returning, parts->n_returning, err));
-    KL_TRY(kl_sql__bind_guards(b, err));
+    KL_TRY(kl_sql__bind_write_policies(b, err));
     return b->plan->write->query ? KL_OK : choose_access(b, dml, err);
 }
 
@@ -194,7 +194,7 @@ enum kl_rc kl_sql__bind_truncate(struct kl_binder *b, const PgQuery__TruncateStm
     b->plan->restart = s->restart_seqs;
     b->plan->cascade = s->behavior == PG_QUERY__DROP_BEHAVIOR__DROP_CASCADE;
     KL_TRY(open_target(b, s->relations[0]->range_var, "truncate", &dml, err));
-    if (kl_auth_is_guarded(b->ctx->session, b->table)) {
+    if (kl_auth_has_policy_filter(b->ctx->session, b->table)) {
         kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied to truncate table %s", b->table->qualified.ptr);
         kl_err_hint(err, "Use DELETE .. WHERE TRUE to remove the rows that the table's policies allow you to delete.");
         return KL_E_PERMISSION_DENIED;

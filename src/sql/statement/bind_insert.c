@@ -34,14 +34,14 @@ static enum kl_rc bind_target(struct kl_binder *b, const PgQuery__ResTarget *r, 
 
 /* Fills ins->targets with the listed columns, or with all columns of the table if there is no list. Rejects
  * duplicates. */
-static enum kl_rc targets(
+static enum kl_rc bind_targets(
     struct kl_binder *b, const PgQuery__InsertStmt *s, struct kl_plan_insert *ins, struct kl_err *err) {
     const struct kl_table *t = b->table;
     size_t n = s->n_cols > 0 ? s->n_cols : t->n_cols;
     bool *seen = KL_ARENA_ARRAY(b->eb.arena, bool, t->n_cols + 1);
     ins->targets = KL_ARENA_ARRAY(b->eb.arena, uint16_t, n + 1);
     if (!ins->targets || !seen) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     for (size_t i = 0; i < n; i++) {
         ins->targets[i] = (uint16_t)i;
@@ -59,7 +59,7 @@ static enum kl_rc targets(
     return KL_OK;
 }
 
-static int place(const struct kl_binder *b, const PgQuery__Node *n) {
+static int error_position(const struct kl_binder *b, const PgQuery__Node *n) {
     if (!n) {
         return kl_sql__at(b, -1);
     }
@@ -68,7 +68,7 @@ static int place(const struct kl_binder *b, const PgQuery__Node *n) {
 }
 
 /* Returns the expression at index n of the first VALUES row or of the select list, or NULL if there is none. */
-static const PgQuery__Node *given(const PgQuery__InsertStmt *s, size_t n) {
+static const PgQuery__Node *source_value(const PgQuery__InsertStmt *s, size_t n) {
     const PgQuery__SelectStmt *q = s->select_stmt->select_stmt;
     const PgQuery__List *row = q->n_values_lists > 0 ? q->values_lists[0]->list : NULL;
     if (row) {
@@ -82,24 +82,24 @@ static const PgQuery__Node *given(const PgQuery__InsertStmt *s, size_t n) {
 static enum kl_rc set_width(const struct kl_binder *b, const PgQuery__InsertStmt *s, size_t width,
     struct kl_plan_insert *ins, struct kl_err *err) {
     if (width > ins->n_targets) {
-        return kl_fail_at(err, KL_E_INVALID_SQL, place(b, given(s, ins->n_targets)),
+        return kl_fail_at(err, KL_E_INVALID_SQL, error_position(b, source_value(s, ins->n_targets)),
             "INSERT has more expressions than target columns");
     }
     if (width < ins->n_targets && s->n_cols > 0) {
-        return kl_fail_at(
-            err, KL_E_INVALID_SQL, place(b, s->cols[width]), "INSERT has more target columns than expressions");
+        return kl_fail_at(err, KL_E_INVALID_SQL, error_position(b, s->cols[width]),
+            "INSERT has more target columns than expressions");
     }
     ins->n_targets = width;
     return KL_OK;
 }
 
 /* ---- VALUES ---- */
-static enum kl_rc cells(
+static enum kl_rc bind_cells(
     struct kl_binder *b, const PgQuery__SelectStmt *v, struct kl_plan_insert *ins, struct kl_err *err) {
     ins->n_rows = v->n_values_lists;
     ins->cells = KL_ARENA_ARRAY(b->eb.arena, const struct kl_expr *, ins->n_rows * ins->n_targets + 1);
     if (!ins->cells) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     for (size_t r = 0; r < ins->n_rows; r++) {
         const PgQuery__List *row = v->values_lists[r]->list;
@@ -137,7 +137,7 @@ static bool is_plain_list(const PgQuery__InsertStmt *s, const PgQuery__SelectStm
 }
 
 /* Binds the source of the rows: natively for a plain VALUES list if possible, and otherwise as a query. */
-static enum kl_rc rows(
+static enum kl_rc bind_rows(
     struct kl_binder *b, const PgQuery__InsertStmt *s, struct kl_plan_insert *ins, struct kl_err *err) {
     const PgQuery__SelectStmt *v = s->select_stmt->select_stmt;
     struct kl_err native = {0};
@@ -151,7 +151,7 @@ static enum kl_rc rows(
     }
     KL_TRY(set_width(b, s, v->values_lists[0]->list->n_items, ins, err));
     b->no_columns = "VALUES";
-    enum kl_rc rc = cells(b, v, ins, &native);
+    enum kl_rc rc = bind_cells(b, v, ins, &native);
     b->no_columns = NULL;
     /* Fall back to a query only for the original text. A fingerprint may represent many rows with one, but the query
      * needs all of them. */
@@ -166,11 +166,11 @@ static enum kl_rc rows(
 
 static enum kl_rc check_identities(const struct kl_table *t, const struct kl_plan_insert *ins, struct kl_err *err) {
     for (size_t i = 0; i < ins->n_targets; i++) {
-        bool is_given = ins->cells == NULL;
-        for (size_t r = 0; r < ins->n_rows && !is_given; r++) {
-            is_given = ins->cells[r * ins->n_targets + i] != NULL;
+        bool has_value = ins->cells == NULL;
+        for (size_t r = 0; r < ins->n_rows && !has_value; r++) {
+            has_value = ins->cells[r * ins->n_targets + i] != NULL;
         }
-        if (is_given) {
+        if (has_value) {
             KL_TRY(kl_sql__may_assign(&t->cols[ins->targets[i]], err));
         }
     }
@@ -182,7 +182,7 @@ enum kl_rc kl_sql__bind_insert(struct kl_binder *b, PgQuery__InsertStmt *s, stru
     struct kl_table *t;
     struct kl_plan_insert *ins = KL_ARENA_NEW(b->eb.arena, struct kl_plan_insert);
     if (!ins) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     b->plan->kind = KL_PLAN_INSERT;
     b->plan->insert = ins;
@@ -192,10 +192,10 @@ enum kl_rc kl_sql__bind_insert(struct kl_binder *b, PgQuery__InsertStmt *s, stru
         return kl_sql__unavailable(err, "INSERT ... OVERRIDING USER VALUE");
     }
     KL_TRY(kl_sql__binder_scope(b, t, s->relation->alias, true, err));
-    KL_TRY(targets(b, s, ins, err));
+    KL_TRY(bind_targets(b, s, ins, err));
     KL_TRY(kl_sql__open_write(b, err));
     if (s->select_stmt) {
-        KL_TRY(rows(b, s, ins, err));
+        KL_TRY(bind_rows(b, s, ins, err));
     } else { /* DEFAULT VALUES */
         ins->n_targets = 0;
         ins->n_rows = 1;
@@ -208,5 +208,5 @@ enum kl_rc kl_sql__bind_insert(struct kl_binder *b, PgQuery__InsertStmt *s, stru
         KL_TRY(kl_sql__bind_conflict(b, s->on_conflict_clause, &ins->conflict, err));
     }
     KL_TRY(kl_sql__bind_returning(b, s->returning_list, s->n_returning_list, err));
-    return kl_sql__bind_guards(b, err);
+    return kl_sql__bind_write_policies(b, err);
 }

@@ -27,7 +27,7 @@ static enum kl_rc bind_list(
 enum kl_rc kl_sql__open_write(struct kl_binder *b, struct kl_err *err) {
     struct kl_plan_write *write = KL_ARENA_NEW(b->eb.arena, struct kl_plan_write);
     if (!write) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     b->plan->write = write;
     if (b->plan->kind == KL_PLAN_DELETE) {

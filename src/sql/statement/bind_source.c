@@ -39,13 +39,13 @@ static PgQuery__TypeName *type_node(struct kl_binder *b, struct kl_type type) {
     /* cut off the modifiers, which are added below as integer nodes */
     const char *open = memchr(name.ptr, '(', name.len);
     name.len = open ? (size_t)(open - name.ptr) : name.len;
-    char *own = kl_arena_printf(b->eb.arena, "%.*s", KL_FMT(name));
+    char *lowercase = kl_arena_printf(b->eb.arena, "%.*s", KL_FMT(name));
     kl_buf_deinit(&text);
-    for (char *p = own; p && *p; p++) {
+    for (char *p = lowercase; p && *p; p++) {
         *p = *p >= 'A' && *p <= 'Z' ? (char)(*p + 32) : *p;
     }
     pg_query__type_name__init(t);
-    parts[0] = own ? kl_pg__string_node(b->eb.arena, own) : NULL;
+    parts[0] = lowercase ? kl_pg__string_node(b->eb.arena, lowercase) : NULL;
     t->names = parts;
     t->n_names = 1;
     t->location = -1;
@@ -61,7 +61,7 @@ static PgQuery__TypeName *type_node(struct kl_binder *b, struct kl_type type) {
 
 /* Wraps an untyped literal or parameter in a cast to the type of column `col`. Any other node is returned unchanged in
  * *ret. */
-static enum kl_rc typed(
+static enum kl_rc cast_untyped(
     struct kl_binder *b, PgQuery__Node *val, unsigned col, PgQuery__Node **ret, struct kl_err *err) {
     struct kl_type type = b->table->cols[col].type;
     bool text = val->node_case == PG_QUERY__NODE__NODE_A_CONST &&
@@ -75,7 +75,7 @@ static enum kl_rc typed(
     PgQuery__Node *n = kl_pg__new_node(b->eb.arena, PG_QUERY__NODE__NODE_TYPE_CAST);
     PgQuery__TypeCast *c = n ? KL_ARENA_NEW(b->eb.arena, PgQuery__TypeCast) : NULL;
     if (!c) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     pg_query__type_cast__init(c);
     c->arg = val;
@@ -83,12 +83,12 @@ static enum kl_rc typed(
     c->location = text ? val->a_const->location : val->param_ref->location;
     n->type_cast = c;
     *ret = n;
-    return c->type_name ? KL_OK : kl_sql__no_room(err);
+    return c->type_name ? KL_OK : kl_sql__no_memory(err);
 }
 
 /* ---- the source of an INSERT ---- */
 /* Sets the select list of `copy` to that of s with each * expanded. */
-static enum kl_rc write_out(struct kl_binder *b, const struct kl_withs *w, const PgQuery__SelectStmt *s,
+static enum kl_rc expand_stars(struct kl_binder *b, const struct kl_withs *w, const PgQuery__SelectStmt *s,
     PgQuery__SelectStmt *copy, struct kl_err *err) {
     struct kl_columns all = {0};
     PgQuery__Node **list;
@@ -110,7 +110,7 @@ static enum kl_rc write_out(struct kl_binder *b, const struct kl_withs *w, const
     }
     list = KL_ARENA_ARRAY(b->eb.arena, PgQuery__Node *, n + 1);
     if (!list) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     all.n = 0;
     for (size_t i = 0; i < s->n_target_list; i++) {
@@ -124,7 +124,7 @@ static enum kl_rc write_out(struct kl_binder *b, const struct kl_withs *w, const
             const struct kl_star_column *c = &all.list[from];
             list[at] = target_node(b, kl_pg__column_node(b->eb.arena, c->rel, c->name, star->location), -1);
             if (!list[at++]) {
-                return kl_sql__no_room(err);
+                return kl_sql__no_memory(err);
             }
         }
     }
@@ -138,7 +138,7 @@ static enum kl_rc type_outputs(
     struct kl_binder *b, const uint16_t *cols, size_t n_cols, PgQuery__SelectStmt *copy, struct kl_err *err) {
     PgQuery__Node **list = KL_ARENA_ARRAY(b->eb.arena, PgQuery__Node *, copy->n_target_list + 1);
     if (!list) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     for (size_t i = 0; i < copy->n_target_list; i++) {
         const PgQuery__ResTarget *t = copy->target_list[i]->res_target;
@@ -147,11 +147,11 @@ static enum kl_rc type_outputs(
         if (i >= n_cols || !t->val) {
             continue;
         }
-        KL_TRY(typed(b, t->val, cols[i], &val, err));
+        KL_TRY(cast_untyped(b, t->val, cols[i], &val, err));
         if (val != t->val) {
             list[i] = target_node(b, val, t->location);
             if (!list[i]) {
-                return kl_sql__no_room(err);
+                return kl_sql__no_memory(err);
             }
             list[i]->res_target->name = t->name;
         }
@@ -166,19 +166,19 @@ static enum kl_rc type_rows(
     struct kl_binder *b, const uint16_t *cols, size_t n_cols, PgQuery__SelectStmt *copy, struct kl_err *err) {
     PgQuery__Node **rows = KL_ARENA_ARRAY(b->eb.arena, PgQuery__Node *, copy->n_values_lists + 1);
     if (!rows) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     for (size_t r = 0; r < copy->n_values_lists; r++) {
         const PgQuery__List *from = copy->values_lists[r]->list;
         PgQuery__List *to = KL_ARENA_NEW(b->eb.arena, PgQuery__List);
         rows[r] = kl_pg__new_node(b->eb.arena, PG_QUERY__NODE__NODE_LIST);
         if (!to || !rows[r]) {
-            return kl_sql__no_room(err);
+            return kl_sql__no_memory(err);
         }
         *to = *from;
         to->items = KL_ARENA_ARRAY(b->eb.arena, PgQuery__Node *, from->n_items + 1);
         if (!to->items) {
-            return kl_sql__no_room(err);
+            return kl_sql__no_memory(err);
         }
         for (size_t i = 0; i < from->n_items; i++) {
             to->items[i] = from->items[i];
@@ -187,7 +187,7 @@ static enum kl_rc type_rows(
                     err, KL_E_UNSUPPORTED, "DEFAULT is not supported in a VALUES list that contains a subquery");
             }
             if (i < n_cols) {
-                KL_TRY(typed(b, from->items[i], cols[i], &to->items[i], err));
+                KL_TRY(cast_untyped(b, from->items[i], cols[i], &to->items[i], err));
             }
         }
         rows[r]->list = to;
@@ -203,11 +203,11 @@ static enum kl_rc copy_query(struct kl_binder *b, const struct kl_withs *outer, 
     PgQuery__SelectStmt *copy = KL_ARENA_NEW(b->eb.arena, PgQuery__SelectStmt);
     struct kl_withs w = {.outer = outer,
         .with = s->with_clause,
-        .n_seen = s->with_clause ? s->with_clause->n_ctes : 0,
+        .n_visible = s->with_clause ? s->with_clause->n_ctes : 0,
         .depth = outer->depth + 1,
         .steps = outer->steps};
     if (!copy) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     *copy = *s;
     *ret = copy;
@@ -222,7 +222,7 @@ static enum kl_rc copy_query(struct kl_binder *b, const struct kl_withs *outer, 
         return type_rows(b, ins->targets, ins->n_targets, copy, err);
     }
     w.depth = 0;
-    KL_TRY(write_out(b, &w, s, copy, err));
+    KL_TRY(expand_stars(b, &w, s, copy, err));
     return b->any_width ? KL_OK : type_outputs(b, ins->targets, ins->n_targets, copy, err);
 }
 
@@ -241,7 +241,7 @@ static enum kl_rc merge_with(
     size_t n = outer->n_ctes + inner->n_ctes;
     PgQuery__Node **ctes = KL_ARENA_ARRAY(b->eb.arena, PgQuery__Node *, n + 1);
     if (!both || !ctes) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     *both = *outer;
     memcpy(ctes, outer->ctes, outer->n_ctes * sizeof(*ctes));
@@ -263,7 +263,7 @@ enum kl_rc kl_sql__insert_source(struct kl_binder *b, const PgQuery__InsertStmt 
     PgQuery__SelectStmt **ret, size_t *ret_width, struct kl_err *err) {
     size_t steps = MAX_STEPS;
     struct kl_withs w = {
-        .with = s->with_clause, .n_seen = s->with_clause ? s->with_clause->n_ctes : 0, .steps = &steps};
+        .with = s->with_clause, .n_visible = s->with_clause ? s->with_clause->n_ctes : 0, .steps = &steps};
     KL_TRY(copy_query(b, &w, s->select_stmt->select_stmt, ins, ret, err));
     if (s->with_clause) {
         KL_TRY(merge_with(b, s->with_clause, *ret, err));
@@ -291,7 +291,7 @@ static PgQuery__Node *target_item(struct kl_binder *b, const PgQuery__RangeVar *
 
 /* For a multiple-column assignment from (SELECT x, y ...), builds a scalar subquery that selects only the column for
  * m. */
-static enum kl_rc one_of_row(
+static enum kl_rc subquery_column(
     struct kl_binder *b, const PgQuery__MultiAssignRef *m, PgQuery__Node **ret, struct kl_err *err) {
     const PgQuery__Node *from = m->source;
     bool query = from && from->node_case == PG_QUERY__NODE__NODE_SUB_LINK && from->sub_link->subselect &&
@@ -315,7 +315,7 @@ static enum kl_rc one_of_row(
     PgQuery__SubLink *sub = KL_ARENA_NEW(b->eb.arena, PgQuery__SubLink);
     PgQuery__SelectStmt *copy = KL_ARENA_NEW(b->eb.arena, PgQuery__SelectStmt);
     if (!link || !body || !list || !sub || !copy) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     *copy = *s;
     list[0] = s->target_list[m->colno - 1];
@@ -338,7 +338,7 @@ static enum kl_rc assigned_output(
     KL_TRY(kl_sql__set_value(b, r, &val, err));
     out = (PgQuery__Node *)val;
     if (val && val->node_case == PG_QUERY__NODE__NODE_MULTI_ASSIGN_REF) {
-        KL_TRY(one_of_row(b, val->multi_assign_ref, &out, err));
+        KL_TRY(subquery_column(b, val->multi_assign_ref, &out, err));
     } else if (kl_pg__is_default(val)) {
         PgQuery__Node *n = kl_pg__int_node(b->eb.arena, 0);
         if (n) {
@@ -349,11 +349,11 @@ static enum kl_rc assigned_output(
         out = n;
     }
     if (!out) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
-    KL_TRY(typed(b, out, col, &out, err));
+    KL_TRY(cast_untyped(b, out, col, &out, err));
     *ret = target_node(b, out, r->location);
-    return *ret ? KL_OK : kl_sql__no_room(err);
+    return *ret ? KL_OK : kl_sql__no_memory(err);
 }
 
 /* Returns the alias or name of a FROM item, or NULL if it has none or is a join. */
@@ -377,8 +377,8 @@ static bool has_name(const PgQuery__Node *n, const char *name) {
         }
         n = n->join_expr->larg;
     }
-    const char *own = n ? item_name(n) : NULL;
-    return own && kl_pg__same_name(own, name);
+    const char *item = n ? item_name(n) : NULL;
+    return item && kl_pg__same_name(item, name);
 }
 
 enum kl_rc kl_sql__change_source(struct kl_binder *b, const struct kl_change_parts *parts, const uint16_t *set_cols,
@@ -389,13 +389,13 @@ enum kl_rc kl_sql__change_source(struct kl_binder *b, const struct kl_change_par
     const PgQuery__RangeVar *v = parts->relation;
     const char *rel = v->alias ? v->alias->aliasname : b->table->name;
     if (!s || !from || !list) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     pg_query__select_stmt__init(s);
     from[0] = target_item(b, v);
     list[0] = target_node(b, kl_pg__column_node(b->eb.arena, rel, "_seq", -1), -1);
     if (!from[0] || !list[0]) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     for (size_t i = 0; i < parts->n_from; i++) {
         if (has_name(parts->from[i], rel)) {

@@ -9,10 +9,10 @@ static enum kl_rc bind_rules(
     struct kl_binder *b, struct kl_table *t, bool writes, struct kl_undo_rules *ret, struct kl_err *err) {
     const struct kl_session *s = b->ctx->session;
     struct kl_plan *p = b->plan;
-    if (!kl_auth_is_guarded(s, t)) {
-        KL_TRY(kl_auth_may_read(kl_auth_role_at(s, t), t, err));
+    if (!kl_auth_has_policy_filter(s, t)) {
+        KL_TRY(kl_auth_may_read(kl_auth_role_for_table(s, t), t, err));
     }
-    KL_TRY(kl_sql__bind_guard(b->ctx, p, t, KL_GUARD_READS, &ret->read_guard, err));
+    KL_TRY(kl_sql__bind_policy_filter(b->ctx, p, t, KL_POLICY_USE_READ, &ret->read_policy_filter, err));
     if (!writes) {
         return KL_OK;
     }
@@ -22,18 +22,19 @@ static enum kl_rc bind_rules(
     }
     struct kl_plan_write *w = p->write = KL_ARENA_NEW(&p->arena, struct kl_plan_write);
     if (w == NULL) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     KL_TRY(kl_sql__bind_checks(b, w, err));
     /* The result of UNDO identifies each row, so the SELECT policies also apply to every write. */
-    p->guard = ret->delete_guard = w->insert_guard = w->update_guard = w->file_guard = ret->read_guard;
+    p->policy_filter = ret->delete_policy_filter = w->insert_policy_filter = w->update_policy_filter =
+        w->file_policy_filter = ret->read_policy_filter;
     const struct {
-        struct kl_guard_use use;
-        const struct kl_guard **list;
-    } guards[] = {{{KL_POLICY_UPDATE, false}, &p->guard}, {{KL_POLICY_UPDATE, true}, &w->update_guard},
-        {{KL_POLICY_INSERT, true}, &w->insert_guard}, {{KL_POLICY_DELETE, false}, &ret->delete_guard}};
-    for (size_t i = 0; i < KL_LEN(guards); i++) {
-        KL_TRY(kl_sql__bind_guard(b->ctx, p, t, guards[i].use, guards[i].list, err));
+        struct kl_policy_use use;
+        const struct kl_policy_filter **list;
+    } filters[] = {{{KL_POLICY_UPDATE, false}, &p->policy_filter}, {{KL_POLICY_UPDATE, true}, &w->update_policy_filter},
+        {{KL_POLICY_INSERT, true}, &w->insert_policy_filter}, {{KL_POLICY_DELETE, false}, &ret->delete_policy_filter}};
+    for (size_t i = 0; i < KL_LEN(filters); i++) {
+        KL_TRY(kl_sql__bind_policy_filter(b->ctx, p, t, filters[i].use, filters[i].list, err));
     }
     return KL_OK;
 }

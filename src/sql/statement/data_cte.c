@@ -125,13 +125,13 @@ static bool read_list(struct with *w) {
  * by `body`. */
 static struct kl_slice step_text(const struct with *w, size_t before, struct kl_slice body) {
     struct kl_buf text;
-    const char *comma = w->recursive ? "WITH RECURSIVE " : "WITH ";
+    const char *separator = w->recursive ? "WITH RECURSIVE " : "WITH ";
     kl_buf_init(&text, 0);
     for (size_t i = 0; i < before; i++) {
         if (!w->items[i].changes) {
-            kl_buf_puts(&text, comma);
+            kl_buf_puts(&text, separator);
             kl_buf_slice(&text, w->items[i].whole);
-            comma = ", ";
+            separator = ", ";
         }
     }
     kl_buf_putc(&text, ' ');
@@ -151,7 +151,7 @@ enum kl_rc kl_sql_steps(
     struct with *w = KL_ARENA_NEW(arena, struct with);
     struct kl_sql_step *steps = KL_ARENA_ARRAY(arena, struct kl_sql_step, MAX_ITEMS + 1);
     if (!w || !steps) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     w->arena = arena;
     kl_sql__scan_init(&w->scan, stmt);
@@ -174,7 +174,7 @@ enum kl_rc kl_sql_steps(
     steps[n++].text = step_text(w, w->n, w->rest);
     for (size_t i = 0; i < n; i++) {
         if (!steps[i].text.ptr) {
-            return kl_sql__no_room(err);
+            return kl_sql__no_memory(err);
         }
     }
     *ret = steps;
@@ -182,7 +182,7 @@ enum kl_rc kl_sql_steps(
     return KL_OK;
 }
 
-enum kl_rc kl_sql_given_table(const struct kl_sql_step *step, const struct kl_plan_write *w, uint32_t id,
+enum kl_rc kl_sql_cte_result_table(const struct kl_sql_step *step, const struct kl_plan_write *w, uint32_t id,
     struct kl_table **ret, struct kl_err *err) {
     size_t n = w->n_returning;
     struct kl_sink_col cols[KL_ROW_MAX_COLS + 2];

@@ -37,7 +37,7 @@ static enum kl_rc open_table(struct kl_binder *b, const PgQuery__RangeVar *v, st
     }
     KL_TRY(kl_sql__binder_scope(b, t, v->alias, false, err));
     b->deleted_is_false = true;
-    return kl_sql__bind_guard(b->ctx, b->plan, t, KL_GUARD_READS, &b->plan->guard, err);
+    return kl_sql__bind_policy_filter(b->ctx, b->plan, t, KL_POLICY_USE_READ, &b->plan->policy_filter, err);
 }
 
 static enum kl_rc add_col(
@@ -56,7 +56,7 @@ static enum kl_rc add_col(
     return rc;
 }
 
-static bool lists(const struct kl_plan_live *live, int col, struct kl_slice name) {
+static bool has_column(const struct kl_plan_live *live, int col, struct kl_slice name) {
     for (size_t i = 0; i < live->n_cols; i++) {
         if (live->cols[i] == col && kl_slice_eq(live->desc[i].name, name)) {
             return true;
@@ -70,7 +70,7 @@ static bool lists(const struct kl_plan_live *live, int col, struct kl_slice name
 static enum kl_rc add_once(
     struct kl_binder *b, struct kl_plan_live *live, int col, const char *alias, struct kl_err *err) {
     struct kl_slice name = alias && alias[0] ? kl_slice_str(alias) : kl_sql__sink_col(b->table, col).name;
-    return lists(live, col, name) ? KL_OK : add_col(b, live, col, alias, err);
+    return has_column(live, col, name) ? KL_OK : add_col(b, live, col, alias, err);
 }
 
 /* Adds the output columns for one select list entry. Returns KL_E_UNSUPPORTED unless the entry is * or a plain
@@ -106,11 +106,11 @@ static bool names_repeat(const struct kl_plan_live *live) {
 
 static enum kl_rc bind_columns(
     struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_plan_live *live, struct kl_err *err) {
-    size_t most = s->n_target_list + s->n_sort_clause + b->table->n_cols + 2;
-    live->cols = KL_ARENA_ARRAY(b->eb.arena, int16_t, most);
-    live->desc = KL_ARENA_ARRAY(b->eb.arena, struct kl_sink_col, most);
+    size_t capacity = s->n_target_list + s->n_sort_clause + b->table->n_cols + 2;
+    live->cols = KL_ARENA_ARRAY(b->eb.arena, int16_t, capacity);
+    live->desc = KL_ARENA_ARRAY(b->eb.arena, struct kl_sink_col, capacity);
     if (!live->cols || !live->desc) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     for (size_t i = 0; i < s->n_target_list; i++) {
         KL_TRY(listed_column(b, s->target_list[i]->res_target, live, err));
@@ -121,9 +121,9 @@ static enum kl_rc bind_columns(
 /* ---- ORDER BY of row-by-row subscriptions ---- */
 
 /* Resolves a 1-based position in the select list, as in ORDER BY 2, to a column of the table. */
-static enum kl_rc placed_column(
-    struct kl_binder *b, const PgQuery__SelectStmt *s, const PgQuery__AConst *place, int *ret, struct kl_err *err) {
-    int given = place->ival ? place->ival->ival : 0, at = given, declared = (int)b->table->n_cols;
+static enum kl_rc column_at_position(
+    struct kl_binder *b, const PgQuery__SelectStmt *s, const PgQuery__AConst *constant, int *ret, struct kl_err *err) {
+    int position = constant->ival ? constant->ival->ival : 0, at = position, declared = (int)b->table->n_cols;
     for (size_t i = 0; at > 0 && i < s->n_target_list; i++) {
         const PgQuery__ColumnRef *ref;
         bool star = kl_pg__is_star(s->target_list[i]->res_target->val, &ref);
@@ -141,7 +141,7 @@ static enum kl_rc placed_column(
         at -= star ? declared + 2 : 1;
     }
     return kl_fail_at(
-        err, KL_E_EXEC, kl_sql__at(b, place->location), "ORDER BY position %d is not in select list", given);
+        err, KL_E_EXEC, kl_sql__at(b, constant->location), "ORDER BY position %d is not in select list", position);
 }
 
 /* Resolves a sort key to an output column. Adds a hidden column if the query does not select the key. */
@@ -149,12 +149,12 @@ static enum kl_rc order_column(struct kl_binder *b, const PgQuery__SelectStmt *s
     struct kl_plan_live *live, struct kl_live_order *ret, struct kl_err *err) {
     int col;
     if (key->node_case == PG_QUERY__NODE__NODE_A_CONST) {
-        KL_TRY(placed_column(b, s, key->a_const, &col, err));
+        KL_TRY(column_at_position(b, s, key->a_const, &col, err));
     } else {
         struct kl_slice name = kl_slice_str(kl_sql__output_name(key));
         for (size_t i = 0; key->column_ref->n_fields == 1 && i < live->n_cols; i++) {
             if (kl_slice_eq(live->desc[i].name, name)) {
-                ret->place = (int)i;
+                ret->position = (int)i;
                 return KL_OK;
             }
         }
@@ -162,12 +162,12 @@ static enum kl_rc order_column(struct kl_binder *b, const PgQuery__SelectStmt *s
     }
     for (size_t i = 0; i < live->n_cols; i++) {
         if (live->cols[i] == col) {
-            ret->place = (int)i;
+            ret->position = (int)i;
             return KL_OK;
         }
     }
     ret->hidden = true;
-    ret->place = (int)live->n_cols;
+    ret->position = (int)live->n_cols;
     return add_col(b, live, col, NULL, err);
 }
 
@@ -227,7 +227,7 @@ static bool has_whole_key(const struct kl_table *t, const struct kl_plan_live *l
 static enum kl_rc bind_rows(struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_err *err) {
     struct kl_plan_live *live = KL_ARENA_NEW(b->eb.arena, struct kl_plan_live);
     if (!live) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     bool plain = reads_one_table(s) && s->n_distinct_clause == 0 && s->n_window_clause == 0 && !s->limit_count &&
                  !s->limit_offset && s->n_locking_clause == 0 && !s->into_clause;
@@ -248,13 +248,13 @@ static enum kl_rc bind_rows(struct kl_binder *b, const PgQuery__SelectStmt *s, s
         desc[i].flags |= live->cols[i] == KL_COL_SEQ ? KL_COL_UNIQUE : 0;
         desc[i].flags &= live->keyed ? 0xff : (uint8_t)~KL_COL_PK;
     }
-    b->plan->uses |= b->plan->guard ? b->plan->guard->uses : 0;
+    b->plan->uses |= b->plan->policy_filter ? b->plan->policy_filter->uses : 0;
     live->uses_session = b->plan->uses & KL_USES_SESSION;
     struct kl_access_input in = {.table = b->table,
         .slots = b->slots,
         .n_slots = b->n_slots,
         .filter = live->filter,
-        .guard = b->plan->guard,
+        .policy_filter = b->plan->policy_filter,
         .plan = b->plan,
         .arena = b->eb.arena};
     KL_TRY(kl_sql__choose_range(&in, &live->range, err));
@@ -266,7 +266,7 @@ static enum kl_rc bind_rows(struct kl_binder *b, const PgQuery__SelectStmt *s, s
 
 /* ---- Re-run subscriptions ---- */
 static enum kl_rc check_uses(const struct kl_plan *p, struct kl_err *err) {
-    if (p->uses & KL_USES_CHANCE) {
+    if (p->uses & KL_USES_RANDOM) {
         return kl_fail(err, KL_E_UNSUPPORTED, "a subscription cannot use volatile functions");
     }
     return KL_OK;
@@ -275,32 +275,32 @@ static enum kl_rc check_uses(const struct kl_plan *p, struct kl_err *err) {
 /* Returns true if the filter uses the clock only as a lower bound on a time in the row, as in at > NOW() - INTERVAL '1
  * hour'. */
 static bool is_window(const struct kl_expr *filter) {
-    bool is = filter->kind == KL_EXPR_KIND_LOGIC && filter->op == KL_EXPR_AND;
-    for (uint32_t i = 0; is && i < filter->n_args; i++) {
-        is = is_window(filter->args[i]);
+    bool ok = filter->kind == KL_EXPR_KIND_LOGIC && filter->op == KL_EXPR_AND;
+    for (uint32_t i = 0; ok && i < filter->n_args; i++) {
+        ok = is_window(filter->args[i]);
     }
-    if (is || !kl_sql__reads_clock(filter)) {
+    if (ok || !kl_sql__reads_clock(filter)) {
         return true;
     }
     bool greater = filter->op == KL_OP_GT || filter->op == KL_OP_GE,
          less = filter->op == KL_OP_LT || filter->op == KL_OP_LE;
-    return filter->kind == KL_EXPR_KIND_CMP && (greater || less) && kl_expr__knows_turn(filter) &&
+    return filter->kind == KL_EXPR_KIND_CMP && (greater || less) && kl_expr__tracks_clock(filter) &&
            kl_sql__reads_clock(filter->args[greater]) && !kl_sql__reads_clock(filter->args[!greater]);
 }
 
 static bool reads_window(const struct kl_select *s) {
-    bool is = s->filter && is_window(s->filter) && s->stages == NULL;
-    for (size_t i = 0; is && i < s->n_output; i++) {
-        is = !kl_sql__reads_clock(s->output[i]);
+    bool ok = s->filter && is_window(s->filter) && s->stages == NULL;
+    for (size_t i = 0; ok && i < s->n_output; i++) {
+        ok = !kl_sql__reads_clock(s->output[i]);
     }
-    for (size_t i = 0; is && i < s->n_aggs; i++) {
+    for (size_t i = 0; ok && i < s->n_aggs; i++) {
         const struct kl_agg *a = &s->aggs[i];
-        is = (!a->arg || !kl_sql__reads_clock(a->arg)) && !a->second && !a->filter && a->n_order == 0;
+        ok = (!a->arg || !kl_sql__reads_clock(a->arg)) && !a->second && !a->filter && a->n_order == 0;
     }
-    for (size_t i = 0; is && i < s->n_order; i++) {
-        is = !kl_sql__reads_clock(s->order[i].expr);
+    for (size_t i = 0; ok && i < s->n_order; i++) {
+        ok = !kl_sql__reads_clock(s->order[i].expr);
     }
-    return is;
+    return ok;
 }
 
 /* Sets plan->row_key to the output positions of the primary key columns, if the single-table query selects all of
@@ -308,10 +308,10 @@ static bool reads_window(const struct kl_select *s) {
 static enum kl_rc find_row_key(
     struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_plan *plan, struct kl_err *err) {
     const struct kl_table *t = b->table;
-    uint16_t *places = KL_ARENA_ARRAY(&plan->arena, uint16_t, t->n_pk + 1);
+    uint16_t *positions = KL_ARENA_ARRAY(&plan->arena, uint16_t, t->n_pk + 1);
     size_t found = 0;
-    if (!places) {
-        return kl_sql__no_room(err);
+    if (!positions) {
+        return kl_sql__no_memory(err);
     }
     for (size_t k = 0; k < t->n_pk; k++) {
         for (size_t i = 0; i < s->n_target_list; i++) {
@@ -320,13 +320,13 @@ static enum kl_rc find_row_key(
             int col;
             bool star = kl_pg__is_star(s->target_list[i]->res_target->val, &ref);
             if (star || (ref && kl_sql__bind_column(b, ref, &col, NULL) == KL_OK && col == t->pk[k])) {
-                places[found++] = (uint16_t)(star ? i + t->pk[k] : i);
+                positions[found++] = (uint16_t)(star ? i + t->pk[k] : i);
                 break;
             }
         }
     }
     if (t->n_pk > 0 && found == t->n_pk) {
-        plan->row_key = places;
+        plan->row_key = positions;
         plan->n_row_key = found;
     }
     return KL_OK;
@@ -338,7 +338,7 @@ static enum kl_rc add_row_seq(struct kl_plan *plan, PgQuery__SelectStmt *s, stru
     PgQuery__Node *seq = kl_pg__column_node(&plan->arena, NULL, "_seq", -1);
     PgQuery__Node *target = kl_sql__hidden_target(&plan->arena, seq, 0);
     if (!list || !seq || !target) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     memcpy(list, s->target_list, s->n_target_list * sizeof(*list));
     list[s->n_target_list++] = target;
@@ -351,14 +351,14 @@ static enum kl_rc bind_rerun(const struct kl_sql_ctx *ctx, const struct kl_query
     struct kl_plan *plan, struct kl_err *err) {
     /* Exclude _seq from *, because clients interpret _seq as the order of events, which is not true for re-run
      * results. */
-    struct kl_query_input again = *in;
+    struct kl_query_input rerun_input = *in;
     PgQuery__SelectStmt ordered = *s;
-    again.declared = true;
-    KL_TRY(kl_sql__order_again(plan, &ordered, err));
+    rerun_input.declared = true;
+    KL_TRY(kl_sql__order_rerun(plan, &ordered, err));
     if (plan->has_row_seq) {
         KL_TRY(add_row_seq(plan, &ordered, err));
     }
-    KL_TRY(kl_sql__new_select(ctx, &again, &ordered, &plan->query, err));
+    KL_TRY(kl_sql__new_select(ctx, &rerun_input, &ordered, &plan->query, err));
     const struct kl_plan *q = plan->query;
     KL_TRY(check_uses(q, err));
     if (!kl_plan_next_table(q, &(size_t){0})) {
@@ -367,7 +367,7 @@ static enum kl_rc bind_rerun(const struct kl_sql_ctx *ctx, const struct kl_query
     }
     plan->uses = q->uses;
     plan->is_window = q->uses & KL_USES_CLOCK && q->kind == KL_PLAN_SELECT && q->table && reads_window(q->select) &&
-                      !(q->guard && q->guard->uses & KL_USES_CLOCK);
+                      !(q->policy_filter && q->policy_filter->uses & KL_USES_CLOCK);
     plan->n_values = q->n_values;
     plan->derived = q->derived;
     plan->n_derived = q->n_derived;

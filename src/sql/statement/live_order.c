@@ -20,7 +20,7 @@ enum kl_rc kl_sql__order_new(
     const PgQuery__SelectStmt *s, struct kl_arena *arena, struct kl_live_order **ret, struct kl_err *err) {
     *ret = KL_ARENA_ARRAY(arena, struct kl_live_order, s->n_sort_clause + 1);
     if (!*ret) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     for (size_t i = 0; i < s->n_sort_clause; i++) {
         struct kl_live_order *o = &(*ret)[i];
@@ -51,7 +51,7 @@ static bool find_output(const PgQuery__SelectStmt *s, const char *name, struct k
             star = true;
             all = all || has_all(s, ref);
         } else if (kl_pg__same_name(t->name && *t->name ? t->name : kl_sql__output_name(t->val), name)) {
-            ret->place = (int)i;
+            ret->position = (int)i;
             ret->name = star ? kl_slice_str(name) : KL_SLICE_NONE;
             return true;
         }
@@ -75,7 +75,7 @@ static bool same_column(const PgQuery__Node *a, const PgQuery__Node *b) {
 static bool find_column(const PgQuery__SelectStmt *s, const PgQuery__Node *key, struct kl_live_order *ret) {
     for (size_t i = 0; i < s->n_target_list && !kl_pg__is_star(s->target_list[i]->res_target->val, NULL); i++) {
         if (same_column(key, s->target_list[i]->res_target->val)) {
-            ret->place = (int)i;
+            ret->position = (int)i;
             return true;
         }
     }
@@ -98,14 +98,14 @@ PgQuery__Node *kl_sql__hidden_target(struct kl_arena *arena, PgQuery__Node *key,
     return n;
 }
 
-enum kl_rc kl_sql__order_again(struct kl_plan *plan, PgQuery__SelectStmt *s, struct kl_err *err) {
+enum kl_rc kl_sql__order_rerun(struct kl_plan *plan, PgQuery__SelectStmt *s, struct kl_err *err) {
     struct kl_live_order *order;
     size_t n = s->n_target_list, hidden = 0;
-    bool closed = s->op != PG_QUERY__SET_OPERATION__SETOP_NONE || s->n_distinct_clause > 0;
+    bool is_list_fixed = s->op != PG_QUERY__SET_OPERATION__SETOP_NONE || s->n_distinct_clause > 0;
     PgQuery__Node **list = KL_ARENA_ARRAY(&plan->arena, PgQuery__Node *, n + s->n_sort_clause + 1);
     KL_TRY(kl_sql__order_new(s, &plan->arena, &order, err));
     if (!list) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     if (n > 0) { /* the select list may be empty, as in SELECT FROM t */
         memcpy(list, s->target_list, n * sizeof(*list));
@@ -114,22 +114,22 @@ enum kl_rc kl_sql__order_again(struct kl_plan *plan, PgQuery__SelectStmt *s, str
         PgQuery__Node *key = s->sort_clause[i]->sort_by->node;
         const char *name = bare_name(key);
         if (kl_pg__is_integer(key)) {
-            order[i].place = key->a_const->ival ? key->a_const->ival->ival - 1 : 0;
+            order[i].position = key->a_const->ival ? key->a_const->ival->ival - 1 : 0;
         } else if (name ? !find_output(s, name, &order[i]) : !find_column(s, key, &order[i])) {
-            if (closed) {
+            if (is_list_fixed) {
                 return KL_OK;
             }
             order[i].hidden = true;
             order[i].name = KL_SLICE_NONE;
-            order[i].place = (int)hidden++;
+            order[i].position = (int)hidden++;
             list[n + hidden - 1] = kl_sql__hidden_target(&plan->arena, key, hidden);
             if (!list[n + hidden - 1]) {
-                return kl_sql__no_room(err);
+                return kl_sql__no_memory(err);
             }
         }
     }
     for (size_t i = 0; i < s->n_sort_clause; i++) {
-        order[i].place -= order[i].hidden ? (int)hidden : 0;
+        order[i].position -= order[i].hidden ? (int)hidden : 0;
         if (order[i].name.len > 0) {
             KL_TRY(kl_sql__plan_dup(plan, order[i].name, &order[i].name, err));
         }

@@ -4,23 +4,24 @@
 
 /* Binds the policy filter for each scan of a DuckDB plan. If the statement's own conditions would read the whole table,
  * the policy filter may provide a narrower access path. */
-static enum kl_rc guard_scans(const struct kl_sql_ctx *ctx, struct kl_plan *plan, struct kl_err *err) {
+static enum kl_rc bind_scan_policies(const struct kl_sql_ctx *ctx, struct kl_plan *plan, struct kl_err *err) {
     for (size_t i = 0; i < plan->duck->n_scans; i++) {
         struct kl_plan_scan *scan = &plan->duck->scans[i];
         const struct kl_access_path *p = &scan->access;
         for (size_t k = 0; k < i; k++) {
-            scan->guard = plan->duck->scans[k].table == scan->table ? plan->duck->scans[k].guard : scan->guard;
+            scan->policy_filter =
+                plan->duck->scans[k].table == scan->table ? plan->duck->scans[k].policy_filter : scan->policy_filter;
         }
-        if (!scan->guard) {
-            KL_TRY(kl_sql__bind_guard(ctx, plan, scan->table, KL_GUARD_READS, &scan->guard, err));
+        if (!scan->policy_filter) {
+            KL_TRY(kl_sql__bind_policy_filter(ctx, plan, scan->table, KL_POLICY_USE_READ, &scan->policy_filter, err));
         }
-        plan->uses |= scan->guard ? scan->guard->uses : 0;
-        if (scan->guard && kl_access_reads_all(p) && !p->nearest) {
+        plan->uses |= scan->policy_filter ? scan->policy_filter->uses : 0;
+        if (scan->policy_filter && kl_access_reads_all(p) && !p->nearest) {
             struct kl_access_input in = {
-                .table = scan->table, .guard = scan->guard, .plan = plan, .arena = &plan->arena};
-            struct kl_access_path by_guard;
-            KL_TRY(kl_sql__choose_access(&in, &by_guard, err));
-            scan->access = kl_access_reads_all(&by_guard) ? *p : by_guard;
+                .table = scan->table, .policy_filter = scan->policy_filter, .plan = plan, .arena = &plan->arena};
+            struct kl_access_path by_policy;
+            KL_TRY(kl_sql__choose_access(&in, &by_policy, err));
+            scan->access = kl_access_reads_all(&by_policy) ? *p : by_policy;
         }
     }
     return KL_OK;
@@ -34,12 +35,12 @@ static enum kl_rc bind_duck(const struct kl_sql_ctx *ctx, const struct kl_query_
     if (rc != KL_OK && err && !in->plain) {
         err->position = 0;
     }
-    return rc == KL_OK ? guard_scans(ctx, plan, err) : rc;
+    return rc == KL_OK ? bind_scan_policies(ctx, plan, err) : rc;
 }
 
 /* Attaches a DuckDB plan as a fallback to a native plan with joins, subqueries or grouping, which may turn out to
  * process many rows. If DuckDB cannot run the query, the plan has no fallback. */
-static void add_stand_in(
+static void add_duck_fallback(
     const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__SelectStmt *s, struct kl_plan *plan) {
     bool wanted = plan->n_steps > 0 || (plan->table != NULL && plan->select->stages != NULL);
     if (!wanted || ctx->executor != KL_EXECUTOR_AUTO || in->internal || in->inferred != NULL) {
@@ -84,11 +85,11 @@ enum kl_rc kl_sql__plan_select(const struct kl_sql_ctx *ctx, const struct kl_que
     }
     /* FOR UPDATE and FOR SHARE are ignored, because serializable transactions already provide their guarantees. */
     kl_sql__binder_init(&b, ctx, in, plan);
-    if (kl_sql__asks_deleted(s) && !in->internal) {
+    if (kl_sql__selects_deleted(s) && !in->internal) {
         /* The query requests deleted rows that are still retained. Only the native executor can read them. */
         b.tombstones = true;
         KL_TRY(kl_sql__bind_select(&b, s, err));
-        if (plan->guard != NULL) {
+        if (plan->policy_filter != NULL) {
             /* otherwise a user who joins a chat room, for example, could read messages that were deleted earlier */
             return kl_fail(err, KL_E_PERMISSION_DENIED,
                 "deleted rows of table %s cannot be read under its policies; remove _deleted from the query",
@@ -110,7 +111,7 @@ enum kl_rc kl_sql__plan_select(const struct kl_sql_ctx *ctx, const struct kl_que
         return bind_duck(ctx, in, s, plan, err);
     }
     if (rc == KL_OK) {
-        add_stand_in(ctx, in, s, plan);
+        add_duck_fallback(ctx, in, s, plan);
     }
     if (rc != KL_E_UNSUPPORTED || ctx->executor == KL_EXECUTOR_NATIVE || in->internal) {
         return rc;

@@ -33,12 +33,12 @@ static enum kl_rc keep_seq_outputs(
     struct kl_plan *plan, const struct kl_seq_output *list, size_t n, struct kl_err *err) {
     struct kl_seq_output *copy = KL_ARENA_ARRAY(&plan->arena, struct kl_seq_output, n + 1);
     if (copy == NULL) {
-        return kl_sql__no_room(err);
+        return kl_sql__no_memory(err);
     }
     for (size_t i = 0; i < n; i++) {
         copy[i] = list[i];
         if (list[i].name != NULL && (copy[i].name = kl_arena_printf(&plan->arena, "%s", list[i].name)) == NULL) {
-            return kl_sql__no_room(err);
+            return kl_sql__no_memory(err);
         }
     }
     plan->seq_outputs = copy;
@@ -79,9 +79,9 @@ enum kl_rc kl_sql__bind_query(
         rc = kl_sql__work(0, err);
     }
     if (rc == KL_OK && in->inferred) {
-        struct kl_slice kept;
-        rc = kl_sql__plan_dup(plan, kl_slice(in->inferred, in->n_types * sizeof(*in->inferred)), &kept, err);
-        plan->inferred = (const void *)kept.ptr;
+        struct kl_slice copy;
+        rc = kl_sql__plan_dup(plan, kl_slice(in->inferred, in->n_types * sizeof(*in->inferred)), &copy, err);
+        plan->inferred = (const void *)copy.ptr;
     }
     if (rc != KL_OK) {
         kl_plan_unref(plan);

@@ -109,7 +109,7 @@ static enum kl_metric metric_of(const struct search *s) {
 
 /* Appends the expression for the output column `name`, or the plain distance if `name` is empty. Returns `name`, or
  * NULL if there is no such column. */
-static const char *output(const struct search *s, const char *name, struct kl_buf *out) {
+static const char *put_output(const struct search *s, const char *name, struct kl_buf *out) {
     static const char *const scores[] = {
         [KL_METRIC_COSINE] = "1 - (", [KL_METRIC_L2] = "0 - power(", [KL_METRIC_DOT] = "0 - ("};
     static const char *const operators[] = {
@@ -142,14 +142,14 @@ static enum kl_rc put_outputs(const struct search *s, const PgQuery__SelectStmt 
         const PgQuery__ColumnRef *ref;
         kl_buf_puts(out, i ? ", " : "");
         if (kl_pg__is_star(t->val, &ref)) {
-            output(s, "row_id", out);
+            put_output(s, "row_id", out);
             kl_buf_puts(out, " AS row_id, ");
-            output(s, "score", out);
+            put_output(s, "score", out);
             kl_buf_puts(out, " AS score");
             continue;
         }
         const char *name = ref ? kl_pg__string(ref->fields[ref->n_fields - 1]) : NULL;
-        if (!name || !output(s, name, out)) {
+        if (!name || !put_output(s, name, out)) {
             return kl_fail(s->err, KL_E_UNSUPPORTED, "only row_id and score can be selected from vector_search");
         }
         kl_buf_puts(out, " AS ");
@@ -158,7 +158,7 @@ static enum kl_rc put_outputs(const struct search *s, const PgQuery__SelectStmt 
     return KL_OK;
 }
 
-static enum kl_rc put_count(const struct search *s, struct kl_buf *out) {
+static enum kl_rc put_limit(const struct search *s, struct kl_buf *out) {
     const PgQuery__Node *k = s->call->n_args > 3 ? s->call->args[3] : NULL;
     kl_buf_puts(out, " LIMIT ");
     if (k && k->node_case == PG_QUERY__NODE__NODE_PARAM_REF) {
@@ -201,10 +201,10 @@ static enum kl_rc put_select(
         kl_buf_puts(out, " IS NOT NULL");
     }
     kl_buf_puts(out, " ORDER BY ");
-    output(s, "", out);
-    KL_TRY(put_count(s, out));
+    put_output(s, "", out);
+    KL_TRY(put_limit(s, out));
     kl_buf_putc(out, '\0');
-    return out->failed ? kl_sql__no_room(s->err) : KL_OK;
+    return out->failed ? kl_sql__no_memory(s->err) : KL_OK;
 }
 
 enum kl_rc kl_sql__plan_vector_search(const struct kl_sql_ctx *ctx, const struct kl_query_input *in,

@@ -32,7 +32,7 @@ enum kl_rc kl_sql__order_new(
     const PgQuery__SelectStmt *s, struct kl_arena *arena, struct kl_live_order **ret, struct kl_err *err);
 /* Computes plan->order for a subscription whose query is re-run. May add hidden columns to the select list of s, which
  * must therefore be a copy. */
-enum kl_rc kl_sql__order_again(struct kl_plan *plan, PgQuery__SelectStmt *s, struct kl_err *err);
+enum kl_rc kl_sql__order_rerun(struct kl_plan *plan, PgQuery__SelectStmt *s, struct kl_err *err);
 /* Returns a select list entry for `key`, named _order_<number>, or NULL if the arena is full. */
 PgQuery__Node *kl_sql__hidden_target(struct kl_arena *arena, PgQuery__Node *key, size_t number);
 /* Fails if the column is GENERATED ALWAYS, and therefore cannot be assigned a value other than DEFAULT. */
@@ -47,7 +47,7 @@ enum kl_rc kl_sql__may_write(struct kl_binder *b, struct kl_table *t, const char
 enum kl_rc kl_sql__open_write(struct kl_binder *b, struct kl_err *err);
 /* Binds the policy filters of a write. Must be called after all clauses are bound, when it is known whether the
  * statement reads its table (bind_write_policies.c). */
-enum kl_rc kl_sql__bind_guards(struct kl_binder *b, struct kl_err *err);
+enum kl_rc kl_sql__bind_write_policies(struct kl_binder *b, struct kl_err *err);
 /* Binds a RETURNING list into plan->write. Does nothing if n is 0. */
 enum kl_rc kl_sql__bind_returning(struct kl_binder *b, PgQuery__Node *const *list, size_t n, struct kl_err *err);
 /* Binds the ON CONFLICT clause of an INSERT: its target key, and any DO UPDATE assignments and condition. */

@@ -13,7 +13,7 @@ export interface Clock {
 }
 
 /** Compiles clock.c and returns a clock whose offset is initially zero. */
-export function movedClock(): Clock {
+export function adjustableClock(): Clock {
   const dir = makeTempDir();
   const [library, offset] = [join(dir, 'clock.so'), join(dir, 'offset')];
   execFileSync('cc', ['-shared', '-fPIC', '-O1', '-o', library, join(import.meta.dirname, 'clock.c')]);

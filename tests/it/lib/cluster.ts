@@ -18,14 +18,14 @@ export async function startCluster(
   options: StartOptions & { each?: (id: number) => StartOptions } = {},
   reach = async (port: number) => `http://127.0.0.1:${port}`, links?: Pick<Links, 'address'>,
 ): Promise<Server[]> {
-  const places: { id: number; port: number; rpc: number; api: string }[] = [];
+  const members: { id: number; port: number; rpc: number; api: string }[] = [];
   for (const id of [1, 2, 3]) {
     const port = await freePort();
-    places.push({ id, port, rpc: await freePort(), api: await reach(port) });
+    members.push({ id, port, rpc: await freePort(), api: await reach(port) });
   }
-  const peers = async (self: number) => await Promise.all(places.filter(({ id }) => id !== self).map(async (p) =>
+  const peers = async (self: number) => await Promise.all(members.filter(({ id }) => id !== self).map(async (p) =>
     `${p.id}@${(await links?.address(self, p.id, p.rpc)) ?? `127.0.0.1:${p.rpc}`}@${p.api}`));
-  return await Promise.all(places.map(async ({ id, port, rpc, api }) => await Server.start({
+  return await Promise.all(members.map(async ({ id, port, rpc, api }) => await Server.start({
     ...options,
     ...options.each?.(id),
     port,
@@ -57,11 +57,11 @@ export async function findLeader(nodes: Server[]): Promise<Server> {
  * Transfers leadership to `node`, and waits until `observer` reports it as the leader. Before that, `observer` may
  * still return NOT_LEADER.
  */
-export async function makeLeader(node: Server, witness = node): Promise<void> {
+export async function makeLeader(node: Server, observer = node): Promise<void> {
   await eventually(async () => {
     const [[id]] = await node.root().rows('SELECT node_id FROM system.cluster WHERE is_self') as [[string]];
     await node.root().rows(`CLUSTER TRANSFER LEADER ${id}`);
-    assert.deepEqual(await witness.root().rows('SELECT node_id FROM system.cluster WHERE is_leader'), [[id]]);
+    assert.deepEqual(await observer.root().rows('SELECT node_id FROM system.cluster WHERE is_leader'), [[id]]);
   }, 30_000);
 }
 
@@ -90,14 +90,14 @@ export function recover({ dir, dataDir }: Server): { status: number | null; text
 }
 
 /** Waits until every node is ready and reports all nodes as active. */
-export async function untilWhole(nodes: Server[]): Promise<void> {
+export async function untilHealthy(nodes: Server[]): Promise<void> {
   for (const node of nodes) {
     await eventually(async () => {
       const active = await node.root().value("SELECT COUNT(*) FROM system.cluster WHERE status = 'active'");
       const ready = await fetch(`${node.url}/health/ready`);
-      const said = await ready.text();
+      const body = await ready.text();
       if (Number(active) !== nodes.length || !ready.ok) {
-        throw new Error(`${node.url} reports ${active} active nodes, and its readiness check returns ${said}`);
+        throw new Error(`${node.url} reports ${active} active nodes, and its readiness check returns ${body}`);
       }
     }, 120_000);
   }
@@ -106,10 +106,10 @@ export async function untilWhole(nodes: Server[]): Promise<void> {
 /**
  * Starts an additional node that is not in the configuration of any other node, and has `seedNode` as its only peer.
  */
-export async function startAnother(
-  id: number, knows: Server, options: StartOptions = {}): Promise<{ node: Server; rpc: string }> {
+export async function startExtraNode(
+  id: number, seedNode: Server, options: StartOptions = {}): Promise<{ node: Server; rpc: string }> {
   const [port, rpc] = [await freePort(), `127.0.0.1:${await freePort()}`];
-  const peer = await knows.root().value(
+  const peer = await seedNode.root().value(
     "SELECT node_id || '@' || rpc_addr || '@' || api_addr FROM system.cluster WHERE is_self") as string;
   const own = { 'auth.jwt_secret': SECRET, 'cluster.node_id': id, 'cluster.rpc_addr': rpc, 'cluster.peers': [peer] };
   return { node: await Server.start({ ...options, port, config: { ...own, ...options.config } }), rpc };

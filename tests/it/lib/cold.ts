@@ -7,19 +7,19 @@ import { sleep } from './random.js';
 import { serverBinary } from './server.js';
 
 // Runs `kalamdb-server --check` on the data directory of a stopped server, and returns its report.
-export function check(dir: string): string {
+export function checkData(dir: string): string {
   return spawnSync(serverBinary, ['--check', '--data', dir], { encoding: 'utf8' }).stdout.trim();
 }
 
 /**
  * Returns the names of all files in a storage's directory tree, except for hidden files such as the storage's marker.
  */
-export const objectsIn = (folder: string): string[] =>
-  (existsSync(folder) ? readdirSync(folder, { recursive: true, withFileTypes: true }) : [])
+export const objectsIn = (storageDir: string): string[] =>
+  (existsSync(storageDir) ? readdirSync(storageDir, { recursive: true, withFileTypes: true }) : [])
     .filter((f) => f.isFile() && !f.name.startsWith('.')).map((f) => f.name);
 
 /** Waits for a job to finish, and returns its row in system.jobs. Fails after `ms` milliseconds. */
-export async function ended(root: Client, id: string, ms = 30_000): Promise<Row> {
+export async function awaitJob(root: Client, id: string, ms = 30_000): Promise<Row> {
   const end = Date.now() + ms;
   for (let pause = 1; ; pause = Math.min(pause + 1, 50)) {
     // Unlike eventually(), this loop fails immediately if the server is down.
@@ -45,7 +45,7 @@ async function run(root: Client, statements: string[], ms?: number): Promise<(st
         assert.match(message!, /skipped: no pending/);
         return undefined;
       }
-      const job = await ended(root, id, ms);
+      const job = await awaitJob(root, id, ms);
       assert.ok(job.status === 'completed' || job.status === 'skipped', `${statements[i]}: ${JSON.stringify(job)}`);
       return String(job.message);
     }),

@@ -30,8 +30,8 @@ export class Part {
 }
 interface Effect {
   part: Part;
-  gone: Row[];
-  come: Row[];
+  removed: Row[];
+  added: Row[];
 }
 export interface Difference {
   text: string;
@@ -106,11 +106,11 @@ export function compareRows(found: unknown[][], expected: Value[][], ordered: bo
   });
   const some = (lines: string[]) => (lines.length > 8 ? [...lines.slice(0, 8), '…'] : lines).map((l) => `  ${l}`);
   const order = missing.length + extra.length === 0 ? ['in another order:', ...some(have), 'not:', ...some(want)] : [];
-  const told = [
+  const report = [
     `${have.length} rows instead of ${want.length}; ${missing.length} missing:`, ...some(missing),
     `${extra.length} unexpected or different:`, ...some(extra), ...order
   ];
-  return { text: told.join('\n'), ids: new Set(ids ? [...missing, ...extra].map((l) => l.split(' | ')[0]) : []) };
+  return { text: report.join('\n'), ids: new Set(ids ? [...missing, ...extra].map((l) => l.split(' | ')[0]) : []) };
 }
 function compareCount(result: Result, expected: number): Difference | undefined {
   return result.row_count === expected ? undefined :
@@ -124,7 +124,7 @@ const number = (v: Value) => (v === null ? Infinity : Number(v)); // NULLs sort 
 
 export class Writer {
   private tick = 0;
-  private begun = Infinity; // value of `tick` at the start of the open transaction; Infinity outside a transaction
+  private beginTick = Infinity; // value of `tick` at the start of the open transaction; Infinity outside a transaction
   constructor(
     readonly random: Random,
     readonly user: string,
@@ -212,18 +212,18 @@ export class Writer {
   }
   // Returns a row that has the same value as `c` in the unique column, if any. Ignores the rows in `removed`, which the
   // statement is replacing.
-  private static taken(t: Table, rows: Iterable<Row>, c: Cells, gone?: Set<Row>): Row | undefined {
+  private static findDuplicate(t: Table, rows: Iterable<Row>, c: Cells, removed?: Set<Row>): Row | undefined {
     for (const row of t.unique !== undefined && c.u !== null ? rows : []) {
-      if (row.cells.u === c.u && !gone?.has(row)) {
+      if (row.cells.u === c.u && !removed?.has(row)) {
         return row;
       }
     }
     return undefined;
   }
-  private done(part: Part, gone: Row[], come: Row[]): Effect[] {
-    gone.forEach((row) => part.rows.delete(row));
-    come.forEach((row) => part.rows.add(row));
-    return [{ part, gone, come }];
+  private done(part: Part, removed: Row[], added: Row[]): Effect[] {
+    removed.forEach((row) => part.rows.delete(row));
+    added.forEach((row) => part.rows.add(row));
+    return [{ part, removed, added }];
   }
   private returning(t: Table, rows: Cells[], affected: number): { sql: string; check: Statement['check'] } {
     if (this.random.chance(0.7)) {
@@ -255,13 +255,13 @@ export class Writer {
     const fresh = (): Cells =>
       ({ ...Object.fromEntries(t.columns.map((c) => [c.name, c.def])), id: this.ids + this.tick });
     const given = rows.length > 0 ? rows : [fresh()];
-    const [gone, come]: Row[][] = [[], []];
+    const [removed, added]: Row[][] = [[], []];
     const out = new Set<Row>();
     const returned: Cells[] = [];
     let fails = false;
     for (const cells of given) {
       const key = t.keyed ? byId.get(cells.id) : undefined;
-      const other = Writer.taken(t, all, cells, out) ?? Writer.taken(t, come, cells);
+      const other = Writer.findDuplicate(t, all, cells, out) ?? Writer.findDuplicate(t, added, cells);
       fails ||= Writer.violates(t, cells);
       let old: Row | undefined;
       if (conflict === 'unique') {
@@ -274,20 +274,20 @@ export class Writer {
       }
       if (old === undefined) {
         fails ||= key !== undefined || other !== undefined;
-        come.push({ tick: this.tick, cells });
+        added.push({ tick: this.tick, cells });
         returned.push(cells);
         continue;
       }
       const changed = { ...old.cells, n: cells.n, s: cells.s };
       fails ||= Writer.violates(t, changed);
       if (changed.n !== old.cells.n || changed.s !== old.cells.s) {
-        gone.push(old);
+        removed.push(old);
         out.add(old);
-        come.push({ tick: this.tick, cells: changed });
+        added.push({ tick: this.tick, cells: changed });
       }
       returned.push(changed);
     }
-    const back = this.returning(t, returned, come.length);
+    const back = this.returning(t, returned, added.length);
     const target = conflict === 'unique' ? 'u' : 'id';
     let clause = '';
     if (conflict === 'nothing') {
@@ -299,7 +299,7 @@ export class Writer {
     const sql =
       `INSERT INTO ${t.name} (${columns.map((c) => c.name).join(', ')}) VALUES ${values.join(', ')}${clause}` +
       `${back.sql}`;
-    return fails ? { sql, fails, effects: [] } : { sql, effects: this.done(part, gone, come), check: back.check };
+    return fails ? { sql, fails, effects: [] } : { sql, effects: this.done(part, removed, added), check: back.check };
   }
   // Returns an INSERT ... SELECT that inserts many rows at once.
   private series(t: Table): Statement {
@@ -307,21 +307,21 @@ export class Writer {
     const from = this.random.int(this.ids);
     const to = Math.min(this.ids, from + this.random.int(this.ids / 2));
     const known = new Set(t.keyed ? [...part.rows].map((row) => row.cells.id) : []);
-    const come: Row[] = [];
+    const added: Row[] = [];
     let fails = false;
     for (let id = from; id < to; id++) {
       const cells: Cells =
         { ...Object.fromEntries(t.columns.map((c) => [c.name, c.def])), id, g: id % 10, n: id % 31, s: `v${id % 6}` };
       fails ||= Writer.violates(t, cells);
       if (!known.has(id)) {
-        come.push({ tick: this.tick, cells });
+        added.push({ tick: this.tick, cells });
       }
     }
     const sql =
       `INSERT INTO ${t.name} (id, g, n, s) SELECT i, i % 10, i % 31, 'v' || (i % 6) FROM generate_series(${from}` +
       `, ${to - 1}) AS x(i)${t.keyed ? ' ON CONFLICT DO NOTHING' : ''}`;
     return fails ? { sql, fails, effects: [] } :
-      { sql, effects: this.done(part, [], come), check: (result) => compareCount(result, come.length) };
+      { sql, effects: this.done(part, [], added), check: (result) => compareCount(result, added.length) };
   }
 
   private change(t: Table, chosen: Row[], make: (c: Cells) => Cells): Changed {
@@ -330,7 +330,8 @@ export class Writer {
     const moved = chosen.map((row, i) => ({ row, cells: rows[i] }))
       .filter(({ row, cells }) => t.columns.some((c) => row.cells[c.name] !== cells[c.name]));
     const out = new Set(chosen);
-    if (moved.some(({ cells }) => Writer.violates(t, cells) || Writer.taken(t, part.rows, cells, out) !== undefined)) {
+    if (moved.some(({ cells }) => Writer.violates(t, cells) ||
+      Writer.findDuplicate(t, part.rows, cells, out) !== undefined)) {
       return { effects: [], fails: true, rows, affected: 0 };
     }
     return {
@@ -364,11 +365,11 @@ export class Writer {
     const id = this.random.int(this.ids);
     const where: Condition =
       this.random.chance(0.6) ? { sql: `id = ${id}`, holds: (c) => c.id === id } : this.condition(t);
-    const gone = [...part.rows].filter((row) => where.holds(row.cells));
-    const back = this.returning(t, gone.map((row) => row.cells), gone.length);
+    const removed = [...part.rows].filter((row) => where.holds(row.cells));
+    const back = this.returning(t, removed.map((row) => row.cells), removed.length);
     return {
       sql: `DELETE FROM ${t.name} WHERE ${where.sql}${back.sql}`,
-      effects: this.done(part, gone, []),
+      effects: this.done(part, removed, []),
       check: back.check
     };
   }
@@ -406,7 +407,7 @@ export class Writer {
     const [down, limit] = [this.random.chance(0.7), this.random.range(1, 20)];
     const rows = [...part.rows].sort(newestFirst);
     const wanted = (down ? rows : rows.reverse()).slice(0, limit);
-    const [tick, begun, all] = [this.tick, this.begun, new Set(part.rows)];
+    const [tick, beginTick, all] = [this.tick, this.beginTick, new Set(part.rows)];
     const check = (result: Result): Difference | undefined => {
       const found = result.rows!;
       const left = new Set(all);
@@ -418,7 +419,7 @@ export class Writer {
         }
         if (seq === null) {
           // A row written by an optimistic transaction never gets a _seq if that transaction is rolled back.
-          return statement.undone === true && row.tick > begun;
+          return statement.undone === true && row.tick > beginTick;
         }
         const rises = last === undefined || BigInt(seq as string) > BigInt(last) !== down;
         last = seq as string;
@@ -549,7 +550,7 @@ export class Writer {
       return [r.chance(0.6) ? this.dml() : this.read()];
     }
     const list: Statement[] = [{ sql: 'BEGIN', effects: [] }];
-    this.begun = this.tick;
+    this.beginTick = this.tick;
     for (let n = r.range(1, 6); n > 0 && !list[list.length - 1].fails; n--) {
       list.push(r.chance(0.7) ? this.dml() : this.read());
     }
@@ -557,7 +558,7 @@ export class Writer {
     if (back || list[list.length - 1].fails) {
       undo(list);
     }
-    this.begun = Infinity;
+    this.beginTick = Infinity;
     return [...list, { sql: back ? 'ROLLBACK' : 'COMMIT', effects: [] }];
   }
 }
@@ -566,9 +567,9 @@ export class Writer {
 export function undo(list: Statement[]): void {
   for (const statement of [...list].reverse()) {
     statement.undone = true;
-    for (const { part, gone, come } of statement.effects.splice(0)) {
-      come.forEach((row) => part.rows.delete(row));
-      gone.forEach((row) => part.rows.add(row));
+    for (const { part, removed, added } of statement.effects.splice(0)) {
+      added.forEach((row) => part.rows.delete(row));
+      removed.forEach((row) => part.rows.add(row));
     }
   }
 }

@@ -17,23 +17,23 @@ function normalize(turn: Turn): { send: Buffer[]; until: string } {
 }
 
 async function converse(wire: Wire, turns: Turn[]): Promise<string[]> {
-  const said = [];
+  const transcript = [];
   await wire.rows('DROP TABLE IF EXISTS t');
   await wire.rows("CREATE TABLE t (id INT PRIMARY KEY, v TEXT); INSERT INTO t VALUES (1, 'a'), (2, 'b'), (3, 'c')");
   for (const [i, turn] of turns.entries()) {
     const { send, until } = normalize(turn);
     wire.send(...send);
-    said.push(`${typeof turn === 'string' ? turn : i}: ${(await wire.until(until)).map(brief).join(' | ')}`);
+    transcript.push(`${typeof turn === 'string' ? turn : i}: ${(await wire.until(until)).map(brief).join(' | ')}`);
   }
   wire.close();
-  return said;
+  return transcript;
 }
 
 /**
  * Declares one test for each conversation. Each starts with a table t that has three rows. The server must have an
  * administrator named `admin`.
  */
-export function besidePostgres(server: () => Server, conversations: Record<string, Turn[]>): void {
+export function testLikePostgres(server: () => Server, conversations: Record<string, Turn[]>): void {
   suite('compared with PostgreSQL', { skip: Postgres.missing() }, () => {
     let postgres: Postgres;
     before(async () => void (postgres = await Postgres.start()));

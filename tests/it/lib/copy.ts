@@ -30,8 +30,8 @@ export class Copy {
   // True for a STREAM table. Such a table keeps changing while its snapshot is read, so the client may receive a delete
   // for a row that the snapshot did not contain.
   stream = false;
-  guarded = false; // true if a policy applies, so that rows can appear and disappear with an old _seq
-  rounds = false; // true to send cursors as JavaScript numbers, which rounds them by up to 32
+  hasPolicy = false; // true if a policy applies, so that rows can appear and disappear with an old _seq
+  roundsCursor = false; // true to send cursors as JavaScript numbers, which rounds them by up to 32
   resyncs = 0;
   acks = 0;
   changes = 0;
@@ -41,8 +41,8 @@ export class Copy {
   // True from a subscribe request until its acknowledgment. Messages that arrive in between belong to the previous
   // subscription and are ignored, because the copy would otherwise contain rows above the cursor that it sent. An
   // acknowledgment does not identify its request, so do not subscribe again while this is true.
-  asked = false;
-  private fresh = true; // true if the subscription has no cursor and no row has arrived yet
+  awaitingAck = false;
+  private fromScratch = true; // true if the subscription has no cursor and no row has arrived yet
   private from: bigint | undefined; // cursor that the subscribe request contained
   private by: 'pk' | '_seq' | 'row' = 'pk';
   private keys: string[] = [];
@@ -71,16 +71,16 @@ export class Copy {
   }
   subscribe(): void {
     this.ready = false;
-    this.asked = true;
+    this.awaitingAck = true;
     this.from = this.cursor;
-    this.fresh = this.cursor === undefined;
-    if (this.fresh) {
+    this.fromScratch = this.cursor === undefined;
+    if (this.fromScratch) {
       this.forget();
     } else {
       this.resumed = true;
     }
-    const options = this.fresh ? this.options : { ...this.options, from: this.cursor!.toString() };
-    if (this.rounds && options?.from !== undefined) {
+    const options = this.fromScratch ? this.options : { ...this.options, from: this.cursor!.toString() };
+    if (this.roundsCursor && options?.from !== undefined) {
       options.from = Number(options.from);
     }
     this.socket!.send({ type: 'subscribe', subscription: { id: this.id, sql: this.sql, options } });
@@ -106,8 +106,8 @@ export class Copy {
     const copy = new Copy(this.client, id, this.sql, this.mode, this.options, this.open);
     this.rows.forEach((row, key) => copy.rows.set(key, row));
     this.equals.forEach((n, key) => copy.equals.set(key, n));
-    const { cursor, floor, stream, guarded, rounds, by, keys, names } = this;
-    return Object.assign(copy, { cursor, floor, stream, guarded, rounds, by, keys, names, resumed: true });
+    const { cursor, floor, stream, hasPolicy, roundsCursor, by, keys, names } = this;
+    return Object.assign(copy, { cursor, floor, stream, hasPolicy, roundsCursor, by, keys, names, resumed: true });
   }
 
   // ---- rows ----
@@ -147,18 +147,18 @@ export class Copy {
 
   // ---- messages ----
 
-  private see(seq: unknown, what: string, mustRise: boolean): void {
+  private trackSeq(seq: unknown, what: string, mustRise: boolean): void {
     if (seq === undefined || seq === null) {
       return;
     }
     const n = BigInt(seq as string | number);
     // Only simple queries without a policy guarantee an increasing _seq. In others, an unchanged row can reenter the
     // result.
-    const plain = (this.mode === 'pk' || this.mode === '_seq') && !this.guarded;
+    const plain = (this.mode === 'pk' || this.mode === '_seq') && !this.hasPolicy;
     if (this.cursor !== undefined && mustRise && n <= this.cursor && !this.resumed && plain) {
       this.anomalies.push(`${what}: _seq ${n} after ${this.cursor}`);
     }
-    if (this.from !== undefined && n <= this.from && plain && !this.rounds && what !== 'ack' &&
+    if (this.from !== undefined && n <= this.from && plain && !this.roundsCursor && what !== 'ack' &&
       what !== 'batch_control') {
       this.anomalies.push(`${what}: _seq ${n} again, resumed from ${this.from}`);
     }
@@ -166,7 +166,7 @@ export class Copy {
       this.cursor = n;
     }
   }
-  private note(text: string, m: Message): void {
+  private recordAnomaly(text: string, m: Message): void {
     if (!this.resumed && this.floor === 0n) {
       this.anomalies.push(`${text}: ${JSON.stringify(m)}`);
     }
@@ -180,9 +180,9 @@ export class Copy {
       case 'subscription_ack':
         return this.ack(m as Ack);
       case 'initial_data_batch':
-        return this.asked ? undefined : this.batch(m as Batch);
+        return this.awaitingAck ? undefined : this.batch(m as Batch);
       case 'change':
-        return this.asked ? undefined : this.change(m as Change);
+        return this.awaitingAck ? undefined : this.change(m as Change);
       case 'error':
         this.error = m;
         return;
@@ -192,7 +192,7 @@ export class Copy {
   }
 
   // Applies the schema of an acknowledgment. New columns are NULL in existing rows. Returns true if columns were added.
-  private learn(m: Ack): boolean {
+  private applySchema(m: Ack): boolean {
     const hidden = (m.order ?? []).filter((o) => o.hidden).map((o) => o.column);
     const names = m.schema.map((c) => c.name).filter((name) => !name.startsWith('_deleted') && !hidden.includes(name));
     const added = this.names.length > 0 ? names.filter((name) => !this.names.includes(name)) : [];
@@ -217,40 +217,40 @@ export class Copy {
     return added.length > 0;
   }
   private ack(m: Ack): void {
-    const first = this.asked && this.from === undefined;
-    const news = this.asked || m.resync === true; // Any other acknowledgment only reports changed columns.
+    const first = this.awaitingAck && this.from === undefined;
+    const restarts = this.awaitingAck || m.resync === true; // Any other acknowledgment only reports changed columns.
     const rowsFollow = this.options !== null || this.from !== undefined;
     this.acks++;
-    this.asked = false;
+    this.awaitingAck = false;
     if (m.resync) {
       this.resyncs++;
       this.cursor = this.from = undefined;
       this.forget();
     }
-    const grown = this.learn(m);
-    this.see(m.batch_control.last_seq_id, 'ack', false);
+    const grown = this.applySchema(m);
+    this.trackSeq(m.batch_control.last_seq_id, 'ack', false);
     if (this.options === null && (first || (grown && this.floor > 0n))) {
       // A changes-only subscription never receives the values of earlier rows, including those of a new column.
       this.forget();
       this.floor = this.cursor ?? 0n;
     }
-    this.ready = news ? !rowsFollow : this.ready;
+    this.ready = restarts ? !rowsFollow : this.ready;
   }
   private batch(m: Batch): void {
-    const newest = this.fresh && this.options?.last_rows !== undefined;
+    const newest = this.fromScratch && this.options?.last_rows !== undefined;
     const done = m.batch_control.status === 'ready' || !m.batch_control.has_more;
     if (newest && (m.rows.length > 0 || done)) {
       this.floor = m.rows.length > 0 ? BigInt(m.rows[0]._seq as string) - 1n : BigInt(m.batch_control.last_seq_id!);
-      this.fresh = false;
+      this.fromScratch = false;
     }
     for (const row of m.rows) {
       if (this.by !== 'row' && this.rows.has(this.key(row))) {
-        this.note(`batch repeats ${this.key(row)}`, m);
+        this.recordAnomaly(`batch repeats ${this.key(row)}`, m);
       }
       this.put(row);
-      this.see(row._seq, 'batch', false);
+      this.trackSeq(row._seq, 'batch', false);
     }
-    this.see(m.batch_control.last_seq_id, 'batch_control', false);
+    this.trackSeq(m.batch_control.last_seq_id, 'batch_control', false);
     this.ready ||= done;
   }
   private change(m: Change): void {
@@ -259,22 +259,22 @@ export class Copy {
     if (m.change_type === 'delete') {
       for (const old of olds) {
         if (!this.remove(old) && !this.stream) {
-          this.note(`delete of an unknown row`, m);
+          this.recordAnomaly(`delete of an unknown row`, m);
         }
-        this.see(old._seq, 'delete', true);
+        this.trackSeq(old._seq, 'delete', true);
       }
       return;
     }
     for (const [i, row] of (m.rows ?? []).entries()) {
       if (m.change_type === 'insert') {
         if (this.by !== 'row' && this.rows.has(this.key(row))) {
-          this.note(`insert of a known row ${this.key(row)}`, m);
+          this.recordAnomaly(`insert of a known row ${this.key(row)}`, m);
         }
       } else if (!this.remove(olds[i] ?? row)) {
-        this.note(`update of an unknown row`, m);
+        this.recordAnomaly(`update of an unknown row`, m);
       }
       this.put(row);
-      this.see(row._seq, m.change_type, true);
+      this.trackSeq(row._seq, m.change_type, true);
     }
   }
 

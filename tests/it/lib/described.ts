@@ -100,13 +100,13 @@ export const isDescribed = (value: unknown, type: string): boolean => named.get(
  * Validates the JSON body of an HTTP response. An error response may also have one of the common error formats, because
  * a request can fail before it reaches its endpoint.
  */
-export function assertAnswerDescribed(method: string, path: string, status: number, body: unknown): void {
-  const answer = all.endpoints.find((e) => e.method === method && e.path === path)?.answer;
+export function assertBodyDescribed(method: string, path: string, status: number, body: unknown): void {
+  const responseType = all.endpoints.find((e) => e.method === method && e.path === path)?.answer;
   if (status < 400) {
-    if (answer) assertDescribed(body, answer);
+    if (responseType) assertDescribed(body, responseType);
     return;
   }
-  const types = ['SqlFailure', 'ErrorResponse', ...(answer ? [answer] : [])];
+  const types = ['SqlFailure', 'ErrorResponse', ...(responseType ? [responseType] : [])];
   const wrong = types.map((type) => named.get(type)!(body, type));
   assert.ok(wrong.includes(undefined), `not described by api/messages.def: ${wrong.join('; ')}\n${show(body)}`);
 }

@@ -47,7 +47,7 @@ export class SmallDisk {
     }
   }
 
-  makeRoom(): void {
+  removeFiller(): void {
     rmSync(join(this.path, 'other'), { force: true });
   }
 
@@ -72,7 +72,7 @@ export function withoutSmallDisks(): string | undefined {
  * An argument for fill(). With this much free space, a node of startOnSmallDisks() is low on space but can still delete
  * rows.
  */
-export const low = 28 * mib;
+export const lowFreeBytes = 28 * mib;
 
 /**
  * Starts a cluster in which `disks[i]` holds the data of `nodes[i]`. The disks are unmounted when the process exits.

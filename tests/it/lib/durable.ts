@@ -7,7 +7,7 @@ export const JSON_TYPE = { 'content-type': 'application/json' };
 export const producer = (seq: number, epoch = 0): Fields =>
   ({ 'producer-id': 'p', 'producer-epoch': String(epoch), 'producer-seq': String(seq) });
 
-export interface Answer {
+export interface StreamResponse {
   status: number;
   headers: Headers;
   text: string;
@@ -26,18 +26,18 @@ export class Streams {
   }
 
   /** Sends a request and asserts that the response has the expected status. */
-  async expect(status: number, ...request: Parameters<Streams['fetch']>): Promise<Answer> {
+  async expect(status: number, ...request: Parameters<Streams['fetch']>): Promise<StreamResponse> {
     const response = await this.fetch(...request);
     const text = await response.text();
     assert.equal(response.status, status, `${request[0]} ${request[1]}: ${response.status} ${text.slice(0, 400)}`);
     return { status, headers: response.headers, text };
   }
 
-  create(path: string, body?: string | Buffer, headers?: Fields): Promise<Answer> {
+  create(path: string, body?: string | Buffer, headers?: Fields): Promise<StreamResponse> {
     return this.expect(201, 'PUT', path, body, headers);
   }
 
-  append(path: string, body?: string | Buffer, headers?: Fields): Promise<Answer> {
+  append(path: string, body?: string | Buffer, headers?: Fields): Promise<StreamResponse> {
     return this.expect(204, 'POST', path, body, headers);
   }
 
@@ -55,15 +55,15 @@ export class Streams {
   }
 
   /** Starts reading a stream as server-sent events. Returns as soon as the response headers arrive. */
-  async follow(path: string, offset = '-1'): Promise<Follower> {
+  async follow(path: string, offset = '-1'): Promise<EventReader> {
     const response = await this.fetch('GET', `${path}?offset=${offset}&live=sse`);
     assert.equal(response.status, 200);
-    return new Follower(response);
+    return new EventReader(response);
   }
 }
 
 /** Consumes the server-sent events of a stream as they arrive. */
-export class Follower {
+export class EventReader {
   text = '';
   offset = '';
   closed = false; // true if the last control event reported the stream as closed
@@ -73,10 +73,10 @@ export class Follower {
 
   constructor(response: Response) {
     this.reader = response.body!.pipeThrough(new TextDecoderStream()).getReader();
-    this.ended = this.take().catch(() => undefined);
+    this.ended = this.consume().catch(() => undefined);
   }
 
-  private async take(): Promise<void> {
+  private async consume(): Promise<void> {
     let rest = '';
     let data = '';
     for (let piece = await this.reader.read(); !piece.done; piece = await this.reader.read()) {
@@ -98,7 +98,7 @@ export class Follower {
     }
   }
 
-  async leave(): Promise<void> {
+  async cancel(): Promise<void> {
     await this.reader.cancel();
   }
 }

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { readdirSync, readFileSync, statSync, existsSync } from 'node:fs';
 import { join } from 'node:path';
-import { assertAnswerDescribed } from './described.js';
+import { assertBodyDescribed } from './described.js';
 import type { Client, Reply } from './http.js';
 
 export interface Reference {
@@ -37,17 +37,17 @@ export async function upload(
   const reply = await fetch(`${client.url}/v1/api/sql`,
     { method: 'POST', headers: { authorization: `Bearer ${client.token}`, ...headers }, body: form });
   const json = JSON.parse(await reply.text());
-  assertAnswerDescribed('POST', '/v1/api/sql', reply.status, json);
+  assertBodyDescribed('POST', '/v1/api/sql', reply.status, json);
   return { http: reply.status, headers: reply.headers, ...json };
 }
 
-export async function uploaded(...args: Parameters<typeof upload>): Promise<Reply> {
+export async function uploadOk(...args: Parameters<typeof upload>): Promise<Reply> {
   const reply = await upload(...args);
   assert.equal(reply.status, 'success', `${reply.http} ${JSON.stringify(reply.error)}\nstatement: ${args[1]}`);
   return reply;
 }
 
-export async function refused(code: string, message: RegExp, ...args: Parameters<typeof upload>): Promise<void> {
+export async function uploadFails(code: string, message: RegExp, ...args: Parameters<typeof upload>): Promise<void> {
   const reply = await upload(...args);
   assert.equal(reply.error?.code, code, `${reply.http} ${JSON.stringify(reply.error)}`);
   assert.match(reply.error!.message, message);
@@ -78,9 +78,9 @@ export async function download(
 }
 
 /** Returns the sorted relative paths of all files in a directory tree, or an empty array if it does not exist. */
-export function filesBelow(folder: string): string[] {
-  return existsSync(folder) ? (readdirSync(folder, { recursive: true }) as string[])
-    .filter((path) => statSync(join(folder, path), { throwIfNoEntry: false })?.isFile()).sort() : [];
+export function filesBelow(dir: string): string[] {
+  return existsSync(dir) ? (readdirSync(dir, { recursive: true }) as string[])
+    .filter((path) => statSync(join(dir, path), { throwIfNoEntry: false })?.isFile()).sort() : [];
 }
 
 /** Returns the files below `dir` that `found` accepts. Skips the store's reserve, which is large and never written. */

@@ -196,7 +196,7 @@ export class Raw {
   }
   // Sends a ping and waits for its pong. This shows that the server has processed all earlier frames and that the
   // connection is still usable.
-  async answers(): Promise<void> {
+  async ping(): Promise<void> {
     const mark = randomBytes(8).toString('hex');
     this.send(op.ping, mark);
     await eventually(

@@ -10,7 +10,7 @@ const FILE_BYTES = 8192;
 export class Gate {
   private readonly held = new Set<() => void>();
   private fetcher = 0;
-  private folder = '';
+  private dir = '';
   private left = Infinity;
 
   /** Starts a proxy to node `to`, which listens on `port`, and returns the address that node `from` must connect to. */
@@ -22,7 +22,7 @@ export class Gate {
         one.on('close', () => other.end().resume()).pipe(other);
       }
       far.on('data', ({ length }) => {
-        if (length >= FILE_BYTES && from === this.fetcher && existsSync(this.folder) && (this.left -= length) < 0) {
+        if (length >= FILE_BYTES && from === this.fetcher && existsSync(this.dir) && (this.left -= length) < 0) {
           far.unpipe(near).pause();
           this.held.add(() => (near.destroyed ? far.destroy() : far.pipe(near)));
         }
@@ -35,8 +35,8 @@ export class Gate {
    * Pauses the transfer after node `id` has received `bytes` more bytes of files. Bytes are counted only while `dir`,
    * the directory that receives the files, exists.
    */
-  hold(id: number, folder: string, bytes: number): void {
-    this.folder = folder;
+  hold(id: number, dir: string, bytes: number): void {
+    this.dir = dir;
     this.fetcher = id;
     this.left = bytes;
   }
@@ -45,7 +45,7 @@ export class Gate {
   }
   release(): void {
     this.left = Infinity;
-    this.held.forEach((goOn) => goOn());
+    this.held.forEach((resume) => resume());
     this.held.clear();
   }
 }

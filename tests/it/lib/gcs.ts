@@ -8,7 +8,7 @@ import { listen } from './ports.js';
 const pageItems = 1000;
 const escape = (text: string) => text.replace(/[<>&"']/g, (c) => `&#${c.charCodeAt(0)};`);
 
-class Refusal extends Error {
+class GcsError extends Error {
   constructor(
     readonly status: number,
     readonly code: string,
@@ -21,14 +21,14 @@ class Refusal extends Error {
 export class Gcs {
   readonly bucket = 'gcs-bucket';
   readonly objects = new Map<string, Buffer>();
-  tokensGiven = 0;
-  withdrawEvery = Infinity; // All tokens are revoked each time this many requests have been received.
+  tokensIssued = 0;
+  revokeEvery = Infinity; // All tokens are revoked each time this many requests have been received.
   private requests = 0;
   private readonly uploads = new Map<string, Map<number, Buffer>>();
   // expiry time of each access token, in milliseconds since the epoch
   private readonly tokens = new Map<string, number>();
   private readonly keys = generateKeyPairSync('rsa', { modulusLength: 2048 });
-  private readonly server = createServer((request, response) => void this.answer(request, response));
+  private readonly server = createServer((request, response) => void this.handle(request, response));
   url = '';
 
   static async start(): Promise<Gcs> {
@@ -53,7 +53,7 @@ export class Gcs {
     };
   }
 
-  private async answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
+  private async handle(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const chunks: Buffer[] = [];
     for await (const chunk of request) {
       chunks.push(chunk as Buffer);
@@ -62,25 +62,25 @@ export class Gcs {
       const url = new URL(request.url!, this.url);
       this.serve(request, url, Buffer.concat(chunks), response);
     } catch (e) {
-      const refusal = e instanceof Refusal ? e : new Refusal(500, 'InternalError', String(e));
-      response.writeHead(refusal.status, { 'content-type': 'application/xml' });
+      const error = e instanceof GcsError ? e : new GcsError(500, 'InternalError', String(e));
+      response.writeHead(error.status, { 'content-type': 'application/xml' });
       response.end(request.method === 'HEAD' ?
           '' :
-          `<?xml version='1.0'?><Error><Code>${refusal.code}</Code><Message>${escape(refusal.message)}` +
+          `<?xml version='1.0'?><Error><Code>${error.code}</Code><Message>${escape(error.message)}` +
             '</Message></Error>');
     }
   }
 
   private serve(request: IncomingMessage, url: URL, body: Buffer, response: ServerResponse): void {
     if (url.pathname === '/token') {
-      this.giveToken(body, response);
+      this.issueToken(body, response);
       return;
     }
     this.checkToken(request);
     const path = decodeURIComponent(url.pathname).slice(1);
     const [bucket] = path.split('/', 1);
     if (bucket !== this.bucket) {
-      throw new Refusal(404, 'NoSuchBucket', 'The specified bucket does not exist.');
+      throw new GcsError(404, 'NoSuchBucket', 'The specified bucket does not exist.');
     }
     const key = path.slice(bucket.length + 1);
     if (key === '') {
@@ -96,15 +96,15 @@ export class Gcs {
 
   // ---- authentication ----
 
-  private giveToken(body: Buffer, response: ServerResponse): void {
+  private issueToken(body: Buffer, response: ServerResponse): void {
     const form = new URLSearchParams(body.toString());
     const [header, claims, signature] = (form.get('assertion') ?? '').split('.');
     const good = verify('sha256', Buffer.from(`${header}.${claims}`), createPublicKey(this.keys.privateKey),
       Buffer.from(signature ?? '', 'base64url'));
-    const said = JSON.parse(Buffer.from(claims ?? '', 'base64url').toString() || '{}') as Record<string, unknown>;
+    const payload = JSON.parse(Buffer.from(claims ?? '', 'base64url').toString() || '{}') as Record<string, unknown>;
     const now = Date.now() / 1000;
-    const fresh = Math.abs(Number(said.iat) - now) < 60 && Number(said.exp) - Number(said.iat) <= 3600;
-    if (!good || !fresh || said.iss !== this.account.client_email || said.aud !== this.account.token_uri ||
+    const isCurrent = Math.abs(Number(payload.iat) - now) < 60 && Number(payload.exp) - Number(payload.iat) <= 3600;
+    if (!good || !isCurrent || payload.iss !== this.account.client_email || payload.aud !== this.account.token_uri ||
       !form.get('grant_type')?.endsWith('jwt-bearer')) {
       response.writeHead(400, { 'content-type': 'application/json' });
       response.end(JSON.stringify({ error: 'invalid_grant', error_description: 'Invalid JWT Signature.' }));
@@ -112,18 +112,18 @@ export class Gcs {
     }
     const token = randomBytes(20).toString('hex');
     this.tokens.set(token, Date.now() + 3_600_000);
-    this.tokensGiven++;
+    this.tokensIssued++;
     response.writeHead(200, { 'content-type': 'application/json' });
     response.end(JSON.stringify({ access_token: token, expires_in: 3599, token_type: 'Bearer' }));
   }
 
   private checkToken(request: IncomingMessage): void {
-    if (++this.requests % this.withdrawEvery === 0) {
+    if (++this.requests % this.revokeEvery === 0) {
       this.tokens.clear();
     }
     const until = this.tokens.get((request.headers.authorization ?? '').replace(/^Bearer /, ''));
     if (until === undefined || until < Date.now()) {
-      throw new Refusal(401, 'AuthenticationRequired', 'Authentication required.');
+      throw new GcsError(401, 'AuthenticationRequired', 'Authentication required.');
     }
   }
 
@@ -132,7 +132,7 @@ export class Gcs {
   private read(request: IncomingMessage, key: string, response: ServerResponse): void {
     const content = this.objects.get(key);
     if (content === undefined) {
-      throw new Refusal(404, 'NoSuchKey', 'The specified key does not exist.');
+      throw new GcsError(404, 'NoSuchKey', 'The specified key does not exist.');
     }
     const range = /^bytes=(\d+)-(\d*)$/.exec(request.headers.range ?? '');
     if (range === null) {
@@ -143,7 +143,7 @@ export class Gcs {
     const from = Number(range[1]);
     const to = Math.min(range[2] === '' ? Infinity : Number(range[2]), content.length - 1);
     if (from > to) {
-      throw new Refusal(416, 'InvalidRange', 'The requested range cannot be satisfied.');
+      throw new GcsError(416, 'InvalidRange', 'The requested range cannot be satisfied.');
     }
     response.writeHead(
       206, { 'content-length': to - from + 1, 'content-range': `bytes ${from}-${to}/${content.length}` });
@@ -153,7 +153,7 @@ export class Gcs {
   private remove(key: string, query: URLSearchParams, response: ServerResponse): void {
     const there = query.has('uploadId') ? this.uploads.delete(query.get('uploadId')!) : this.objects.delete(key);
     if (!there) {
-      throw new Refusal(404, 'NoSuchKey', 'The specified key does not exist.');
+      throw new GcsError(404, 'NoSuchKey', 'The specified key does not exist.');
     }
     response.writeHead(204).end();
   }
@@ -163,15 +163,15 @@ export class Gcs {
     const id = query.get('uploadId') ?? '';
     const md5 = createHash('md5').update(body);
     if (request.method === 'POST' && query.has('uploads')) {
-      const made = randomBytes(12).toString('base64'); // Base64 includes characters that must be URL-encoded.
-      this.uploads.set(made, new Map());
-      response.end(`<InitiateMultipartUploadResult><Bucket>${this.bucket}</Bucket><UploadId>${made}` +
+      const newId = randomBytes(12).toString('base64'); // Base64 includes characters that must be URL-encoded.
+      this.uploads.set(newId, new Map());
+      response.end(`<InitiateMultipartUploadResult><Bucket>${this.bucket}</Bucket><UploadId>${newId}` +
         '</UploadId></InitiateMultipartUploadResult>');
       return;
     }
     const parts = this.uploads.get(id);
     if (id !== '' && parts === undefined) {
-      throw new Refusal(404, 'NoSuchUpload', 'The requested upload was not found.');
+      throw new GcsError(404, 'NoSuchUpload', 'The requested upload was not found.');
     }
     if (request.method === 'POST') {
       this.join(key, id, body.toString(), response);
@@ -179,7 +179,7 @@ export class Gcs {
     }
     const sum = md5.digest();
     if (request.headers['content-md5'] !== sum.toString('base64')) {
-      throw new Refusal(400, 'BadDigest', 'The Content-MD5 you specified did not match what we received.');
+      throw new GcsError(400, 'BadDigest', 'The Content-MD5 you specified did not match what we received.');
     }
     if (parts === undefined) {
       this.objects.set(key, body);
@@ -195,12 +195,12 @@ export class Gcs {
     const content = named.map(([, number, etag]) => {
       const part = parts.get(Number(number));
       if (part === undefined || createHash('md5').update(part).digest('hex') !== etag) {
-        throw new Refusal(400, 'InvalidPart', `part ${number}`);
+        throw new GcsError(400, 'InvalidPart', `part ${number}`);
       }
       return part;
     });
     if (named.length === 0 || content.slice(0, -1).some((part) => part.length < 5 << 20)) {
-      throw new Refusal(400, 'EntityTooSmall', 'a part is too small');
+      throw new GcsError(400, 'EntityTooSmall', 'a part is too small');
     }
     this.objects.set(key, Buffer.concat(content));
     this.uploads.delete(id);

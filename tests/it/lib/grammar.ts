@@ -3,7 +3,7 @@
 //
 // SELECTs, writes and live queries come from pgrandom.ts and liverandom.ts, and run on USER, SHARED and STREAM tables.
 // All other statements are expanded from the rules below, in which {word} is replaced by a random form of that rule.
-import { Generator as LiveGenerator, wholes } from './liverandom.js';
+import { Generator as LiveGenerator, materializedKinds } from './liverandom.js';
 import { forKalam, Generator, type Table } from './pgrandom.js';
 import type { Random } from './random.js';
 import type { Statement } from './statements.js';
@@ -201,7 +201,7 @@ export class Grammar {
     this.rows = this.tables.map((t) => forKalam(this.generator.rows(t, 0, 20)));
   }
 
-  private readonly made: Record<string, () => string> = {
+  private readonly generators: Record<string, () => string> = {
     fixed: () => this.random.pick([...this.tables, ...this.live.tables]).name,
     select: () => forKalam(this.generator.select(this.tables, this.random.int(4)).sql),
     write: () => forKalam(this.generator.write(this.tables, () => this.next++).sql),
@@ -209,14 +209,15 @@ export class Grammar {
   };
   private fill(form: string): string {
     return form.replace(
-      /\{(\w+)\}/g, (_, rule: string) => this.made[rule]?.() ?? this.fill(this.random.pick(rules[rule])));
+      /\{(\w+)\}/g, (_, rule: string) => this.generators[rule]?.() ?? this.fill(this.random.pick(rules[rule])));
   }
 
   statement(): Statement {
     const { random } = this;
     const as = random.pick<Statement['as']>(['dba', 'dba', 'user']);
     if (random.chance(0.1)) {
-      const sql = random.chance(0.3) ? this.made.select() : this.live.query(random.pick(['plain', ...wholes])).sql;
+      const sql = random.chance(0.3) ? this.generators.select()
+        : this.live.query(random.pick(['plain', ...materializedKinds])).sql;
       return { sql, as, live: true };
     }
     return { sql: this.fill('{statement}'), as };

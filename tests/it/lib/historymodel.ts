@@ -22,7 +22,7 @@ export const schema = `CREATE NAMESPACE m;
 export const tables = ['notes', 'items', 'tags', 'plain', 'board'] as const;
 export type Table = (typeof tables)[number];
 
-const favourites: Table[][] = [['notes'], ['notes', 'items'], ['notes', 'items'], ['tags'], ['plain'], ['board']];
+const preferredTables: Table[][] = [['notes'], ['notes', 'items'], ['notes', 'items'], ['tags'], ['plain'], ['board']];
 
 export interface Row {
   table: Table;
@@ -132,7 +132,7 @@ export class Draft {
   private make(): string[] {
     const { random } = this;
     // Each history mostly uses one or two tables, so that different writers change the same rows.
-    const table = random.pick(random.chance(0.2) ? tables : favourites[this.h % favourites.length]);
+    const table = random.pick(random.chance(0.2) ? tables : preferredTables[this.h % preferredTables.length]);
     const [id, v, n] = [random.int(4), random.pick(['a', 'b', 'c']), random.chance(0.2) ? null : random.int(4)];
     const there = this.find(table).map(([, row]) => row);
     const [one, other] = [random.pick(there), random.pick(there)];
@@ -194,8 +194,8 @@ export class Model {
   }
 
   /** Checks the server's result of undoing `changes`, and applies it to the model. Returns the affected histories. */
-  undo(changes: Change[], by: string, answer: Outcome[], id: string | undefined): number[] {
-    const left = answer.map(([table, key, outcome, detail]) =>
+  undo(changes: Change[], by: string, outcomes: Outcome[], id: string | undefined): number[] {
+    const left = outcomes.map(([table, key, outcome, detail]) =>
       `${table} ${key} ${/constraint|foreign key/.test(detail ?? '') ? 'refused' : outcome}`);
     const take = (line: string) => left.includes(line) && left.splice(left.indexOf(line), 1).length > 0;
     const rows = this.walkBack(changes);
@@ -209,7 +209,7 @@ export class Model {
       } else if (same(now, target)) {
         undone.push(...run);
       } else if (take(`${label} refused`)) {
-        this.assertRefusable(rows.filter((r) => r.any.h === any.h && same(r.now, r.last)), name);
+        this.assertRejectable(rows.filter((r) => r.any.h === any.h && same(r.now, r.last)), name);
       } else {
         const withTarget = now ? 'restored' : 'returned';
         assert.ok(take(`${label} ${target ? withTarget : 'removed'}`), `${label} must be reverted`);
@@ -253,7 +253,7 @@ export class Model {
    * Asserts that the server had a reason to reject the row `name`. The server may keep either of two conflicting rows,
    * but it must not reject a row if all rows satisfy the constraints, or if no other row conflicts with it.
    */
-  private assertRefusable(wanted: { name: string; any: Row; now?: Row; target?: Row }[], name: string): void {
+  private assertRejectable(wanted: { name: string; any: Row; now?: Row; target?: Row }[], name: string): void {
     const { any, now, target } = wanted.find((r) => r.name === name)!;
     const [state, all] = [this.state(any.h), withRows(this.state(any.h), wanted)];
     const others = [...state.values(), ...all.values()];

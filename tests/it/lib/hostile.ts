@@ -97,8 +97,8 @@ export class Hostile {
       }
       error = m.letter === 'E' ? fieldsOf(m) : error;
     }
-    await this.wire.ask('ROLLBACK');
-    await this.wire.ask('DISCARD ALL');
+    await this.wire.exec('ROLLBACK');
+    await this.wire.exec('DISCARD ALL');
     assert.ok(!error?.C.startsWith('XX'), error?.M);
     return error?.M;
   }

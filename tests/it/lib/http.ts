@@ -1,7 +1,7 @@
 // An HTTP client that runs statements as one user, with helpers that assert on the response.
 import assert from 'node:assert/strict';
 import http from 'node:http';
-import { assertAnswerDescribed } from './described.js';
+import { assertBodyDescribed } from './described.js';
 
 export type DataType = string | { Embedding: number } | { Decimal: { precision: number; scale: number } };
 export interface Column {
@@ -108,7 +108,7 @@ export class Client {
       throw new Error(
         `the response is not JSON (${reply.status}): ${text.slice(0, 500)}\nstatement: ${sql.slice(0, 500)}`);
     }
-    assertAnswerDescribed('POST', '/v1/api/sql', reply.status, json);
+    assertBodyDescribed('POST', '/v1/api/sql', reply.status, json);
     return { http: reply.status, headers: reply.headers, ...json };
   }
 
@@ -182,7 +182,7 @@ export class Client {
 }
 
 // The prefix of an error that occurred while a statement sent through asSecond() was executing.
-export const ranInto = 'Statement 2 failed: ';
+export const runtimePrefix = 'Statement 2 failed: ';
 /**
  * Returns a client that sends each statement as the second one of its request. An execution error then starts with
  * `runtimePrefix`, which distinguishes it from an error in parsing or binding.

@@ -10,17 +10,17 @@ let nextId = 1;
 export class Inserts {
   readonly acked = new Set<number>();
   /** The IDs of the rows that a node rejected with DISK_FULL, which therefore must not be stored. */
-  readonly refused = new Set<number>();
+  readonly rejected = new Set<number>();
   private readonly ackedAt = new Map<Server, number>();
   private readonly running: Promise<void>[];
-  private over = false;
+  private stopped = false;
 
   constructor(private readonly nodes: Server[], private readonly table: string, private readonly bytes = 10) {
     this.running = nodes.map((node) => this.run(node));
   }
 
   private async run(node: Server): Promise<void> {
-    while (!this.over) {
+    while (!this.stopped) {
       const id = nextId++;
       const reply = await node.root()
         .sql(`INSERT INTO ${this.table} VALUES (${id}, '${randomBytes(this.bytes / 2).toString('hex')}')`)
@@ -31,21 +31,21 @@ export class Inserts {
         continue;
       }
       if (reply?.error?.code === 'DISK_FULL') {
-        this.refused.add(id);
+        this.rejected.add(id);
       }
       await sleep(20); // delay before the next attempt
     }
   }
 
   /** Waits until every running node has acknowledged `rows` more inserts. */
-  async goOn(rows = 10): Promise<void> {
+  async awaitMore(rows = 10): Promise<void> {
     const before = new Map(this.ackedAt);
     const waits = (n: Server) => n.alive() && (this.ackedAt.get(n) ?? 0) < (before.get(n) ?? 0) + rows;
     await eventually(() => assert.deepEqual(this.nodes.filter(waits).map((n) => n.log()), []), 60_000);
   }
 
   async stop(): Promise<void> {
-    this.over = true;
+    this.stopped = true;
     await Promise.all(this.running);
   }
 
@@ -56,7 +56,7 @@ export class Inserts {
       const rows = await eventually(() => node.root().rows(`SELECT id FROM ${this.table}`), 30_000);
       const there = new Set(rows.map(([id]) => Number(id)));
       assert.deepEqual([...this.acked].filter((id) => !there.has(id)), [], 'acknowledged rows are missing');
-      assert.deepEqual([...this.refused].filter((id) => there.has(id)), [], 'rejected rows were stored');
+      assert.deepEqual([...this.rejected].filter((id) => there.has(id)), [], 'rejected rows were stored');
     }
   }
 }

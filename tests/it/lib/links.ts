@@ -4,7 +4,7 @@
 import { connect, createServer, type Socket } from 'node:net';
 import { freePort, listen } from './ports.js';
 
-interface Line {
+interface Connection {
   near: Socket;
   far: Socket;
   from: number;
@@ -12,7 +12,7 @@ interface Line {
 }
 
 export class Links {
-  private readonly lines = new Set<Line>();
+  private readonly lines = new Set<Connection>();
   private readonly cut = new Set<string>(); // blocked directions; "1>2" means that no data passes from node 1 to node 2
 
   /** Starts a proxy to node `to`, which listens on `port`, and returns the address that node `from` must connect to. */
@@ -32,9 +32,9 @@ export class Links {
     return `127.0.0.1:${await listen(listener, await freePort())}`;
   }
 
-  private join({ near, far, from, to }: Line): void {
-    for (const [one, other, way] of [[near, far, `${from}>${to}`], [far, near, `${to}>${from}`]] as const) {
-      if (this.cut.has(way)) {
+  private join({ near, far, from, to }: Connection): void {
+    for (const [one, other, direction] of [[near, far, `${from}>${to}`], [far, near, `${to}>${from}`]] as const) {
+      if (this.cut.has(direction)) {
         one.unpipe(other).pause();
       } else if (one.listenerCount('data') === 0) { // A data listener means that the socket is already piped.
         one.pipe(other);
@@ -43,10 +43,10 @@ export class Links {
   }
 
   /** Blocks all traffic between node `id` and the other nodes, except in a direction that `allow` enables. */
-  isolate(id: number, ways: { hears?: boolean; speaks?: boolean } = {}): void {
+  isolate(id: number, allow: { receives?: boolean; sends?: boolean } = {}): void {
     for (const other of [1, 2, 3].filter((n) => n !== id)) {
-      ways.hears || this.cut.add(`${other}>${id}`);
-      ways.speaks || this.cut.add(`${id}>${other}`);
+      allow.receives || this.cut.add(`${other}>${id}`);
+      allow.sends || this.cut.add(`${id}>${other}`);
     }
     this.lines.forEach((line) => this.join(line));
   }

@@ -21,9 +21,9 @@ export interface View {
 }
 
 // The kinds of live queries whose results the server materializes. The only other kind, `plain`, is tracked row by row.
-export const wholes =
+export const materializedKinds =
   ['expression', 'top', 'search', 'aggregate', 'group', 'distinct', 'join', 'subquery', 'union', 'view'] as const;
-export type Kind = 'plain' | (typeof wholes)[number];
+export type Kind = 'plain' | (typeof materializedKinds)[number];
 
 export interface Query {
   kind: Kind;

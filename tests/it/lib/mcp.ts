@@ -5,7 +5,7 @@ import { postText, type Client, type HttpResponse, type Row } from './http.js';
 
 export const REVISION = '2026-07-28';
 
-/** The structuredContent of a tool's result. docs/mcp.md lists the members that each tool returns. */
+/** The structuredContent of a tool's result. docs/guides/mcp.md lists the members that each tool returns. */
 export interface Structured {
   note: string;
   error?: string;
@@ -76,9 +76,9 @@ export class Agent {
 
   /** Sends a request that must succeed, and returns its result. */
   async result<T = Row>(method: string, params: Row = {}): Promise<T> {
-    const answer = await (await this.request(method, params)).json() as { result?: T };
-    assert.ok(answer.result, `${method}: ${JSON.stringify(answer)}`);
-    return answer.result;
+    const response = await (await this.request(method, params)).json() as { result?: T };
+    assert.ok(response.result, `${method}: ${JSON.stringify(response)}`);
+    return response.result;
   }
 
   async call(name: string, args: Row = {}, signal?: AbortSignal): Promise<Outcome> {

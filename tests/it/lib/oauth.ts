@@ -2,16 +2,16 @@
 import assert from 'node:assert/strict';
 import { createHash, randomBytes } from 'node:crypto';
 
-export const BACK = 'http://127.0.0.1:7777/back';
+export const REDIRECT_URI = 'http://127.0.0.1:7777/back';
 export const PASSWORD = 'Long-Enough-7!';
-type Answer = Record<string, string | undefined>;
+type OAuthResponse = Record<string, string | undefined>;
 
-export async function register(server: string, client: Record<string, unknown> = {}): Promise<Answer> {
-  const body = JSON.stringify({ client_name: 'Test', redirect_uris: [BACK], ...client });
+export async function register(server: string, client: Record<string, unknown> = {}): Promise<OAuthResponse> {
+  const body = JSON.stringify({ client_name: 'Test', redirect_uris: [REDIRECT_URI], ...client });
   const reply = await fetch(`${server}/oauth/register`, { method: 'POST', body });
-  const answer = await reply.json() as Answer;
-  assert.equal(reply.status, answer.error ? 400 : 201);
-  return answer;
+  const json = await reply.json() as OAuthResponse;
+  assert.equal(reply.status, json.error ? 400 : 201);
+  return json;
 }
 
 /** Submits the consent form of the authorization page at `page`. */
@@ -46,14 +46,14 @@ export class SignIn {
     return back;
   }
 
-  async exchange(change: Record<string, string> = {}, server = this.url.origin): Promise<Answer> {
+  async exchange(change: Record<string, string> = {}, server = this.url.origin): Promise<OAuthResponse> {
     const { client_id, redirect_uri } = Object.fromEntries(this.url.searchParams);
     const body = new URLSearchParams({ grant_type: 'authorization_code', code: this.code, client_id: client_id!,
       redirect_uri: redirect_uri!, code_verifier: this.verifier, ...change });
     const reply = await fetch(`${server}/oauth/token`, { method: 'POST', body });
-    const answer = await reply.json() as Answer;
-    assert.equal(reply.status, answer.error ? 400 : 200, JSON.stringify(answer));
+    const json = await reply.json() as OAuthResponse;
+    assert.equal(reply.status, json.error ? 400 : 200, JSON.stringify(json));
     assert.equal(reply.headers.get('cache-control'), 'no-store');
-    return answer;
+    return json;
   }
 }

@@ -80,11 +80,11 @@ async function listS3(endpoint: string, bucket: string, at: string, keys: typeof
   const url = new URL(endpoint);
   const path = `${url.pathname.replace(/\/$/, '')}/${bucket}?list-type=2&prefix=${encodeURIComponent(below)}`;
   const { headers } = aws4.sign({ host: url.host, path, service: 's3', region: at }, keys);
-  const answer = await fetch(url.origin + path, { headers: headers as Record<string, string> });
-  if (answer.status !== 200) {
-    throw new Error(`could not list objects: ${answer.status} ${await answer.text()}`);
+  const reply = await fetch(url.origin + path, { headers: headers as Record<string, string> });
+  if (reply.status !== 200) {
+    throw new Error(`could not list objects: ${reply.status} ${await reply.text()}`);
   }
-  return tagged(await answer.text(), 'Key');
+  return tagged(await reply.text(), 'Key');
 }
 
 // Returns the external S3 store that the KALAMDB_TEST_STORAGE_* variables specify, as in tests/unit/blob/test_store.c,
@@ -136,9 +136,9 @@ async function proxy(port: number, request: IncomingMessage, response: ServerRes
     return;
   }
   const { authorization: _, ...headers } = request.headers;
-  const onward = send({ port, host: '127.0.0.1', method: request.method, path: request.url, headers }, (answer) => {
-    response.writeHead(answer.statusCode!, answer.headers);
-    answer.pipe(response);
+  const onward = send({ port, host: '127.0.0.1', method: request.method, path: request.url, headers }, (reply) => {
+    response.writeHead(reply.statusCode!, reply.headers);
+    reply.pipe(response);
   });
   onward.on('error', () => response.destroy());
   onward.end(body);
@@ -181,16 +181,16 @@ const account = 'devstoreaccount1';
 const accountKey = 'Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw==';
 const hmac = (text: string) => createHmac('sha256', Buffer.from(accountKey, 'base64')).update(text).digest('base64');
 
-async function makeContainer(endpoint: string, container: string): Promise<void> {
+async function createContainer(endpoint: string, container: string): Promise<void> {
   const headers = { 'x-ms-date': new Date().toUTCString(), 'x-ms-version': '2021-08-06' };
   const named = Object.entries(headers).map(([name, value]) => `${name}:${value}\n`);
   const text = `PUT${'\n'.repeat(12)}${named.join('')}/${account}/${account}/${container}\nrestype:container`;
-  const answer = await fetch(`${endpoint}/${container}?restype=container`, {
+  const reply = await fetch(`${endpoint}/${container}?restype=container`, {
     method: 'PUT',
     headers: { ...headers, authorization: `SharedKey ${account}:${hmac(text)}` },
   });
-  if (answer.status !== 201) {
-    throw new Error(`could not create an Azurite container: ${answer.status} ${await answer.text()}`);
+  if (reply.status !== 201) {
+    throw new Error(`could not create an Azurite container: ${reply.status} ${await reply.text()}`);
   }
 }
 
@@ -212,7 +212,7 @@ export async function startAzure(): Promise<ObjectStore> {
     await run([program, '--blobPort', `${port}`, '--location', makeTempDir(), '--silent', '--disableTelemetry'], port);
   const endpoint = `http://127.0.0.1:${port}/${account}`;
   const wrongSecret = Buffer.from('another key').toString('base64');
-  await makeContainer(endpoint, bucket);
+  await createContainer(endpoint, bucket);
   return {
     type: 'azure',
     bucket,

@@ -159,13 +159,13 @@ export class Postgres {
   // supports Unicode. Durability is disabled.
   static async start(more: string[] = []): Promise<Postgres> {
     const bin = binaries()!;
-    const who = process.getuid!() === 0 ? owner() : undefined;
+    const runAs = process.getuid!() === 0 ? owner() : undefined;
     // The path must be short, because the length of a socket path is limited.
     const dir = mkdtempSync('/tmp/kalamdb-pg-');
-    if (who !== undefined) {
-      chownSync(dir, who.uid, who.gid);
+    if (runAs !== undefined) {
+      chownSync(dir, runAs.uid, runAs.gid);
     }
-    const options = { ...who, cwd: dir, env: { PATH: process.env.PATH, HOME: dir, LC_ALL: 'C.UTF-8' } };
+    const options = { ...runAs, cwd: dir, env: { PATH: process.env.PATH, HOME: dir, LC_ALL: 'C.UTF-8' } };
     const data = join(dir, 'data');
     const made = spawnSync(join(bin, 'initdb'),
       ['-D', data, '-A', 'trust', '-U', 'postgres', '-E', 'UTF8', '--locale=C', '--lc-ctype=C.UTF-8', '--no-sync'],

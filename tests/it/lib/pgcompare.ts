@@ -1,6 +1,6 @@
 // Compares a KalamDB result with PostgreSQL's. Values are first converted to a common representation. The differences
-// that docs/differences.md lists are tolerated, each by a check that cites the relevant section.
-import { ranInto, type DataType, type Reply } from './http.js';
+// that docs/reference/differences.md lists are tolerated, each by a check that cites the relevant section.
+import { runtimePrefix, type DataType, type Reply } from './http.js';
 import type { PgReply } from './pg.js';
 
 // The type class that determines how a value is compared.
@@ -56,13 +56,13 @@ function classOf(type: DataType): Class | undefined {
 
 const numbers: (Class | undefined)[] = ['int2', 'int4', 'int8', 'num', 'float8'];
 // Returns true if a number may have a different type than in PostgreSQL. Its value is still compared. See
-// docs/differences.md, "Statements that run in DuckDB".
-function otherNumber(kalam: Class | undefined, pg: Class | undefined, sql: string): boolean {
+// docs/reference/differences.md, "Statements that run in DuckDB".
+function otherNumberType(kalam: Class | undefined, pg: Class | undefined, sql: string): boolean {
   return kalam !== pg && numbers.includes(kalam) && pg === 'num' && /\b(variance|EXTRACT)\(/.test(sql);
 }
 // Returns true if the column types match. KalamDB has no interval type in results, and returns intervals as text.
 function sameType(kalam: Class | undefined, pg: Class | undefined, sql: string): boolean {
-  return kalam === pg || (kalam === 'text' && pg === 'interval') || otherNumber(kalam, pg, sql);
+  return kalam === pg || (kalam === 'text' && pg === 'interval') || otherNumberType(kalam, pg, sql);
 }
 
 const microseconds = (time: string) => {
@@ -106,7 +106,7 @@ function fromPg(text: string | null, kind: Class): unknown {
 // Converts a result that KalamDB returned over the PostgreSQL protocol to the equivalent HTTP response.
 export function asReply({ columns, rows, error }: PgReply): Reply {
   if (error !== undefined) {
-    const message = `${pgErrorClass(error.code) === 'other' ? ranInto : ''}${error.message}`;
+    const message = `${pgErrorClass(error.code) === 'other' ? runtimePrefix : ''}${error.message}`;
     return { status: 'error', results: [], error: { message } } as unknown as Reply;
   }
   const kinds = columns.map((c) => oids[c.oid]);
@@ -122,7 +122,7 @@ export function asReply({ columns, rows, error }: PgReply): Reply {
 
 const trimmed = (n: string) => (n.includes('.') ? n.replace(/0+$/, '').replace(/\.$/, '') : n).replace(/^-0$/, '0');
 // Compares decimals, ignoring trailing zeros and the last digits of long fractions. In KalamDB, a decimal has the scale
-// of its type, and quotients and averages have 16 fractional digits. See docs/differences.md, "Decimals".
+// of its type, and quotients and averages have 16 fractional digits. See docs/reference/differences.md, "Decimals".
 function sameDecimal(a: string, b: string): boolean {
   if (trimmed(a) === trimmed(b)) {
     return true;
@@ -131,7 +131,7 @@ function sameDecimal(a: string, b: string): boolean {
   return Math.abs(x - y) <= Math.max(2e-16, 1e-14 * Math.max(Math.abs(x), Math.abs(y))) && /\.\d{6,}/.test(a + ' ' + b);
 }
 // Returns true if the values differ only by rounding to the scale of a 38-digit decimal, which drops the fractional
-// digits that do not fit. See docs/differences.md, "Decimals".
+// digits that do not fit. See docs/reference/differences.md, "Decimals".
 function rounded(a: string, b: string, type: DataType): boolean {
   return typeof type !== 'string' && 'Decimal' in type && type.Decimal.precision === 38 &&
     Math.abs(Number(a) - Number(b)) <= 0.5001 * 10 ** -type.Decimal.scale;
@@ -166,7 +166,7 @@ function canonical(json: string): string {
 const quotient = / \/ NULLIF\(|\bavg\(/;
 // Tolerates errors that derive from the 16 fractional digits of quotients and averages. The error grows if the quotient
 // is multiplied by a large number or used as a divisor, and an integer result may be off by one. See
-// docs/differences.md, "Decimals".
+// docs/reference/differences.md, "Decimals".
 function sameMultiple(a: string, b: string, sql: string): boolean {
   const far = Math.abs(Number(a) - Number(b));
   // A remainder is small relative to its dividend, so its relative error is larger.
@@ -178,11 +178,11 @@ function sameMultiple(a: string, b: string, sql: string): boolean {
       (/\bdiv\(/.test(sql) && far === 1));
 }
 // Tolerates NULL on only one side for corr() and regr_slope(), because the variance of equal values may or may not
-// round to zero. See docs/differences.md, "Statements that run in DuckDB".
+// round to zero. See docs/reference/differences.md, "Statements that run in DuckDB".
 function noVariance(a: unknown, b: unknown, kind: Class, sql: string): boolean {
   return kind === 'float8' && (a === null) !== (b === null) && /\b(corr|regr_slope)\(/.test(sql);
 }
-// Tolerates NULL for an array index that is applied to a JSON scalar. See docs/differences.md, "Functions".
+// Tolerates NULL for an array index that is applied to a JSON scalar. See docs/reference/differences.md, "Functions".
 function indexOfScalar(a: unknown, b: unknown, sql: string): boolean {
   return a === null && b !== null && sql.includes("-> 'b' ->> 0)");
 }
@@ -193,7 +193,7 @@ function same(a: unknown, b: unknown, kind: Class, mine: Class | undefined, digi
   if (kind === 'num' && sameMultiple(String(a), String(b), sql)) {
     return true;
   }
-  if (otherNumber(mine, kind, sql)) {
+  if (otherNumberType(mine, kind, sql)) {
     const [x, y] = [Number(a), Number(b)];
     return String(a) === String(b) || sameFloat(x, y, 1e-9) || (kind === 'num' && sameDecimal(String(a), String(b)));
   }
@@ -216,8 +216,8 @@ function same(a: unknown, b: unknown, kind: Class, mine: Class | undefined, digi
 }
 // Returns true if two rows at the same position may differ only because of a tie in the sort order. Quotients have 16
 // fractional digits, so KalamDB rounds a smaller one to 0 and orders the tied rows by the following columns. The rows
-// then match up to such a zero and differ after it. See docs/differences.md, "Decimals".
-function tiedHere(
+// then match up to such a zero and differ after it. See docs/reference/differences.md, "Decimals".
+function tiedByRounding(
   a: unknown[], b: unknown[], kinds: Class[], alike: (column: number) => boolean, sql: string): boolean {
   const first = kinds.findIndex((_, i) => !alike(i));
   return quotient.test(sql) &&
@@ -227,7 +227,7 @@ function tiedHere(
 // Sorts the rows of an unordered result so that both servers' rows end up in the same order. The keys are the exact
 // columns, then the floating-point columns rounded to a few digits, and finally all columns at full precision to break
 // the remaining ties.
-function arranged(rows: unknown[][], kinds: Class[]): unknown[][] {
+function sortRows(rows: unknown[][], kinds: Class[]): unknown[][] {
   // The rank sorts NULL first, then NaN, then all other values.
   type Key = [rank: number, value: number | bigint | string];
   const key = (v: unknown, kind: Class, digits?: number): Key => {
@@ -294,7 +294,7 @@ export function kalamErrorClass(message: string): ErrorClass {
   if (/violat|must not be null|already exists/i.test(message)) {
     return 'constraint';
   }
-  return message.startsWith(ranInto) ? 'other' : 'refused';
+  return message.startsWith(runtimePrefix) ? 'other' : 'refused';
 }
 
 // The outcome of a comparison. 'lazy' is a documented difference that is tolerated. `tied` means that only the order of
@@ -305,32 +305,32 @@ const unsupported = new RegExp('not available|not supported|no native form|(need
   'unsupported|takes no|does not exist or is not allowed|(function|operator) .* does not exist', 'i');
 
 // Returns true for an error from one of KalamDB's range limits: years end at 9999, and decimals cannot be NaN or
-// infinite. See docs/differences.md.
-function ours(message: string): boolean {
+// infinite. See docs/reference/differences.md.
+function isRangeLimit(message: string): boolean {
   return /(date|timestamp) out of range|(NaN|Infinity) to decimal|value -?(nan|inf) to DECIMAL/i.test(message);
 }
 
 // Returns true for a timeout that can occur because DuckDB evaluates a condition with a subquery after the joins. See
-// docs/differences.md, "Statements that run in DuckDB".
-function slow(message: string, sql: string): boolean {
+// docs/reference/differences.md, "Statements that run in DuckDB".
+function isSlowJoin(message: string, sql: string): boolean {
   return /due to statement timeout/.test(message) && /\bJOIN\b/.test(sql) && /\bWHERE\b.*\(SELECT\b/.test(sql);
 }
 
 // Returns true if the result depends on the rounding of statistical aggregates, which DuckDB computes in a different
 // order. A join on such a value can match other rows, and a covariance over a cross join is 0 plus a rounding error.
-// See docs/differences.md, "Statements that run in DuckDB".
+// See docs/reference/differences.md, "Statements that run in DuckDB".
 function roundedStatistics(sql: string): boolean {
   return /\bcovar_\w+\((q\d+)\.\w+, (?!\1\.)q\d+\..*\bCROSS JOIN\b/s.test(sql) ||
     /\b(covar_\w+|corr|regr_\w+|stddev\w*|var_\w+|variance)\(.*\bJOIN\b.*=/s.test(sql);
 }
 
 // Returns true if DuckDB may round a value to a smaller scale: a string literal among decimals in VALUES, or the
-// default of lag() or lead(). See docs/differences.md, "Statements that run in DuckDB".
+// default of lag() or lead(). See docs/reference/differences.md, "Statements that run in DuckDB".
 function narrowed(sql: string): boolean {
   return /\(VALUES .*'-?\d+\.\d+'/s.test(sql) || /\b(lag|lead)\(.*\bORDER BY NULL\b/s.test(sql);
 }
 
-export interface How {
+export interface CompareOptions {
   strict: boolean; // true if errors must match as well
   sorted: boolean; // true if the statement defines the order of its rows
   sql: string;
@@ -339,12 +339,12 @@ export interface How {
 }
 
 // Returns true if the result may depend on the sign of a zero, which sorting in DuckDB discards. See
-// docs/differences.md, "Statements that run in DuckDB".
+// docs/reference/differences.md, "Statements that run in DuckDB".
 function signOfZero(sql: string): boolean {
   return /\batan2\(/.test(sql) && /\bORDER BY\b/.test(sql);
 }
 
-export function compareErrors(kalam: Reply, pg: PgReply, how: How): Verdict {
+export function compareErrors(kalam: Reply, pg: PgReply, how: CompareOptions): Verdict {
   const { strict } = how;
   const mine = kalam.status === 'error' ? kalam.error!.message : undefined;
   const theirs = pg.error;
@@ -357,7 +357,7 @@ export function compareErrors(kalam: Reply, pg: PgReply, how: How): Verdict {
       { kind: 'different', what: `kalamdb: ${mine}; postgresql: ${theirs.code} ${theirs.message}` };
   }
   if (theirs !== undefined && /value out of range: (over|under)flow/.test(theirs.message)) {
-    // In DuckDB, floating-point numbers overflow to infinity. See docs/differences.md.
+    // In DuckDB, floating-point numbers overflow to infinity. See docs/reference/differences.md.
     return { kind: 'lazy' };
   }
   if (theirs !== undefined) {
@@ -366,8 +366,8 @@ export function compareErrors(kalam: Reply, pg: PgReply, how: How): Verdict {
       return { kind: 'refused' };
     }
     // It is unspecified which rows raise an error. PostgreSQL evaluates constants during planning, so it can fail even
-    // if there are no rows or the constant's branch is never taken. See docs/differences.md, "Statements that run in
-    // DuckDB".
+    // if there are no rows or the constant's branch is never taken. See docs/reference/differences.md, "Statements that
+    // run in DuckDB".
     const computed = strict && !how.planning && (kalam.results[0]?.rows?.length ?? 1) > 0;
     return !computed && runtime !== 'constraint' ? { kind: 'lazy' } : {
       kind: 'different',
@@ -376,8 +376,8 @@ export function compareErrors(kalam: Reply, pg: PgReply, how: How): Verdict {
     };
   }
   // Tolerate range limits, slow joins, and the subtraction of two TIME values whose types are not known in advance. See
-  // docs/differences.md.
-  if (ours(mine!) || slow(mine!, how.sql) || mine!.includes("'-(TIME, TIME)'")) {
+  // docs/reference/differences.md.
+  if (isRangeLimit(mine!) || isSlowJoin(mine!, how.sql) || mine!.includes("'-(TIME, TIME)'")) {
     return { kind: 'lazy' };
   }
   const error = kalamErrorClass(mine!);
@@ -387,13 +387,13 @@ export function compareErrors(kalam: Reply, pg: PgReply, how: How): Verdict {
       reason: mine!.replace(/"[^"]*"/g, '"…"').replace(/^.*: (the )/, '$1').replace(/ with \d arguments/, '')
     };
   }
-  // It is unspecified which rows raise an error. See docs/differences.md, "Statements that run in DuckDB".
+  // It is unspecified which rows raise an error. See docs/reference/differences.md, "Statements that run in DuckDB".
   if ((!strict || how.known) &&
     (['out of range', 'division by zero'].includes(error) ||
       /cannot take (square root|logarithm) of|operand, lower bound, and upper bound cannot be NaN/.test(mine!))) {
     return { kind: 'lazy' };
   }
-  // A decimal with more than 38 digits is an error in KalamDB. See docs/differences.md, "Decimals".
+  // A decimal with more than 38 digits is an error in KalamDB. See docs/reference/differences.md, "Decimals".
   if (error === 'out of range' &&
     pg.rows.some(
       (row) => row.some((v) => /^-?\d+(\.\d+)?$/.test(String(v)) && String(v).replace(/\D/g, '').length > 38))) {
@@ -402,7 +402,7 @@ export function compareErrors(kalam: Reply, pg: PgReply, how: How): Verdict {
   return { kind: 'different', what: `kalamdb: ${mine}; postgresql: a result ${JSON.stringify(pg.rows.slice(0, 2))}` };
 }
 
-export function compare(kalam: Reply, pg: PgReply, how: How): Verdict {
+export function compare(kalam: Reply, pg: PgReply, how: CompareOptions): Verdict {
   if (kalam.status === 'error' || pg.error) {
     return compareErrors(kalam, pg, how);
   }
@@ -432,7 +432,7 @@ export function compare(kalam: Reply, pg: PgReply, how: How): Verdict {
   const equal = () => a.findIndex((row, i) => !row.every((_, k) => alike(i, k)));
   let at = equal();
   if (at >= 0 && !how.sorted) {
-    [a, b] = [arranged(a, theirs), arranged(b, theirs)];
+    [a, b] = [sortRows(a, theirs), sortRows(b, theirs)];
     at = equal();
   }
   if (at < 0) {
@@ -441,7 +441,7 @@ export function compare(kalam: Reply, pg: PgReply, how: How): Verdict {
   if (roundedStatistics(how.sql) || narrowed(how.sql) || signOfZero(how.sql)) {
     return { kind: 'lazy' };
   }
-  const tied = how.sorted && tiedHere(a[at], b[at], theirs, (k) => alike(at, k), how.sql);
+  const tied = how.sorted && tiedByRounding(a[at], b[at], theirs, (k) => alike(at, k), how.sql);
   return {
     kind: 'different',
     what: `row ${at}: kalamdb ${JSON.stringify(a[at])}; postgresql ${JSON.stringify(b[at])}`,

@@ -2,7 +2,7 @@
 // expanded from the forms below: {kind} is a random expression of that type, {a} and {b} each stand for one random
 // comparable type, and {cmp} is a comparison operator.
 //
-// A bare integer literal is a BIGINT in KalamDB and an INT in PostgreSQL (docs/sql.md, Types). Such a literal is
+// A bare integer literal is a BIGINT in KalamDB and an INT in PostgreSQL (docs/reference/types.md). Such a literal is
 // written as `~7`, which forKalam() and forPg() translate.
 import type { Random } from './random.js';
 
@@ -49,7 +49,7 @@ const typeNames: Record<Kind, string> = {
 
 // Ordinary literals. They keep arithmetic within range so that errors are rare, because it is unspecified when an error
 // is raised.
-const tame: Record<Kind, string[]> = {
+const ordinary: Record<Kind, string[]> = {
   int2: ['0::SMALLINT', '1::SMALLINT', '-3::SMALLINT', '7::SMALLINT'],
   int4: ['0::INT', '1::INT', '-1::INT', '2::INT', '12::INT', '100::INT'],
   int8: ['~0', '~1', '~-2', '~3', '~10', '~1000'],
@@ -85,7 +85,7 @@ const tame: Record<Kind, string[]> = {
     "INTERVAL '90 minutes'", "INTERVAL '40 days'"
   ],
 };
-const wild: Partial<Record<Kind, string[]>> = {
+const edgeCases: Partial<Record<Kind, string[]>> = {
   int2: ['32767::SMALLINT', '(-32768)::SMALLINT'],
   int4: ['2147483647::INT', '(-2147483648)::INT', '65536::INT'],
   int8: ['~9223372036854775807', '~-9223372036854775807', '~2147483648', '~1000000007'],
@@ -545,7 +545,7 @@ export class Generator {
     if (r.chance(0.15)) {
       return 'NULL';
     }
-    const edge = wild[kind];
+    const edge = edgeCases[kind];
     if (edge !== undefined && kind !== 'num' && kind !== 'text' && r.chance(this.wildness)) {
       return r.pick(edge);
     }
@@ -555,7 +555,7 @@ export class Generator {
     if (kind === 'float8' && r.chance(0.5)) {
       return `${r.range(-80, 80) / 8}::DOUBLE PRECISION`;
     }
-    return kind === 'int4' && r.chance(0.5) ? `${r.range(0, 9)}` : r.pick(tame[kind]);
+    return kind === 'int4' && r.chance(0.5) ? `${r.range(0, 9)}` : r.pick(ordinary[kind]);
   }
   rows(t: Table, first: number, count: number): string {
     const rows = Array.from({ length: count },
@@ -573,8 +573,8 @@ export class Generator {
     if (r.chance(0.05)) {
       return `NULL::${typeNames[kind]}`;
     }
-    const edge = wild[kind];
-    return r.pick(edge !== undefined && r.chance(this.wildness) ? edge : tame[kind]);
+    const edge = edgeCases[kind];
+    return r.pick(edge !== undefined && r.chance(this.wildness) ? edge : ordinary[kind]);
   }
   expr(kind: string, depth: number): string {
     const r = this.r;
@@ -635,7 +635,7 @@ export class Generator {
   private aggregate(): { kind: Kind; text: string } {
     const r = this.r;
     // Statistical aggregates treat NaN and infinities differently, so skip them if edge cases are enabled. See
-    // docs/differences.md, "Statements that run in DuckDB".
+    // docs/reference/differences.md, "Statements that run in DuckDB".
     const sane = aggregates.filter(
       ([, form]) => this.wildness === 0 || !/^(stddev|var_|corr|covar|regr_s|percentile_cont)/.test(form));
     const [kind, form] = r.pick(sane);
@@ -648,7 +648,7 @@ export class Generator {
     };
   }
   // Calls make() with scalar subqueries disabled, for contexts in which DuckDB does not support them. See
-  // docs/differences.md, "Statements that run in DuckDB".
+  // docs/reference/differences.md, "Statements that run in DuckDB".
   private withoutScalars<T>(make: () => T): T {
     const before = this.readable;
     this.readable = [];
@@ -791,7 +791,7 @@ export class Generator {
       ['int4', 'ntile(3)', false],
       [k, `lag(${this.leaf(k)})`, false],
       [k, `lead(${this.leaf(k)}, 2)`, false],
-      [k, `lag(${this.leaf(k)}, 1, ${this.r.pick(tame[k])})`, false],
+      [k, `lag(${this.leaf(k)}, 1, ${this.r.pick(ordinary[k])})`, false],
       [k, `first_value(${this.leaf(k)})`, true],
       [k, `last_value(${this.leaf(k)})`, true],
       [k, `nth_value(${this.leaf(k)}, 2)`, true],
@@ -927,7 +927,7 @@ export class Generator {
         .map((c) => `${c.name} = ${c.kind === 'num' ? this.leaf('num') : this.expr(c.kind, 2)}`)
         .join(', '));
     const list = t.columns.map((c) => c.name).join(', ');
-    const fresh = () => this.within([],
+    const newRow = () => this.within([],
       () => `${next()}, ` +
         t.columns.slice(1)
           .map((c) => (r.chance(0.3) && c.kind !== 'num' ? this.expr(c.kind, 2) : this.value(c.kind)))
@@ -944,13 +944,13 @@ export class Generator {
       next();
     }
     const sql = r.pick([
-      () => `INSERT INTO ${t.name} (${list}) VALUES (${fresh()})${returning()}`,
-      () => `INSERT INTO ${t.name} (${list}) VALUES (${fresh()}), (${fresh()})${returning()}`,
+      () => `INSERT INTO ${t.name} (${list}) VALUES (${newRow()})${returning()}`,
+      () => `INSERT INTO ${t.name} (${list}) VALUES (${newRow()}), (${newRow()})${returning()}`,
       () => `INSERT INTO ${t.name} (${list}) SELECT s.id + ${base}, ${from()} FROM ${other.name} AS s WHERE s.id < ` +
         `5${returning()}`,
-      () => `INSERT INTO ${t.name} (${list}) VALUES (${r.int(20)}, ${fresh().replace(/^\d+, /, '')}) ON CONFLICT ` +
+      () => `INSERT INTO ${t.name} (${list}) VALUES (${r.int(20)}, ${newRow().replace(/^\d+, /, '')}) ON CONFLICT ` +
         `${r.pick(['(id) ', ''])}DO NOTHING${returning()}`,
-      () => `INSERT INTO ${t.name} (${list}) VALUES (${r.int(20)}, ${fresh().replace(/^\d+, /, '')}) ON CONFLICT ` +
+      () => `INSERT INTO ${t.name} (${list}) VALUES (${r.int(20)}, ${newRow().replace(/^\d+, /, '')}) ON CONFLICT ` +
         `(id) DO UPDATE SET ${this.excluded(t)}${returning()}`,
       () => `UPDATE ${t.name} SET ${set(t.columns)} WHERE ${where()}${returning()}`,
       () => `UPDATE ${t.name} SET ${set(t.columns)} WHERE ${where()}${returning()}`,

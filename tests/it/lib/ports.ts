@@ -10,10 +10,10 @@ import { readFileSync } from 'node:fs';
 import { createServer, type Server, type Socket } from 'node:net';
 
 const first = 10_081; // fetch() blocks port 10080.
-const ofClients = Number(readFileSync('/proc/sys/net/ipv4/ip_local_port_range', 'utf8').split(/\s+/)[0]);
-const count = (ofClients > first ? ofClients : 32_768) - first;
+const firstEphemeral = Number(readFileSync('/proc/sys/net/ipv4/ip_local_port_range', 'utf8').split(/\s+/)[0]);
+const count = (firstEphemeral > first ? firstEphemeral : 32_768) - first;
 
-async function isBound(server: Server, host: string, port: number): Promise<boolean> {
+async function tryListen(server: Server, host: string, port: number): Promise<boolean> {
   return await new Promise((done) => {
     server.once('error', () => done(false));
     server.listen({ host, port, exclusive: true }, () => done(true));
@@ -27,7 +27,7 @@ export async function freePort(): Promise<number> {
     const port = first + ((start + i) % count);
     const claim = createServer();
     const probe = createServer();
-    if ((await isBound(claim, '127.77.77.77', port)) && (await isBound(probe, '127.0.0.1', port))) {
+    if ((await tryListen(claim, '127.77.77.77', port)) && (await tryListen(probe, '127.0.0.1', port))) {
       claim.unref();
       await new Promise((done) => probe.close(done));
       return port;

@@ -4,7 +4,7 @@ import { constants, createHash, generateKeyPairSync, type KeyObject, randomBytes
 import { createServer, type IncomingMessage, type Server as HttpServer, type ServerResponse } from 'node:http';
 import { createRequire } from 'node:module';
 import { text } from 'node:stream/consumers';
-import { assertAnswerDescribed } from './described.js';
+import { assertBodyDescribed } from './described.js';
 import { Client } from './http.js';
 import { listen } from './ports.js';
 import type { Server } from './server.js';
@@ -13,7 +13,7 @@ type Json = Record<string, unknown>;
 export const encode = (part: Json | string) =>
   Buffer.from(typeof part === 'string' ? part : JSON.stringify(part)).toString('base64url');
 export const now = () => Math.floor(Date.now() / 1000);
-export const holder = (server: Server, token: string) => new Client(() => server.url, () => token, 'a holder');
+export const tokenClient = (server: Server, token: string) => new Client(() => server.url, () => token, 'a holder');
 
 export interface Key {
   alg: string;
@@ -49,8 +49,8 @@ export function signJwt({ alg, kid, privateKey }: Key, claims: Json | string, he
   return `${signed}.${signature.toString('base64url')}`;
 }
 
-async function serve(answer: (req: IncomingMessage, res: ServerResponse) => void): Promise<[HttpServer, string]> {
-  const http = createServer(answer).unref();
+async function serve(handler: (req: IncomingMessage, res: ServerResponse) => void): Promise<[HttpServer, string]> {
+  const http = createServer(handler).unref();
   http.on('connection', (socket) => socket.unref());
   return [http, `http://127.0.0.1:${await listen(http)}`];
 }
@@ -119,7 +119,7 @@ export async function startProvider(redirect_uris: string[]): Promise<string> {
   const { default: Provider } = await import(PACKAGE);
   const [, issuer] = await serve(async (req, res) => {
     if (!req.url!.startsWith('/interaction/')) {
-      return answer(req, res);
+      return handler(req, res);
     }
     if (req.method === 'GET') {
       return res.setHeader('content-type', 'text/html').end(`<link rel=icon href="data:,"><form method=post>
@@ -147,7 +147,7 @@ export async function startProvider(redirect_uris: string[]): Promise<string> {
     findAccount: (_: unknown, sub: string) =>
       ({ accountId: sub, claims: () => ({ sub, email: `${sub}@example.org`, email_verified: true }) }),
   });
-  const answer = provider.callback();
+  const handler = provider.callback();
   return issuer;
 }
 
@@ -175,7 +175,7 @@ export async function postAuth(server: Server, name: string, body: Json): Promis
   const reply = await fetch(server.url + path,
     { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) });
   const json = await reply.json() as Json;
-  assertAnswerDescribed('POST', path, reply.status, json);
+  assertBodyDescribed('POST', path, reply.status, json);
   return { ...json, http: reply.status };
 }
 

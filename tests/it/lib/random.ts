@@ -30,8 +30,8 @@ export class Random {
 
 /** Returns a generator with the fixed seed `usual`, unless KL_IT_SEED is a number or "random". Prints the seed. */
 export function seeded(label: string, usual = 1): Random {
-  const given = process.env.KL_IT_SEED;
-  const seed = given === 'random' ? Math.floor(Math.random() * 2 ** 31) : Number(given || usual);
+  const setting = process.env.KL_IT_SEED;
+  const seed = setting === 'random' ? Math.floor(Math.random() * 2 ** 31) : Number(setting || usual);
   console.log(`${label}: KL_IT_SEED=${seed}`);
   return new Random(seed);
 }

@@ -13,7 +13,7 @@ import { join, resolve } from 'node:path';
 import { after } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import './assert.js';
-import { assertAnswerDescribed } from './described.js';
+import { assertBodyDescribed } from './described.js';
 import { Client, postText } from './http.js';
 import { freePort } from './ports.js';
 
@@ -304,7 +304,7 @@ export class Server {
       throw new Error(`could not log in as ${id}: ${reply.status} ${text}`);
     }
     const json = JSON.parse(text) as { access_token: string };
-    assertAnswerDescribed('POST', '/v1/api/auth/login', reply.status, json);
+    assertBodyDescribed('POST', '/v1/api/auth/login', reply.status, json);
     const token = json.access_token;
     return new Client(() => this.url, () => token, id);
   }

@@ -1,6 +1,6 @@
 // Calls the endpoints under /v1/api/auth as an unauthenticated client, and reads the emails that they queue.
 import assert from 'node:assert/strict';
-import { assertAnswerDescribed } from './described.js';
+import { assertBodyDescribed } from './described.js';
 import { Client } from './http.js';
 import type { Server } from './server.js';
 
@@ -9,7 +9,7 @@ export interface Session {
   access_token: string;
   refresh_token: string;
 }
-export interface Answer extends Session {
+export interface AuthResponse extends Session {
   http: number;
   session: Session | null;
   error?: string;
@@ -23,25 +23,26 @@ export interface Mail {
   expires_at: string;
 }
 
-export async function ask(server: Server, route: string, body?: object, headers: object = {}): Promise<Answer> {
+export async function callAuth(server: Server, route: string, body?: object,
+  headers: object = {}): Promise<AuthResponse> {
   const path = `/v1/api/auth/${route}`;
   const reply = await fetch(server.url + path,
     { method: 'POST', headers: { 'content-type': 'application/json', ...headers }, body: JSON.stringify(body) });
-  const json = (await reply.json()) as Answer;
-  assertAnswerDescribed('POST', path, reply.status, json);
+  const json = (await reply.json()) as AuthResponse;
+  assertBodyDescribed('POST', path, reply.status, json);
   return { ...json, http: reply.status };
 }
 
 /** Calls an authentication endpoint, and asserts that it returns status 200. */
-export async function granted(...call: Parameters<typeof ask>): Promise<Answer> {
-  const answer = await ask(...call);
-  assert.equal(answer.http, 200, JSON.stringify(answer));
-  return answer;
+export async function authOk(...call: Parameters<typeof callAuth>): Promise<AuthResponse> {
+  const response = await callAuth(...call);
+  assert.equal(response.http, 200, JSON.stringify(response));
+  return response;
 }
 
-export async function refused(asked: Promise<Answer>, http: number, error: string): Promise<void> {
-  const answer = await asked;
-  assert.deepEqual([answer.http, answer.error], [http, error], answer.message);
+export async function authFails(pending: Promise<AuthResponse>, http: number, error: string): Promise<void> {
+  const response = await pending;
+  assert.deepEqual([response.http, response.error], [http, error], response.message);
 }
 
 export const bearer = (token: string) => ({ authorization: `Bearer ${token}` });

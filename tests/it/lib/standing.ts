@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import type { Client, Row } from './http.js';
 import { eventually } from './random.js';
 
-export interface Told {
+export interface QueryMessage {
   op: string;
   user: string;
   query: string;
@@ -17,29 +17,29 @@ export interface Told {
  */
 export class Listener {
   private offset = 0;
-  private readonly answers = new Map<string, Map<string, Row>>();
+  private readonly results = new Map<string, Map<string, Row>>();
   constructor(
     public client: Client,
     private readonly topic: string,
   ) {}
 
   /** Consumes and returns the messages that were published since the last call. */
-  async news(): Promise<Told[]> {
-    const all: Told[] = [];
+  async poll(): Promise<QueryMessage[]> {
+    const all: QueryMessage[] = [];
     for (let more = true; more;) {
       const messages = await this.client.objects(`CONSUME FROM ${this.topic} FROM ${this.offset} LIMIT 1000`);
       more = messages.length === 1000;
       for (const m of messages) {
         const { _query, ...row } = JSON.parse(m.payload as string) as Row;
         this.offset = Number(m.offset) + 1;
-        all.push(this.take({ op: m.op, user: m.user_id ?? '', query: _query, key: m.key, row } as Told));
+        all.push(this.apply({ op: m.op, user: m.user_id ?? '', query: _query, key: m.key, row } as QueryMessage));
       }
     }
     return all;
   }
 
-  private take(m: Told): Told {
-    const rows = this.answer(m.query, m.user);
+  private apply(m: QueryMessage): QueryMessage {
+    const rows = this.resultOf(m.query, m.user);
     const before = rows.get(m.key);
     const where = `${JSON.stringify(m)} after ${JSON.stringify(before)}`;
     assert.equal(before === undefined, m.op === 'insert', where);
@@ -52,14 +52,14 @@ export class Listener {
     return m;
   }
 
-  answer(query: string, user = ''): Map<string, Row> {
+  resultOf(query: string, user = ''): Map<string, Row> {
     const name = `${query}/${user}`;
-    return this.answers.get(name) ?? this.answers.set(name, new Map()).get(name)!;
+    return this.results.get(name) ?? this.results.set(name, new Map()).get(name)!;
   }
 
   /** Consumes the new messages like poll(), and formats each as "op key". */
   async brief(): Promise<string[]> {
-    return (await this.news()).map((m) => `${m.op} ${m.key}`);
+    return (await this.poll()).map((m) => `${m.op} ${m.key}`);
   }
 
   /** Waits until the expected number of messages has arrived, and asserts that they match `wanted`. */

@@ -49,7 +49,7 @@ const decimals = [
   '0.00000000000000000000000000000000000001', '123456789.123456789'
 ];
 const days = ["DATE '0001-01-01'", "DATE '9999-12-31'", "DATE '2024-02-29'", "DATE '1970-01-01'"];
-const moments = [
+const timestamps = [
   "TIMESTAMP '0001-01-01 00:00:00'", "TIMESTAMP '9999-12-31 23:59:59.999999'", "TIMESTAMP '1969-12-31 23:59:59.999999'",
   "TIMESTAMPTZ '2024-02-29 12:00+14'", 'now()'
 ];
@@ -71,7 +71,7 @@ const byLetter: Record<string, string[]> = {
   b: ['TRUE', 'FALSE'],
   B: ["'\\x'::BYTEA", "'\\x00ff80'::BYTEA", "repeat('a', 3000)::BYTEA"],
   j: ["'null'::JSON", "'{}'::JSON", `'{"a":{"b":[1,null,"x"]}}'::JSON`, `'[1e400]'::JSON`, `'"x"'::JSON`],
-  s: [...days, ...moments],
+  s: [...days, ...timestamps],
   m: intervals,
   c: ["TIME '00:00'", "TIME '23:59:59.999999'"],
   v: ["'[1,2,3]'", "'[0,0,0]'", "'[3e38,-3e38,1e-45]'", "'[]'"],
@@ -106,9 +106,9 @@ interface Signature {
 }
 
 function readSignatures(): Signature[] {
-  const folder = join(root, 'src/sql');
-  const native = readFileSync(join(folder, 'func/func.def'), 'utf8').matchAll(/^F\("([^:"][^"]*)", "([^"]*)"/gm);
-  const duck = readFileSync(join(folder, 'duckdb/duck_functions.def'), 'utf8').matchAll(/^([A-Z]+)\((\w+), /gm);
+  const dir = join(root, 'src/sql');
+  const native = readFileSync(join(dir, 'func/func.def'), 'utf8').matchAll(/^F\("([^:"][^"]*)", "([^"]*)"/gm);
+  const duck = readFileSync(join(dir, 'duckdb/duck_functions.def'), 'utf8').matchAll(/^([A-Z]+)\((\w+), /gm);
   const all = [
     ...[...native].map(([, name, args]) => ({ name, args, over: false })),
     ...[...duck].map(([, kind, name]) => ({ name, args: '?', over: /AGGREGATE|WINDOW/.test(kind) }))
@@ -120,11 +120,11 @@ function readSignatures(): Signature[] {
 }
 
 function readFiles(): Statement[][] {
-  const folder = join(root, 'tests/sql');
-  return readdirSync(folder).filter((name) => name.endsWith('.slt')).map((name) => {
+  const dir = join(root, 'tests/sql');
+  return readdirSync(dir).filter((name) => name.endsWith('.slt')).map((name) => {
     let as: Statement['as'] = 'dba';
     const statements: Statement[] = [];
-    for (const step of parse(readFileSync(join(folder, name), 'utf8'), ['kalamdb', 'postgresql'])) {
+    for (const step of parse(readFileSync(join(dir, name), 'utf8'), ['kalamdb', 'postgresql'])) {
       if (step.kind === 'user') {
         as = step.name === 'root' || step.role === 'dba' ? 'dba' : 'user';
       } else if (step.kind !== 'restart') {
@@ -225,7 +225,7 @@ export class Statements {
   }
 
   // Returns a random replacement for a token.
-  private instead(token: string): string {
+  private replacement(token: string): string {
     const { random } = this;
     if (token.startsWith("'")) {
       return random.chance(0.8) ? this.text() : this.call(false, 1);
@@ -246,7 +246,7 @@ export class Statements {
       const until = Math.min(parts.length, at + 1 + random.int(6));
       const what = random.int(10);
       if (what < 7) {
-        parts[at] = this.instead(parts[at]);
+        parts[at] = this.replacement(parts[at]);
       } else if (what === 7) {
         parts.splice(at, until - at, ...Array.from({ length: until - at }, () => ''));
       } else {

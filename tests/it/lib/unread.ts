@@ -17,7 +17,7 @@ async function send({ port, hostname }: URL, request: string): Promise<{ socket:
   return { socket, status };
 }
 
-export async function askWithoutReading(client: Client, sql: string): Promise<{ socket: Socket; status: number }> {
+export async function postWithoutReading(client: Client, sql: string): Promise<{ socket: Socket; status: number }> {
   const body = JSON.stringify({ sql });
   const headers = [
     'Host: x', `Authorization: Bearer ${client.token}`, 'Content-Type: application/json',
@@ -33,7 +33,7 @@ export function announce(url: string, bytes: number, token = ''): { socket: Sock
   socket.write('POST /v1/api/sql HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\n' +
     `${token && `Authorization: Bearer ${token}\r\n`}Content-Length: ${bytes}\r\n\r\n`);
   const status = new Promise<number>((done) =>
-    socket.once('data', (answer: Buffer) => done(Number(answer.toString('latin1', 9, 12)))));
+    socket.once('data', (response: Buffer) => done(Number(response.toString('latin1', 9, 12)))));
   return { socket, status };
 }
 

@@ -44,7 +44,7 @@ export const sync = message('S');
 export const flush = message('H');
 export const copyData = (data: string | Buffer) => message('d', Buffer.from(data));
 export const copyDone = message('c');
-export const copyFail = (why: string) => message('f', text(why));
+export const copyFail = (reason: string) => message('f', text(reason));
 /** Builds the Parse, Bind and Execute messages for the unnamed statement. */
 export const run = (sql: string, ...values: Value[]) => Buffer.concat([parse(sql), bind(values), execute()]);
 
@@ -185,7 +185,7 @@ export class Wire {
    * Sends the messages, and returns brief() summaries of the responses up to ReadyForQuery. A string is sent as a
    * simple Query.
    */
-  async ask(...messages: (Buffer | string)[]): Promise<string[]> {
+  async exec(...messages: (Buffer | string)[]): Promise<string[]> {
     this.send(...messages.map((m) => (typeof m === 'string' ? query(m) : m)));
     return (await this.until()).map(brief);
   }

@@ -1,5 +1,5 @@
--- What both servers are asked about. PostgreSQL prints conditions and views from their parse trees, and KalamDB as
--- they were written: so they are written here as PostgreSQL prints them.
+-- The schema for the catalog queries. PostgreSQL prints conditions and views from their parse trees, and KalamDB prints
+-- them as they were written, so this file uses the form that PostgreSQL prints.
 CREATE SCHEMA shop;
 CREATE TYPE mood AS ENUM ('sad', 'ok', 'happy');
 CREATE TABLE customers (

@@ -25,7 +25,7 @@ static enum kl_rc find(const char *email, struct kl_user *ret) {
 }
 
 /* Checks that the email index is built once for an existing store, and omits deleted and OAuth users. */
-static void older_store(void **state) {
+static void email_index_is_built_for_an_older_store(void **state) {
     const struct kl_user users[] = {{.id = KL_S("ann"), .auth_type = KL_AUTH_PASSWORD, .email = KL_S("Ann@x.org")},
         {.id = KL_S("gone"), .auth_type = KL_AUTH_PASSWORD, .email = KL_S("ann@x.org"), .deleted_us = 1},
         {.id = KL_S("guest"), .auth_type = KL_AUTH_OAUTH, .email = KL_S("ann@x.org")}};
@@ -36,12 +36,12 @@ static void older_store(void **state) {
     }
     commit();
     assert_int_equal(find("ann@x.org", &u), KL_E_NOT_FOUND);
-    OK(kl_emails_fill(world.store, world.batch, &n, &world.err));
+    OK(kl_email_index_build(world.store, world.batch, &n, &world.err));
     assert_int_equal(n, 1);
     commit();
     OK(find("ANN@x.org", &u));
     assert_string_equal(u.id.ptr, "ann");
-    OK(kl_emails_fill(world.store, world.batch, &n, &world.err));
+    OK(kl_email_index_build(world.store, world.batch, &n, &world.err));
     assert_int_equal(n, 0);
 
     u.auth_type = KL_AUTH_OAUTH; /* an index entry is ignored if the user record no longer matches it */
@@ -50,55 +50,56 @@ static void older_store(void **state) {
     assert_int_equal(find("ann@x.org", &u), KL_E_NOT_FOUND);
 }
 
-static struct kl_slice put_token(const char *email, const char *user, int64_t lasts_s) {
+static struct kl_slice put_token(const char *email, const char *user, int64_t lifetime_s) {
     struct kl_buf text = {0};
     const struct kl_mail_token t = {.purpose = KL_MAIL_RESET,
         .email = kl_slice_str(email),
         .user = kl_slice_str(user),
         .sent_us = world.now_us,
-        .expires_us = world.now_us + lasts_s * KL_US_PER_SEC};
+        .expires_us = world.now_us + lifetime_s * KL_US_PER_SEC};
     OK(kl_mail_token_put(world.batch, &t, &world.arena, &text, &world.err));
     struct kl_slice token = kl_arena_dup(&world.arena, kl_buf_view(&text));
     kl_buf_deinit(&text);
     return token;
 }
 
-static bool holds(struct kl_slice token) {
+static bool is_valid(struct kl_slice token) {
     struct kl_mail_token t = {.purpose = KL_MAIL_RESET};
     return kl_mail_token_check(world.store, NULL, token, &world.arena, &t, &world.err) == KL_OK;
 }
 
 static void sweep(void **state) {
     struct kl_slice expired = put_token("a@x.org", "a", 100), erased = put_token("b@x.org", "b", 900);
-    struct kl_slice stays = put_token("c@x.org", "c", 900), nobodys = put_token("d@x.org", "", 900);
+    struct kl_slice unexpired = put_token("c@x.org", "c", 900), without_user = put_token("d@x.org", "", 900);
     put_token("e@x.org", "e", 100);
     commit();
-    assert_true(holds(expired) && holds(erased) && !holds(nobodys));
+    assert_true(is_valid(expired) && is_valid(erased) && !is_valid(without_user));
     world.now_us += 200 * KL_US_PER_SEC;
     /* replaces an expired token in the same batch as the sweep */
     struct kl_slice replaced = put_token("e@x.org", "e", 100);
     OK(kl_mail_tokens_sweep(world.store, world.batch, &(struct kl_user){.id = KL_S("b")}, &world.err));
     commit();
     world.now_us -= 200 * KL_US_PER_SEC; /* turn the clock back, so that only tokens that were deleted are invalid */
-    assert_true(holds(stays) && holds(replaced));
-    assert_false(holds(expired) || holds(erased));
+    assert_true(is_valid(unexpired) && is_valid(replaced));
+    assert_false(is_valid(expired) || is_valid(erased));
 }
 
-static void tokens_outlast_the_upgrade(void **state) {
+static void tokens_survive_the_upgrade(void **state) {
     kl_format_use(KL_FORMAT_AGENTS);
     struct kl_slice before = put_token("a@x.org", "a", 900);
     kl_format_use(kl_format_newest());
     struct kl_slice after = put_token("a@x.org", "a", 900);
     commit();
-    assert_true(holds(before) && holds(after));
+    assert_true(is_valid(before) && is_valid(after));
     struct kl_mail_token t = {.purpose = KL_MAIL_RESET};
     OK(kl_mail_token_check(world.store, NULL, before, &world.arena, &t, &world.err));
     kl_mail_token_remove(world.batch, &t);
     commit();
-    assert_true(!holds(before) && holds(after));
+    assert_true(!is_valid(before) && is_valid(after));
 }
 
 int main(void) {
-    const struct CMUnitTest tests[] = {CASE(claims), CASE(older_store), CASE(sweep), CASE(tokens_outlast_the_upgrade)};
+    const struct CMUnitTest tests[] = {
+        CASE(claims), CASE(email_index_is_built_for_an_older_store), CASE(sweep), CASE(tokens_survive_the_upgrade)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

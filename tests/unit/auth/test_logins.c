@@ -23,7 +23,7 @@ static struct kl_token_claims log_in(const char *user, uint32_t epoch) {
     return c;
 }
 
-static enum kl_rc note(void *ctx, const struct kl_login *l) {
+static enum kl_rc record_login(void *ctx, const struct kl_login *l) {
     (void)ctx;
     n_seen++;
     opened_us = l->opened_us;
@@ -31,23 +31,23 @@ static enum kl_rc note(void *ctx, const struct kl_login *l) {
     return KL_OK;
 }
 
-static int seen(const char *user) {
+static int count_logins(const char *user) {
     n_seen = 0;
-    OK(kl_login_each(tokens, kl_slice_str(user), note, NULL, &world.err));
+    OK(kl_login_each(tokens, kl_slice_str(user), record_login, NULL, &world.err));
     return n_seen;
 }
 
-static enum kl_rc change(void *ctx, struct kl_slice changes, struct kl_err *err) {
+static enum kl_rc apply_changes(void *ctx, struct kl_slice changes, struct kl_err *err) {
     (void)ctx;
     (void)err;
-    kl_logins_change(world.batch, changes);
+    kl_logins_apply_changes(world.batch, changes);
     commit();
     return KL_OK;
 }
 
 static int records_after_a_sweep(void) {
     char prefix = KL_META_LOGIN;
-    OK(kl_logins_sweep(tokens, change, NULL, &world.err));
+    OK(kl_logins_sweep(tokens, apply_changes, NULL, &world.err));
     struct kl_iter *it = kl_iter_new(world.store, &(struct kl_iter_options){.cf = KL_CF_META, .prefix = {&prefix, 1}});
     n_records = 0;
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
@@ -57,24 +57,24 @@ static int records_after_a_sweep(void) {
     return n_records;
 }
 
-static void of_one_user_or_all(void **state) {
+static void lists_logins_of_one_user_or_of_all(void **state) {
     open_tokens();
     put_user("ann", KL_ROLE_USER, 0, 0);
     put_user("anna", KL_ROLE_USER, 0, 0);
     log_in("ann", 0);
     log_in("ann", 0);
     log_in("anna", 0);
-    assert_int_equal(seen("ann"), 2);
-    assert_int_equal(seen("anna"), 1);
-    assert_int_equal(seen(""), 3);
-    OK(kl_logins_forget(tokens, world.batch, KL_S("ann"), &world.err));
+    assert_int_equal(count_logins("ann"), 2);
+    assert_int_equal(count_logins("anna"), 1);
+    assert_int_equal(count_logins(""), 3);
+    OK(kl_logins_erase(tokens, world.batch, KL_S("ann"), &world.err));
     commit();
-    assert_int_equal(seen(""), 1);
+    assert_int_equal(count_logins(""), 1);
     kl_tokens_free(tokens);
 }
 
 /* Checks that the sweep persists the time of a session's last use, so that the time survives a restart. */
-static void uses_are_kept_by_the_sweep(void **state) {
+static void sweep_persists_last_use(void **state) {
     open_tokens();
     put_user("ann", KL_ROLE_USER, 0, 0);
     int64_t start = world.now_us;
@@ -82,32 +82,32 @@ static void uses_are_kept_by_the_sweep(void **state) {
     struct kl_grant g = kl_grant_of(&c);
     world.now_us += 100 * SECOND;
     kl_login_used(tokens, &g);
-    assert_int_equal(seen("ann"), 1);
+    assert_int_equal(count_logins("ann"), 1);
     assert_int_equal(used_us, start + 100 * SECOND);
     assert_int_equal(records_after_a_sweep(), 1);
     kl_tokens_free(tokens);
     open_tokens();
-    assert_int_equal(seen("ann"), 1);
+    assert_int_equal(count_logins("ann"), 1);
     assert_int_equal(used_us, start + 100 * SECOND);
     assert_int_equal(opened_us, start);
     kl_tokens_free(tokens);
 }
 
 /* Checks that revoked, outdated and expired sessions are not listed, and that the sweep deletes their records. */
-static void what_has_ended_is_hidden_and_swept(void **state) {
+static void ended_sessions_are_hidden_and_swept(void **state) {
     open_tokens();
     put_user("ann", KL_ROLE_USER, 0, 0);
     struct kl_token_claims c = log_in("ann", 0);
     log_in("ann", 0);
     kl_tokens_revoke(tokens, world.batch, &c);
     commit();
-    assert_int_equal(seen("ann"), 1);
+    assert_int_equal(count_logins("ann"), 1);
     put_user("ann", KL_ROLE_USER, 1, 0); /* a password change increments the token epoch */
-    assert_int_equal(seen("ann"), 0);
+    assert_int_equal(count_logins("ann"), 0);
     log_in("ann", 1);
     assert_int_equal(records_after_a_sweep(), 1);
     world.now_us += 7 * 3600 * SECOND; /* the lifetime of a refresh token */
-    assert_int_equal(seen("ann"), 0);
+    assert_int_equal(count_logins("ann"), 0);
     assert_int_equal(records_after_a_sweep(), 1); /* the record is kept a little longer to allow for clock skew */
     world.now_us += 200 * SECOND;
     assert_int_equal(records_after_a_sweep(), 0);
@@ -115,7 +115,7 @@ static void what_has_ended_is_hidden_and_swept(void **state) {
 }
 
 /* Checks that the sweep persists the last use of an agent token, and deletes the token a week after it expires. */
-static void tokens_of_agents_are_swept_too(void **state) {
+static void expired_agent_tokens_are_swept(void **state) {
     struct kl_agent_token t = {.agent = {.name = "a", .scopes = KL_AGENT_READ}, .user = KL_S("ann")}, now;
     struct kl_session s = {0};
     char secret[KL_AGENT_SECRET_BYTES + 1];
@@ -142,10 +142,10 @@ static void tokens_of_agents_are_swept_too(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {
-        CASE(of_one_user_or_all),
-        CASE(uses_are_kept_by_the_sweep),
-        CASE(what_has_ended_is_hidden_and_swept),
-        CASE(tokens_of_agents_are_swept_too),
+        CASE(lists_logins_of_one_user_or_of_all),
+        CASE(sweep_persists_last_use),
+        CASE(ended_sessions_are_hidden_and_swept),
+        CASE(expired_agent_tokens_are_swept),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -86,7 +86,7 @@ static void known_hash(void **state) {
         kl_password_verify(KL_S("$2a$05$CCCCCCCCCCCCCCCCCCCCC.E5YPO9kmyuRGyh0XouQYb4YMJKvyOeW"), KL_S("U*V"), 4));
 }
 
-static void no_hash_no_entry(void **state) {
+static void invalid_hash_matches_no_password(void **state) {
     static const char *const bad[] = {"", "plain", "$2b$04$",
         "$2b$31$CCCCCCCCCCCCCCCCCCCCC.E5YPO9kmyuRGyh0XouQYb4YMJKvyOeW",
         "$2x$05$CCCCCCCCCCCCCCCCCCCCC.E5YPO9kmyuRGyh0XouQYb4YMJKvyOeW",
@@ -99,7 +99,7 @@ static void no_hash_no_entry(void **state) {
 }
 
 /* Checks that a failed login takes about as long for an account without a password as for an account with one. */
-static void same_work(void **state) {
+static void missing_hash_takes_as_long_as_a_real_one(void **state) {
     char hash[KL_PASSWORD_HASH_MAX];
     kl_clock_set_ops(NULL);
     OK(kl_password_hash(8, KL_S("x"), hash, &world.err));
@@ -146,7 +146,8 @@ static void verifiers_apply_saslprep(void **state) {
 }
 
 int main(void) {
-    const struct CMUnitTest tests[] = {CASE(policy), CASE(hash_and_verify), CASE(known_hash), CASE(no_hash_no_entry),
-        CASE(same_work), CASE(verifiers_wait_for_the_upgrade), CASE(verifiers_apply_saslprep)};
+    const struct CMUnitTest tests[] = {CASE(policy), CASE(hash_and_verify), CASE(known_hash),
+        CASE(invalid_hash_matches_no_password), CASE(missing_hash_takes_as_long_as_a_real_one),
+        CASE(verifiers_wait_for_the_upgrade), CASE(verifiers_apply_saslprep)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -5,10 +5,10 @@
  * system. */
 static bool in(const char *roles, int role) { return strchr(roles, "ausdy"[role]) != NULL; }
 
-static void assert_cell(const char *what, enum kl_rc rc, const char *roles, int role) {
+static void assert_cell(const char *label, enum kl_rc rc, const char *roles, int role) {
     enum kl_rc expected = in(roles, role) ? KL_OK : KL_E_PERMISSION_DENIED;
     if (rc != expected) {
-        fail_msg("%s by %s: %s", what, kl_role_name((enum kl_role)role), kl_rc_name(rc));
+        fail_msg("%s by %s: %s", label, kl_role_name((enum kl_role)role), kl_rc_name(rc));
     }
 }
 
@@ -155,7 +155,7 @@ static void acts_for(void **state) {
 }
 
 /* Checks the exact messages of permission errors on tables. */
-static void texts(void **state) {
+static void error_messages(void **state) {
     struct kl_err err = {0};
     struct kl_table users = table(KL_TABLE_SYSTEM, KL_ACCESS_DBA, "system", KL_SYS_USERS);
     users.name = "users";
@@ -198,6 +198,7 @@ static void names(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {cmocka_unit_test(tables), cmocka_unit_test(create), cmocka_unit_test(actions),
-        cmocka_unit_test(act_as), cmocka_unit_test(acts_for), cmocka_unit_test(texts), cmocka_unit_test(names)};
+        cmocka_unit_test(act_as), cmocka_unit_test(acts_for), cmocka_unit_test(error_messages),
+        cmocka_unit_test(names)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

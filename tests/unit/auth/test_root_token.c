@@ -68,21 +68,21 @@ static void home_when_no_runtime(void **state) {
 }
 
 /* Checks that the token is never written through a symbolic link or into a world-writable directory. */
-static void hostile_folders(void **state) {
-    char a[65], folder[1024], other[1024];
-    snprintf(folder, sizeof(folder), "%s/kalamdb", runtime);
+static void unsafe_directories(void **state) {
+    char a[65], directory[1024], other[1024];
+    snprintf(directory, sizeof(directory), "%s/kalamdb", runtime);
     snprintf(other, sizeof(other), "%s/elsewhere", world.path);
     assert_int_equal(mkdir(other, 0700), 0);
-    assert_int_equal(symlink(other, folder), 0);
+    assert_int_equal(symlink(other, directory), 0);
     assert_int_equal(kl_root_token_write(1, a, &world.err), KL_E_IO);
-    assert_int_equal(unlink(folder), 0);
-    assert_int_equal(mkdir(folder, 0700), 0);
-    assert_int_equal(chmod(folder, 0777), 0);
+    assert_int_equal(unlink(directory), 0);
+    assert_int_equal(mkdir(directory, 0700), 0);
+    assert_int_equal(chmod(directory, 0777), 0);
     assert_int_equal(kl_root_token_write(1, a, &world.err), KL_E_IO);
-    assert_int_equal(chmod(folder, 0700), 0);
+    assert_int_equal(chmod(directory, 0700), 0);
     /* A symbolic link at the path of the token file is replaced, not followed. */
     char link[1100], target[1100];
-    snprintf(link, sizeof(link), "%s/1.token", folder);
+    snprintf(link, sizeof(link), "%s/1.token", directory);
     snprintf(target, sizeof(target), "%s/victim", other);
     assert_int_equal(symlink(target, link), 0);
     OK(kl_root_token_write(1, a, &world.err));
@@ -94,6 +94,6 @@ static void hostile_folders(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {
-        TOKEN_CASE(write_and_remove), TOKEN_CASE(home_when_no_runtime), TOKEN_CASE(hostile_folders)};
+        TOKEN_CASE(write_and_remove), TOKEN_CASE(home_when_no_runtime), TOKEN_CASE(unsafe_directories)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -84,7 +84,7 @@ static void round_trip(void **state) {
 }
 
 /* Checks that a token is rejected after any bit flip, truncation or appended character. */
-static void every_flip_is_refused(void **state) {
+static void every_bit_flip_is_rejected(void **state) {
     struct kl_tokens *t = open_tokens(SECRET);
     struct kl_token_claims claims;
     struct kl_slice good = issue(t, "alice", KL_ROLE_USER, KL_TOKEN_ACCESS, 0, &claims);
@@ -350,7 +350,7 @@ static void refresh(void **state) {
 }
 
 /* Checks that loading a malformed revocation record fails with KL_E_CORRUPT. */
-static void revocation_damaged(void **state) {
+static void corrupt_revocation_records(void **state) {
     static const struct {
         struct kl_slice key, value;
     } bad[] = {{KL_S("\x06"
@@ -417,7 +417,7 @@ static void generated_secret(void **state) {
     assert_int_equal(kl_tokens_new(world.store, &o, &t, &world.err), KL_E_CORRUPT);
 }
 
-static enum kl_rc whole(struct kl_tokens *t, struct kl_slice jwt, enum kl_token_kind kind) {
+static enum kl_rc authenticate(struct kl_tokens *t, struct kl_slice jwt, enum kl_token_kind kind) {
     struct kl_token_claims c;
     struct kl_user u;
     kl_err_clear(&world.err);
@@ -436,24 +436,25 @@ static void user_state(void **state) {
     struct kl_slice access = issue(t, "alice", KL_ROLE_USER, KL_TOKEN_ACCESS, 0, &c);
     struct kl_slice refresh = issue(t, "alice", KL_ROLE_USER, KL_TOKEN_REFRESH, 0, &c);
     struct kl_slice minted = mint(HS256, "{" BODY ",\"iss\":\"kalamdb\"}", SECRET); /* a token without an epoch claim */
-    assert_int_equal(whole(t, access, KL_TOKEN_ACCESS), KL_E_INVALID_CREDENTIALS);  /* the user does not exist yet */
+    assert_int_equal(
+        authenticate(t, access, KL_TOKEN_ACCESS), KL_E_INVALID_CREDENTIALS); /* the user does not exist yet */
     assert_string_equal(world.err.msg, "Invalid credentials");
     put_user("alice", KL_ROLE_USER, 0, 0);
-    assert_int_equal(whole(t, access, KL_TOKEN_ACCESS), KL_OK);
-    assert_int_equal(whole(t, minted, KL_TOKEN_ACCESS), KL_OK);
-    assert_int_equal(whole(t, access, KL_TOKEN_REFRESH), KL_E_INVALID_CREDENTIALS);
+    assert_int_equal(authenticate(t, access, KL_TOKEN_ACCESS), KL_OK);
+    assert_int_equal(authenticate(t, minted, KL_TOKEN_ACCESS), KL_OK);
+    assert_int_equal(authenticate(t, access, KL_TOKEN_REFRESH), KL_E_INVALID_CREDENTIALS);
     assert_string_equal(world.err.msg, "Refresh endpoint requires a refresh token");
-    assert_int_equal(whole(t, refresh, KL_TOKEN_ACCESS), KL_E_INVALID_CREDENTIALS);
-    assert_int_equal(whole(t, refresh, KL_TOKEN_REFRESH), KL_OK);
+    assert_int_equal(authenticate(t, refresh, KL_TOKEN_ACCESS), KL_E_INVALID_CREDENTIALS);
+    assert_int_equal(authenticate(t, refresh, KL_TOKEN_REFRESH), KL_OK);
     put_user("alice", KL_ROLE_DBA, 0, 0); /* any role change invalidates existing tokens */
-    assert_int_equal(whole(t, access, KL_TOKEN_ACCESS), KL_E_INVALID_CREDENTIALS);
+    assert_int_equal(authenticate(t, access, KL_TOKEN_ACCESS), KL_E_INVALID_CREDENTIALS);
     put_user("alice", KL_ROLE_USER, 1, 0);
-    assert_int_equal(whole(t, access, KL_TOKEN_ACCESS), KL_E_INVALID_CREDENTIALS);
-    assert_int_equal(whole(t, minted, KL_TOKEN_ACCESS), KL_E_INVALID_CREDENTIALS);
-    struct kl_slice fresh = issue(t, "alice", KL_ROLE_USER, KL_TOKEN_ACCESS, 1, &c);
-    assert_int_equal(whole(t, fresh, KL_TOKEN_ACCESS), KL_OK);
+    assert_int_equal(authenticate(t, access, KL_TOKEN_ACCESS), KL_E_INVALID_CREDENTIALS);
+    assert_int_equal(authenticate(t, minted, KL_TOKEN_ACCESS), KL_E_INVALID_CREDENTIALS);
+    struct kl_slice reissued = issue(t, "alice", KL_ROLE_USER, KL_TOKEN_ACCESS, 1, &c);
+    assert_int_equal(authenticate(t, reissued, KL_TOKEN_ACCESS), KL_OK);
     put_user("alice", KL_ROLE_USER, 1, 12345);
-    assert_int_equal(whole(t, fresh, KL_TOKEN_ACCESS), KL_E_INVALID_CREDENTIALS);
+    assert_int_equal(authenticate(t, reissued, KL_TOKEN_ACCESS), KL_E_INVALID_CREDENTIALS);
     kl_tokens_free(t);
 }
 
@@ -467,11 +468,11 @@ static void grants(void **state) {
     struct kl_grant ga = kl_grant_of(&a), gb = kl_grant_of(&b);
     assert_int_equal(kl_grant_check(t, world.store, KL_S("alice"), &ga), KL_GRANT_ENDED);
     put_user("alice", KL_ROLE_USER, 3, 0);
-    assert_int_equal(kl_grant_check(t, world.store, KL_S("alice"), &ga), KL_GRANT_HOLDS);
+    assert_int_equal(kl_grant_check(t, world.store, KL_S("alice"), &ga), KL_GRANT_VALID);
     assert_int_equal(kl_grant_check(t, world.store, KL_S("bob"), &ga), KL_GRANT_ENDED);
     kl_tokens_revoke(t, world.batch, &a);
     assert_int_equal(kl_grant_check(t, world.store, KL_S("alice"), &ga), KL_GRANT_ENDED);
-    assert_int_equal(kl_grant_check(t, world.store, KL_S("alice"), &gb), KL_GRANT_HOLDS);
+    assert_int_equal(kl_grant_check(t, world.store, KL_S("alice"), &gb), KL_GRANT_VALID);
     put_user("alice", KL_ROLE_USER, 4, 0);
     assert_int_equal(kl_grant_check(t, world.store, KL_S("alice"), &gb), KL_GRANT_STALE);
     put_user("alice", KL_ROLE_DBA, 3, 0);
@@ -501,8 +502,8 @@ static void speed(void **state) {
 }
 
 int main(void) {
-    const struct CMUnitTest tests[] = {CASE(round_trip), CASE(every_flip_is_refused), CASE(random_bytes),
-        CASE(algorithms), CASE(claims), CASE(expiry), CASE(revocation), CASE(refresh), CASE(revocation_damaged),
+    const struct CMUnitTest tests[] = {CASE(round_trip), CASE(every_bit_flip_is_rejected), CASE(random_bytes),
+        CASE(algorithms), CASE(claims), CASE(expiry), CASE(revocation), CASE(refresh), CASE(corrupt_revocation_records),
         CASE(changed_secret), CASE(generated_secret), CASE(user_state), CASE(grants), CASE(speed)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

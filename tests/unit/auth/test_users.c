@@ -95,7 +95,7 @@ static void each(void **state) {
 }
 
 /* Checks that truncated or overlong records are reported as corrupt, and that no flipped byte causes a crash. */
-static void damage(void **state) {
+static void corrupt_records(void **state) {
     struct kl_pinned pinned;
     struct kl_buf rec = {0};
     struct kl_user u;
@@ -142,6 +142,6 @@ static void damage(void **state) {
 }
 
 int main(void) {
-    const struct CMUnitTest tests[] = {CASE(ids), CASE(round_trip), CASE(each), CASE(damage)};
+    const struct CMUnitTest tests[] = {CASE(ids), CASE(round_trip), CASE(each), CASE(corrupt_records)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -24,7 +24,7 @@ static uint64_t held(struct kl_budget *b) {
 }
 
 /* Checks that the per-user limit covers all charges of one user, and does not affect other users. */
-static void a_user_is_refused_past_his_share_and_nobody_else(void **state) {
+static void the_per_user_limit_affects_only_that_user(void **state) {
     struct kl_budget *b = kl_budget_new(64 * MIB, 16 * MIB);
     struct kl_charge ana = begin(b, "ana"), more = begin(b, "ana"), bob = begin(b, "bob");
     struct kl_err err;
@@ -45,7 +45,7 @@ static void a_user_is_refused_past_his_share_and_nobody_else(void **state) {
 }
 
 /* Checks that a user can allocate a small amount even after many other users have taken all they can. */
-static void whoever_holds_little_always_gets_some(void **state) {
+static void a_small_allocation_always_succeeds(void **state) {
     struct kl_budget *b = kl_budget_new(64 * MIB, 32 * MIB);
     struct kl_charge greedy[20], last;
     char names[20][8];
@@ -67,7 +67,7 @@ static void whoever_holds_little_always_gets_some(void **state) {
 }
 
 /* Checks that buffers and arenas charge the budget as they grow, fail at the limit, and release their charge. */
-static void buffers_and_arenas_charge_what_they_hold(void **state) {
+static void buffers_and_arenas_charge_their_memory(void **state) {
     struct kl_budget *b = kl_budget_new(64 * MIB, 8 * MIB);
     struct kl_charge c = begin(b, "ana");
     struct kl_buf buf = {.charge = &c};
@@ -100,9 +100,9 @@ static void buffers_and_arenas_charge_what_they_hold(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_user_is_refused_past_his_share_and_nobody_else),
-        cmocka_unit_test(whoever_holds_little_always_gets_some),
-        cmocka_unit_test(buffers_and_arenas_charge_what_they_hold),
+        cmocka_unit_test(the_per_user_limit_affects_only_that_user),
+        cmocka_unit_test(a_small_allocation_always_succeeds),
+        cmocka_unit_test(buffers_and_arenas_charge_their_memory),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

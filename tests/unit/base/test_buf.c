@@ -53,7 +53,7 @@ static void failure_sticks_until_cleared(void **state) {
     kl_buf_deinit(&b);
 }
 
-static void zero_initialised_means_64_mib(void **state) {
+static void default_limit_is_64_mib(void **state) {
     struct kl_buf b = {0};
     assert_true(kl_buf_reserve(&b, (size_t)64 << 20));
     assert_false(kl_buf_reserve(&b, ((size_t)64 << 20) + 1));
@@ -164,7 +164,7 @@ static void varints_round_trip(void **state) {
     }
 }
 
-static void bad_varints_are_refused(void **state) {
+static void invalid_varints_are_rejected(void **state) {
     static const struct kl_slice bad[] = {
         {"", 0},
         {"\x80", 1},
@@ -180,7 +180,7 @@ static void bad_varints_are_refused(void **state) {
     }
 }
 
-static void reading_past_the_end_fails_for_good(void **state) {
+static void reading_past_the_end_fails_permanently(void **state) {
     struct kl_reader r;
     kl_reader_init(&r, KL_S("abc"));
     assert_int_equal(kl_read_le32(&r), 0);
@@ -200,13 +200,13 @@ int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(limit_is_exact),
         cmocka_unit_test(failure_sticks_until_cleared),
-        cmocka_unit_test(zero_initialised_means_64_mib),
+        cmocka_unit_test(default_limit_is_64_mib),
         cmocka_unit_test(printf_fits_exactly_or_fails),
         cmocka_unit_test(decimals_match_printf),
         cmocka_unit_test(byte_order_is_fixed),
         cmocka_unit_test(varints_round_trip),
-        cmocka_unit_test(bad_varints_are_refused),
-        cmocka_unit_test(reading_past_the_end_fails_for_good),
+        cmocka_unit_test(invalid_varints_are_rejected),
+        cmocka_unit_test(reading_past_the_end_fails_permanently),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -54,7 +54,7 @@ static void a_bound_belongs_to_its_bucket(void **state) {
     assert_int_equal(bucket_of_size(UINT64_MAX), LAST);
 }
 
-static void sums_of_several(void **state) {
+static void sums_of_several_histograms(void **state) {
     (void)state;
     struct kl_histogram a = {0}, b = {0};
     struct kl_histogram_sum sum = {0};
@@ -96,7 +96,7 @@ static void read_all(struct kl_histogram_sum *ret) {
 }
 
 /* Checks that a concurrent reader never sees a count decrease, and that no update is lost. */
-static void nothing_is_lost_and_nothing_falls(void **state) {
+static void concurrent_counts_are_complete_and_monotonic(void **state) {
     (void)state;
     pthread_t threads[THREADS];
     struct kl_histogram_sum before = {0}, now;
@@ -129,8 +129,8 @@ static void nothing_is_lost_and_nothing_falls(void **state) {
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_bound_belongs_to_its_bucket),
-        cmocka_unit_test(sums_of_several),
-        cmocka_unit_test(nothing_is_lost_and_nothing_falls),
+        cmocka_unit_test(sums_of_several_histograms),
+        cmocka_unit_test(concurrent_counts_are_complete_and_monotonic),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

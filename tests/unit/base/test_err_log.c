@@ -31,7 +31,7 @@ static void codes(void **state) {
 }
 
 /* Checks setting, prefixing and clearing an error's message, hint and position, and that a NULL error is allowed. */
-static void texts(void **state) {
+static void error_messages(void **state) {
     struct kl_err err;
     memset(&err, 0xAA, sizeof err);
     assert_int_equal(kl_fail_at(&err, KL_E_INVALID_SQL, 17, "near \"%s\"", "x"), KL_E_INVALID_SQL);
@@ -59,7 +59,7 @@ static void texts(void **state) {
 }
 
 /* Checks that truncated messages and hints remain valid UTF-8, for every character width and alignment. */
-static void long_texts_are_cut_between_characters(void **state) {
+static void long_errors_are_truncated_at_character_boundaries(void **state) {
     static const char *const characters[] = {"a", "\xc3\xa9", "\xe2\x82\xac", "\xf0\x9f\x98\x80"};
     for (size_t c = 0; c < KL_LEN(characters); c++) {
         for (int shift = 0; shift < 5; shift++) {
@@ -134,7 +134,7 @@ static void json_lines(void **state) {
                               "\"thread\":\"tester\",\"message\":\"tab\\there \xef\xbf\xbd\"}\n");
 }
 
-static void long_messages_are_cut(void **state) {
+static void long_log_messages_are_truncated(void **state) {
     for (int json = 0; json < 2; json++) {
         configure(KL_LOG_INFO, json);
         kl_autofree char *message = kl_xcalloc(1, 100001);
@@ -216,11 +216,11 @@ static void fault_points(void **state) {
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(codes),
-        cmocka_unit_test(texts),
-        cmocka_unit_test(long_texts_are_cut_between_characters),
+        cmocka_unit_test(error_messages),
+        cmocka_unit_test(long_errors_are_truncated_at_character_boundaries),
         cmocka_unit_test_teardown(compact_lines, restore_log),
         cmocka_unit_test_teardown(json_lines, restore_log),
-        cmocka_unit_test_teardown(long_messages_are_cut, restore_log),
+        cmocka_unit_test_teardown(long_log_messages_are_truncated, restore_log),
         cmocka_unit_test_teardown(a_file_that_cannot_be_opened, restore_log),
         cmocka_unit_test_teardown(threads_do_not_mix_lines, restore_log),
         cmocka_unit_test(fault_points),

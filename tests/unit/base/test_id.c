@@ -37,7 +37,7 @@ static void layout(void **state) {
 }
 
 /* Checks that ids strictly increase and keep their node number, even if the clock stops or steps back. */
-static void increases_when_the_clock_stands_or_steps_back(void **state) {
+static void ids_increase_when_the_clock_stops_or_steps_back(void **state) {
     kl_clock_set_ops(&fake_clock);
     fake_us = (KL_SNOWFLAKE_EPOCH_MS + 1000000) * 1000;
     struct kl_snowflake g;
@@ -47,7 +47,7 @@ static void increases_when_the_clock_stands_or_steps_back(void **state) {
         if (i % 1000 == 0) {
             fake_us += ((int64_t)seeded_below(2000000) - 1000000);
         }
-        int64_t id = i % 3 == 0 ? kl_snowflake_more(&g) : kl_snowflake_next(&g);
+        int64_t id = i % 3 == 0 ? kl_snowflake_next_no_clock(&g) : kl_snowflake_next(&g);
         assert_true(id > last);
         assert_int_equal((id >> 12) & 1023, 3);
         last = id;
@@ -57,7 +57,7 @@ static void increases_when_the_clock_stands_or_steps_back(void **state) {
 }
 
 /* Checks that the ids of a block are greater than all earlier ids and less than all later ones. */
-static void blocks_lie_between_single_ids(void **state) {
+static void blocks_are_ordered_with_single_ids(void **state) {
     struct kl_snowflake g;
     kl_snowflake_init(&g, 7);
     int64_t last = kl_snowflake_next(&g);
@@ -69,7 +69,7 @@ static void blocks_lie_between_single_ids(void **state) {
             assert_int_equal(id >> 12 & KL_SNOWFLAKE_MAX_NODE, 7);
             last = id;
         }
-        int64_t next = kl_snowflake_more(&g);
+        int64_t next = kl_snowflake_next_no_clock(&g);
         assert_true(next > last);
         last = next;
     }
@@ -77,27 +77,27 @@ static void blocks_lie_between_single_ids(void **state) {
 
 /* Checks that a block reserved ahead of the clock can be claimed only once, and only if the generator has not reached
  * it yet. */
-static void blocks_ahead_count_once_others_are_behind_them(void **state) {
+static void reserved_blocks_are_claimed_only_if_not_reached(void **state) {
     kl_clock_set_ops(&fake_clock);
     fake_us = (KL_SNOWFLAKE_EPOCH_MS + 1000000) * 1000;
     struct kl_snowflake g;
     kl_snowflake_init(&g, 7);
     for (int i = 0; i < 200; i++) {
         int64_t before = kl_snowflake_next(&g);
-        struct kl_snowflake_block b = kl_snowflake_ahead(&g, 10000, 1000);
+        struct kl_snowflake_block b = kl_snowflake_propose(&g, 10000, 1000);
         assert_true(kl_snowflake_next(&g) == before + 1); /* reserving a block does not advance the generator */
         fake_us += (int64_t)seeded_below(2000) * 1000;
         int64_t last = kl_snowflake_next(&g);
         bool late = last >= kl_snowflake_at(&b, 0);
-        assert_int_equal(kl_snowflake_skip(&g, &b), !late);
+        assert_int_equal(kl_snowflake_claim(&g, &b), !late);
         assert_true(kl_snowflake_next(&g) > (late ? last : kl_snowflake_at(&b, b.n - 1)));
-        assert_false(kl_snowflake_skip(&g, &b));
+        assert_false(kl_snowflake_claim(&g, &b));
     }
     /* Successive reservations do not push the ids far ahead of the clock, provided that time passes between them. */
     assert_true(kl_snowflake_ms(kl_snowflake_next(&g)) * 1000 < fake_us + 1100000);
 }
 
-static void observed_ids_stay_below(void **state) {
+static void new_ids_exceed_observed_ids(void **state) {
     kl_clock_set_ops(&fake_clock);
     fake_us = KL_SNOWFLAKE_EPOCH_MS * 1000;
     for (int i = 0; i < 20000; i++) {
@@ -209,7 +209,7 @@ static void ulids(void **state) {
 }
 
 /* Checks that UUIDv7 values and ULIDs strictly increase across clock changes and restarts. */
-static void ids_rise_whatever_the_clock_does(void **state) {
+static void uuids_and_ulids_increase_despite_clock_changes(void **state) {
     kl_clock_set_ops(&fake_clock);
     fake_us = 1767261600000000;
     struct kl_snowflake g;
@@ -285,15 +285,15 @@ static void clocks(void **state) {
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_teardown(layout, restore_clock),
-        cmocka_unit_test_teardown(increases_when_the_clock_stands_or_steps_back, restore_clock),
-        cmocka_unit_test_teardown(blocks_lie_between_single_ids, restore_clock),
-        cmocka_unit_test_teardown(blocks_ahead_count_once_others_are_behind_them, restore_clock),
-        cmocka_unit_test_teardown(observed_ids_stay_below, restore_clock),
+        cmocka_unit_test_teardown(ids_increase_when_the_clock_stops_or_steps_back, restore_clock),
+        cmocka_unit_test_teardown(blocks_are_ordered_with_single_ids, restore_clock),
+        cmocka_unit_test_teardown(reserved_blocks_are_claimed_only_if_not_reached, restore_clock),
+        cmocka_unit_test_teardown(new_ids_exceed_observed_ids, restore_clock),
         cmocka_unit_test(threads_never_share_an_id),
         cmocka_unit_test_teardown(uuids, restore_clock),
         cmocka_unit_test(uuid_spellings),
         cmocka_unit_test_teardown(ulids, restore_clock),
-        cmocka_unit_test_teardown(ids_rise_whatever_the_clock_does, restore_clock),
+        cmocka_unit_test_teardown(uuids_and_ulids_increase_despite_clock_changes, restore_clock),
         cmocka_unit_test(random_numbers),
         cmocka_unit_test(threads_have_their_own_random_numbers),
         cmocka_unit_test_teardown(clocks, restore_clock),

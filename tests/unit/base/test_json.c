@@ -43,7 +43,7 @@ static void invalid_utf8_is_replaced(void **state) {
 }
 
 /* Checks every byte value at every offset, because the encoder scans plain text eight bytes at a time. */
-static void escapes_are_seen_at_every_offset(void **state) {
+static void bytes_are_escaped_at_every_offset(void **state) {
     for (int c = 0; c < 256; c++) {
         for (size_t at = 0; at < 20; at++) {
             char text[20];
@@ -88,7 +88,7 @@ static const char *print_float(float v) {
 }
 
 /* Checks the JSON text of selected doubles, including NaN and the infinities. */
-static void doubles_look_as_expected(void **state) {
+static void double_formatting(void **state) {
     assert_string_equal(print_double(0.0), "0.0");
     assert_string_equal(print_double(-0.0), "-0.0");
     assert_string_equal(print_double(1.0), "1.0");
@@ -108,7 +108,7 @@ static void doubles_look_as_expected(void **state) {
     assert_string_equal(print_double(-INFINITY), "\"-Infinity\"");
 }
 
-static void floats_look_as_expected(void **state) {
+static void float_formatting(void **state) {
     assert_string_equal(print_float(1.0f), "1.0");
     assert_string_equal(print_float(-0.0f), "-0.0");
     assert_string_equal(print_float(0.1f), "0.1");
@@ -128,7 +128,7 @@ static bool is_json_float(const char *text) {
 }
 
 /* Checks that random doubles and floats are printed as valid JSON numbers that parse back to the same value. */
-static void numbers_read_back(void **state) {
+static void numbers_round_trip(void **state) {
     for (int i = 0; i < 200000; i++) {
         uint64_t bits = seeded_u64();
         double v;
@@ -174,10 +174,10 @@ int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(strings_are_escaped),
         cmocka_unit_test(invalid_utf8_is_replaced),
-        cmocka_unit_test(escapes_are_seen_at_every_offset),
-        cmocka_unit_test(doubles_look_as_expected),
-        cmocka_unit_test(floats_look_as_expected),
-        cmocka_unit_test(numbers_read_back),
+        cmocka_unit_test(bytes_are_escaped_at_every_offset),
+        cmocka_unit_test(double_formatting),
+        cmocka_unit_test(float_formatting),
+        cmocka_unit_test(numbers_round_trip),
         cmocka_unit_test(numbers_are_short),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -57,12 +57,12 @@ static void behaves_like_an_array(void **state) {
         int k = (int)seeded_below(KEYS);
         char text[20];
         struct kl_slice key = kl_slice(text, (size_t)snprintf(text, sizeof text, "key-%d", k));
-        int what = (int)seeded_below(10);
-        if (what < 3) {
+        int operation = (int)seeded_below(10);
+        if (operation < 3) {
             void *value = &values[(int)seeded_below(1000)];
             assert_ptr_equal(kl_map_put(&m, key, value), model[k]);
             model[k] = value;
-        } else if (what < 6) {
+        } else if (operation < 6) {
             assert_ptr_equal(kl_map_del(&m, key), model[k]);
             model[k] = NULL;
         } else {

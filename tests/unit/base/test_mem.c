@@ -17,7 +17,7 @@ static bool all_bytes_are(const unsigned char *p, size_t n, int value) {
 }
 
 /* Checks that the heap helpers never return NULL, even for zero bytes, and that KL_GROW enlarges an array. */
-static void heap_helpers_give_memory_even_for_zero(void **state) {
+static void heap_helpers_allocate_even_for_zero_bytes(void **state) {
     void *p = kl_xmalloc(0);
     assert_non_null(p);
     p = kl_xrealloc(p, 0);
@@ -83,7 +83,7 @@ static void budget_is_exact(void **state) {
     kl_arena_deinit(&a);
 }
 
-static void tiny_budget_still_serves(void **state) {
+static void tiny_budget_allows_small_allocations(void **state) {
     struct kl_arena a;
     kl_arena_init(&a, 200);
     assert_non_null(kl_arena_alloc(&a, 64));
@@ -95,7 +95,7 @@ static void tiny_budget_still_serves(void **state) {
 }
 
 /* Checks the arena's helpers for copying, formatting and zeroed allocation. */
-static void copies_and_texts(void **state) {
+static void copying_and_formatting(void **state) {
     struct kl_arena a;
     kl_arena_init(&a, 0);
     struct kl_slice s = kl_arena_dup(&a, KL_S("hello"));
@@ -130,7 +130,7 @@ static void reset_keeps_one_small_chunk(void **state) {
     kl_arena_deinit(&a);
 }
 
-static void a_mark_gives_back_in_the_same_chunk(void **state) {
+static void a_rewind_reuses_memory_in_the_same_chunk(void **state) {
     struct kl_arena a;
     kl_arena_init(&a, 0);
     char *keep = kl_arena_dup(&a, KL_S("keep")).ptr ? a.cur : NULL;
@@ -143,13 +143,13 @@ static void a_mark_gives_back_in_the_same_chunk(void **state) {
 }
 
 /* Checks that repeatedly allocating and rewinding to a mark does not grow the arena. */
-static void a_loop_with_a_mark_stays_in_the_same_memory(void **state) {
+static void repeated_rewinds_do_not_grow_the_arena(void **state) {
     static const size_t sizes[] = {10, 3000, 5000, 70000, 2000000};
     for (size_t k = 0; k < KL_LEN(sizes); k++) {
         struct kl_arena a;
         kl_arena_init(&a, 0);
         struct kl_slice kept = kl_arena_dup(&a, KL_S("survives every round"));
-        size_t most = 0;
+        size_t steady_used = 0;
         for (int round = 0; round < 200; round++) {
             struct kl_arena_mark mark = kl_arena_mark(&a);
             for (int i = 0; i < 5; i++) {
@@ -161,9 +161,9 @@ static void a_loop_with_a_mark_stays_in_the_same_memory(void **state) {
             }
             kl_arena_rewind(&a, mark);
             if (round == 5) {
-                most = a.used;
+                steady_used = a.used;
             }
-            assert_true(round < 5 || a.used == most);
+            assert_true(round < 5 || a.used == steady_used);
         }
         assert_string_equal(kept.ptr, "survives every round");
         kl_arena_deinit(&a);
@@ -202,7 +202,7 @@ static void a_mark_of_the_empty_arena(void **state) {
 }
 
 /* Checks with a random stack of marks that a rewind preserves everything that was allocated before the mark. */
-static void nested_marks_keep_what_is_below(void **state) {
+static void nested_marks_preserve_earlier_allocations(void **state) {
     struct level {
         struct kl_arena_mark mark;
         unsigned char *data;
@@ -236,17 +236,17 @@ static void nested_marks_keep_what_is_below(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(heap_helpers_give_memory_even_for_zero),
+        cmocka_unit_test(heap_helpers_allocate_even_for_zero_bytes),
         cmocka_unit_test(allocations_are_aligned_and_disjoint),
         cmocka_unit_test(budget_is_exact),
-        cmocka_unit_test(tiny_budget_still_serves),
-        cmocka_unit_test(copies_and_texts),
+        cmocka_unit_test(tiny_budget_allows_small_allocations),
+        cmocka_unit_test(copying_and_formatting),
         cmocka_unit_test(reset_keeps_one_small_chunk),
-        cmocka_unit_test(a_mark_gives_back_in_the_same_chunk),
-        cmocka_unit_test(a_loop_with_a_mark_stays_in_the_same_memory),
+        cmocka_unit_test(a_rewind_reuses_memory_in_the_same_chunk),
+        cmocka_unit_test(repeated_rewinds_do_not_grow_the_arena),
         cmocka_unit_test(a_rewind_over_chunks_frees_large_blocks),
         cmocka_unit_test(a_mark_of_the_empty_arena),
-        cmocka_unit_test(nested_marks_keep_what_is_below),
+        cmocka_unit_test(nested_marks_preserve_earlier_allocations),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

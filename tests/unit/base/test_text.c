@@ -37,7 +37,7 @@ static void every_code_point_round_trips(void **state) {
 }
 
 /* Checks that overlong encodings, surrogates, and truncated or out-of-range sequences are invalid UTF-8. */
-static void invalid_utf8_is_seen(void **state) {
+static void invalid_utf8_is_detected(void **state) {
     static const char *const bad[] = {"\x80", "\xbf", "\xc0\x80", "\xc1\xbf", "\xc3", "\xe0\x80\x80", "\xe0\x9f\xbf",
         "\xed\xa0\x80", "\xed\xbf\xbf", "\xf0\x8f\xbf\xbf", "\xf4\x90\x80\x80", "\xf5\x80\x80\x80", "\xff", "\xfe",
         "abcdefgh\x80", "abcdefg\xc3", "\xe2\x28\xa1"};
@@ -54,7 +54,7 @@ static void invalid_utf8_is_seen(void **state) {
     assert_int_equal(kl_utf8_len(KL_S("h\xc3\xa9\xe2\x82\xac\xf0\x9f\x98\x80")), 4);
 }
 
-static void invalid_utf8_is_seen_at_every_place(void **state) {
+static void invalid_utf8_is_detected_at_every_offset(void **state) {
     char text[90];
     memset(text, 'a', sizeof(text));
     for (size_t len = 1; len <= sizeof(text); len++) {
@@ -94,7 +94,7 @@ static void base64_known_values(void **state) {
 }
 
 /* Checks that invalid or non-canonical base64 is rejected, and leaves the output buffer unchanged. */
-static void base64_refuses(void **state) {
+static void invalid_base64_is_rejected(void **state) {
     struct kl_buf b = {0};
     kl_buf_puts(&b, "kept");
     static const char *const bad[] = {
@@ -112,7 +112,7 @@ static void base64_refuses(void **state) {
     kl_buf_deinit(&b);
 }
 
-static void parts_of_addresses(void **state) {
+static void percent_encoding(void **state) {
     struct kl_buf b = {0};
     kl_percent_encode(&b, KL_S("aZ09-._~/ %\0\xc3\xa9"), "");
     assert_true(kl_slice_eq_str(kl_buf_view(&b), "aZ09-._~%2F%20%25%00%C3%A9"));
@@ -123,7 +123,7 @@ static void parts_of_addresses(void **state) {
 }
 
 /* Checks hex encoding and decoding, including invalid input and a full output buffer. */
-static void hex_both_ways(void **state) {
+static void hex_encoding_and_decoding(void **state) {
     struct kl_buf b = {0};
     kl_hex_encode(&b, KL_S("\x00\xde\xad\xBE\xEF"));
     assert_true(kl_slice_eq_str(kl_buf_view(&b), "00deadbeef"));
@@ -266,7 +266,7 @@ static void gzip_output_limit_is_exact(void **state) {
 }
 
 /* Checks that gunzip rejects truncation, a wrong checksum and trailing bytes, but accepts concatenated streams. */
-static void gunzip_refuses_damage(void **state) {
+static void gunzip_rejects_corrupt_input(void **state) {
     struct kl_buf packed = {0}, out = {0};
     assert_int_equal(kl_gzip(KL_S("hello hello hello hello"), &packed), KL_OK);
     for (size_t n = 0; n < packed.len; n++) {
@@ -345,18 +345,18 @@ static void slices(void **state) {
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(every_code_point_round_trips),
-        cmocka_unit_test(invalid_utf8_is_seen),
-        cmocka_unit_test(invalid_utf8_is_seen_at_every_place),
-        cmocka_unit_test(parts_of_addresses),
+        cmocka_unit_test(invalid_utf8_is_detected),
+        cmocka_unit_test(invalid_utf8_is_detected_at_every_offset),
+        cmocka_unit_test(percent_encoding),
         cmocka_unit_test(base64_known_values),
-        cmocka_unit_test(base64_refuses),
-        cmocka_unit_test(hex_both_ways),
+        cmocka_unit_test(invalid_base64_is_rejected),
+        cmocka_unit_test(hex_encoding_and_decoding),
         cmocka_unit_test(random_bytes_round_trip),
         cmocka_unit_test(integers),
         cmocka_unit_test(doubles),
         cmocka_unit_test(gzip_round_trips),
         cmocka_unit_test(gzip_output_limit_is_exact),
-        cmocka_unit_test(gunzip_refuses_damage),
+        cmocka_unit_test(gunzip_rejects_corrupt_input),
         cmocka_unit_test(times),
         cmocka_unit_test(slices),
     };

@@ -20,7 +20,7 @@
 #define REQUESTS_MAX 40
 #define SECRET "a+secret/KEY=that-nobody-may-see"
 
-struct answer {
+struct response {
     const char *text;
     int64_t silent_ms; /* time to keep the connection open and silent after sending the text */
 };
@@ -29,7 +29,7 @@ static struct {
     int fd;
     int port;
     pthread_t thread;
-    const struct answer *responses; /* scripted responses; the last one is repeated for all further requests */
+    const struct response *responses; /* scripted responses; the last one is repeated for all further requests */
     size_t n_responses;
     _Atomic size_t n_requests;
     char requests[REQUESTS_MAX][400]; /* first line of each request received */
@@ -81,7 +81,7 @@ static void *serve(void *ctx) {
     for (int fd; (fd = accept(server.fd, NULL, NULL)) >= 0 && !atomic_load(&server.stop);) {
         size_t i = atomic_load(&server.n_requests);
         if (read_request(fd, server.requests[KL_MIN(i, (size_t)REQUESTS_MAX - 1)], 400)) {
-            const struct answer *a = &server.responses[KL_MIN(i, server.n_responses - 1)];
+            const struct response *a = &server.responses[KL_MIN(i, server.n_responses - 1)];
             atomic_store(&server.n_requests, i + 1);
             assert_int_equal(send(fd, a->text, strlen(a->text), MSG_NOSIGNAL), strlen(a->text));
             sleep_ms(a->silent_ms);
@@ -110,7 +110,7 @@ static int start(void **state) {
     server.fd = listener_open(&server.port);
     struct kl_blob_config c = config();
     kl_dir_remove(DIR_PATH);
-    return kl_dir_make(DIR_PATH, 0700, &err) != KL_OK || kl_blob_open(&c, &store, &err) != KL_OK;
+    return kl_dir_create(DIR_PATH, 0700, &err) != KL_OK || kl_blob_open(&c, &store, &err) != KL_OK;
 }
 
 static int stop(void **state) {
@@ -124,16 +124,16 @@ static int stop(void **state) {
     return kl_dir_remove(DIR_PATH) != KL_OK;
 }
 
-static void answer_with(const struct answer *answers, size_t n) {
-    server.responses = answers;
+static void respond_with(const struct response *responses, size_t n) {
+    server.responses = responses;
     server.n_responses = n;
     assert_int_equal(pthread_create(&server.thread, NULL, serve, NULL), 0);
 }
-#define SAY(bytes)                                                                                                     \
+#define REPLY(bytes)                                                                                                   \
     { .text = bytes }
-#define ANSWERS(...)                                                                                                   \
-    static const struct answer answers_[] = {__VA_ARGS__};                                                             \
-    answer_with(answers_, KL_LEN(answers_))
+#define RESPONSES(...)                                                                                                 \
+    static const struct response responses_[] = {__VA_ARGS__};                                                         \
+    respond_with(responses_, KL_LEN(responses_))
 
 #define EMPTY_OK "HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
 #define FAILED "HTTP/1.1 500 Oh\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
@@ -147,26 +147,26 @@ static enum kl_rc get(struct kl_buf *got, const struct kl_blob_range *range) {
 
 /* ---- transient errors are retried ---- */
 
-static void outlives_errors(void **state) {
-    ANSWERS(
-        SAY(FAILED), SAY("HTTP/1.1 503 Slow Down\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"), SAY(EMPTY_OK));
+static void retries_server_errors(void **state) {
+    RESPONSES(REPLY(FAILED), REPLY("HTTP/1.1 503 Slow Down\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"),
+        REPLY(EMPTY_OK));
     assert_int_equal(kl_blob_put(store, "a", KL_S("x"), NULL, &err), KL_OK);
     assert_int_equal(server.n_requests, 3);
 }
 
-static void waits_as_long_as_told(void **state) {
-    ANSWERS(SAY("HTTP/1.1 429 Too Many\r\nRetry-After: 1\r\nContent-Length: 0\r\nConnection: "
-                "close\r\n\r\n"),
-        SAY(EMPTY_OK));
+static void honors_retry_after(void **state) {
+    RESPONSES(REPLY("HTTP/1.1 429 Too Many\r\nRetry-After: 1\r\nContent-Length: 0\r\nConnection: "
+                    "close\r\n\r\n"),
+        REPLY(EMPTY_OK));
     int64_t start_ms = kl_clock_mono_ms();
     assert_int_equal(kl_blob_put(store, "a", KL_S("x"), NULL, &err), KL_OK);
     assert_true(kl_clock_mono_ms() - start_ms >= 1000);
 }
 
 /* Checks that a truncated response is retried, and that its partial data remains in neither the buffer nor the file. */
-static void reads_again_what_was_cut(void **state) {
-    ANSWERS(SAY("HTTP/1.1 200 OK\r\nContent-Length: 500\r\nConnection: close\r\n\r\nlong and cut"), SAY(HELLO),
-        SAY("HTTP/1.1 200 OK\r\nContent-Length: 500\r\nConnection: close\r\n\r\nlong again"), SAY(HELLO));
+static void retries_a_truncated_response(void **state) {
+    RESPONSES(REPLY("HTTP/1.1 200 OK\r\nContent-Length: 500\r\nConnection: close\r\n\r\nlong and cut"), REPLY(HELLO),
+        REPLY("HTTP/1.1 200 OK\r\nContent-Length: 500\r\nConnection: close\r\n\r\nlong again"), REPLY(HELLO));
     struct kl_buf got;
     assert_int_equal(get(&got, NULL), KL_OK);
     assert_true(kl_slice_eq_str(kl_buf_view(&got), "hello"));
@@ -178,8 +178,8 @@ static void reads_again_what_was_cut(void **state) {
     assert_int_equal(server.n_requests, 4);
 }
 
-static void leaves_who_falls_silent(void **state) {
-    ANSWERS({"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhe", 450}, SAY(HELLO));
+static void retries_a_stalled_response(void **state) {
+    RESPONSES({"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhe", 450}, REPLY(HELLO));
     struct kl_buf got;
     assert_int_equal(get(&got, NULL), KL_OK);
     assert_true(kl_slice_eq_str(kl_buf_view(&got), "hello"));
@@ -187,8 +187,8 @@ static void leaves_who_falls_silent(void **state) {
     assert_true(server.n_requests >= 2);
 }
 
-static void gives_up_in_the_end(void **state) {
-    ANSWERS(SAY(FAILED));
+static void fails_after_the_last_attempt(void **state) {
+    RESPONSES(REPLY(FAILED));
     struct kl_buf got;
     assert_int_equal(get(&got, NULL), KL_E_IO);
     assert_int_equal(server.n_requests, 3);
@@ -199,9 +199,9 @@ static void gives_up_in_the_end(void **state) {
 
 /* ---- permanent errors are not retried ---- */
 
-static void asks_once_when_refused(void **state) {
-    ANSWERS(SAY(XML("403 No", "<Error><Code>AccessDenied</Code><Message>no &lt;way&gt; &#8364;\nmore"
-                              "</Message></Error>")));
+static void does_not_retry_access_denied(void **state) {
+    RESPONSES(REPLY(XML("403 No", "<Error><Code>AccessDenied</Code><Message>no &lt;way&gt; &#8364;\nmore"
+                                  "</Message></Error>")));
     assert_int_equal(kl_blob_put(store, "a", KL_S("x"), NULL, &err), KL_E_PERMISSION_DENIED);
     assert_int_equal(server.n_requests, 1);
     assert_non_null(strstr(err.msg, "403 AccessDenied: no <way> €"));
@@ -209,27 +209,27 @@ static void asks_once_when_refused(void **state) {
     assert_non_null(strstr(err.hint, "credentials"));
 }
 
-static void repeats_no_secret(void **state) {
-    ANSWERS(SAY(XML("400 No", "<Error><Code>X</Code><Message>you sent " SECRET "</Message></Error>")));
+static void errors_do_not_leak_the_secret(void **state) {
+    RESPONSES(REPLY(XML("400 No", "<Error><Code>X</Code><Message>you sent " SECRET "</Message></Error>")));
     assert_int_equal(kl_blob_put(store, "a", KL_S("x"), NULL, &err), KL_E_IO);
     assert_int_equal(server.n_requests, 1);
     assert_null(strstr(err.msg, SECRET));
     assert_non_null(strstr(err.msg, "400"));
 }
 
-static void says_where_the_bucket_is_not(void **state) {
-    ANSWERS(SAY(XML("301 Moved", "<Error><Code>PermanentRedirect</Code></Error>")));
+static void a_redirect_hints_at_the_region(void **state) {
+    RESPONSES(REPLY(XML("301 Moved", "<Error><Code>PermanentRedirect</Code></Error>")));
     assert_int_equal(kl_blob_put(store, "a", KL_S("x"), NULL, &err), KL_E_IO);
     assert_int_equal(server.n_requests, 1);
     assert_non_null(strstr(err.hint, "region"));
 }
 
-static void believes_no_other_range(void **state) {
-    ANSWERS(SAY("HTTP/1.1 206 Part\r\nContent-Range: bytes 0-4/9\r\nContent-Length: 5\r\nConnection: "
-                "close\r\n\r\nhello"),
-        SAY("HTTP/1.1 206 Part\r\nContent-Range: bytes 2-6/9\r\nContent-Length: 3\r\nConnection: "
-            "close\r\n\r\nhel"),
-        SAY(HELLO));
+static void rejects_a_wrong_range(void **state) {
+    RESPONSES(REPLY("HTTP/1.1 206 Part\r\nContent-Range: bytes 0-4/9\r\nContent-Length: 5\r\nConnection: "
+                    "close\r\n\r\nhello"),
+        REPLY("HTTP/1.1 206 Part\r\nContent-Range: bytes 2-6/9\r\nContent-Length: 3\r\nConnection: "
+              "close\r\n\r\nhel"),
+        REPLY(HELLO));
     const struct kl_blob_range range = {2, 5};
     for (int i = 0; i < 3; i++) {
         struct kl_buf got;
@@ -241,7 +241,7 @@ static void believes_no_other_range(void **state) {
 }
 
 static void stops_at_the_limit_of_a_buffer(void **state) {
-    ANSWERS(SAY(HELLO));
+    RESPONSES(REPLY(HELLO));
     struct kl_buf got;
     kl_buf_init(&got, 4);
     assert_int_equal(kl_blob_get(store, "a", NULL, &got, NULL, &err), KL_E_TOO_LARGE);
@@ -255,9 +255,9 @@ static enum kl_rc no_item(void *ctx, const struct kl_blob_item *item, struct kl_
     return KL_OK;
 }
 
-static void reads_no_foreign_listing(void **state) {
-    ANSWERS(SAY(XML("200 OK", "<R><Contents><Key>other/x</Key><Size>1</Size></Contents></R>")),
-        SAY(XML("200 OK", "<R><Contents><Key>p/x</Key><Size>-1</Size></Contents></R>")));
+static void rejects_an_invalid_listing(void **state) {
+    RESPONSES(REPLY(XML("200 OK", "<R><Contents><Key>other/x</Key><Size>1</Size></Contents></R>")),
+        REPLY(XML("200 OK", "<R><Contents><Key>p/x</Key><Size>-1</Size></Contents></R>")));
     const struct kl_blob_visitor v = {no_item, NULL};
     assert_int_equal(kl_blob_list(store, "p/", &v, NULL, &err), KL_E_IO);
     assert_int_equal(kl_blob_list(store, "p/", &v, NULL, &err), KL_E_IO);
@@ -265,14 +265,14 @@ static void reads_no_foreign_listing(void **state) {
 
 /* ---- deadlines and cancellation ---- */
 
-static void keeps_the_deadline(void **state) {
-    ANSWERS({"", 5000});
+static void stops_at_the_deadline(void **state) {
+    RESPONSES({"", 5000});
     struct kl_blob_config c = config();
     struct kl_blob *patient;
     c.stall_timeout_ms = 60000;
     assert_int_equal(kl_blob_open(&c, &patient, &err), KL_OK);
     int64_t start_ns = kl_clock_mono_ns();
-    const struct kl_until until = {.deadline_ns = start_ns + 300000000};
+    const struct kl_deadline until = {.deadline_ns = start_ns + 300000000};
     assert_int_equal(kl_blob_put(patient, "a", KL_S("x"), &until, &err), KL_E_TIMEOUT);
     assert_true(kl_clock_mono_ns() - start_ns < 3000000000);
     kl_blob_close(patient);
@@ -286,12 +286,12 @@ static void *cancel(void *flag) {
     return NULL;
 }
 
-static void stops_when_cancelled(void **state) {
-    ANSWERS(SAY("HTTP/1.1 429 Too Many\r\nRetry-After: 20\r\nContent-Length: 0\r\nConnection: "
-                "close\r\n\r\n"));
+static void stops_when_canceled(void **state) {
+    RESPONSES(REPLY("HTTP/1.1 429 Too Many\r\nRetry-After: 20\r\nContent-Length: 0\r\nConnection: "
+                    "close\r\n\r\n"));
     atomic_bool flag = false;
     pthread_t thread;
-    const struct kl_until until = {.cancelled = &flag};
+    const struct kl_deadline until = {.cancelled = &flag};
     int64_t start_ms = kl_clock_mono_ms();
     assert_int_equal(pthread_create(&thread, NULL, cancel, &flag), 0);
     assert_int_equal(kl_blob_put(store, "a", KL_S("x"), &until, &err), KL_E_CANCELLED);
@@ -307,7 +307,7 @@ static void stops_when_cancelled(void **state) {
 static const char content[2500];
 
 static void aborts_an_upload_that_fails(void **state) {
-    ANSWERS(SAY(BEGUN), SAY(PART), SAY(XML("403 No", "")), SAY(EMPTY_OK));
+    RESPONSES(REPLY(BEGUN), REPLY(PART), REPLY(XML("403 No", "")), REPLY(EMPTY_OK));
     assert_int_equal(kl_blob_put(store, "a", kl_slice(content, 2500), NULL, &err), KL_E_PERMISSION_DENIED);
     assert_int_equal(server.n_requests, 4);
     assert_string_equal(server.requests[0], "POST /bucket/a?uploads= HTTP/1.1");
@@ -315,24 +315,24 @@ static void aborts_an_upload_that_fails(void **state) {
     assert_string_equal(server.requests[3], "DELETE /bucket/a?uploadId=u%2F1 HTTP/1.1");
 }
 
-static void hears_a_late_error(void **state) {
-    ANSWERS(SAY(BEGUN), SAY(PART), SAY(PART), SAY(PART),
-        SAY(XML("200 OK", "<?xml?>\n  <Error><Code>InternalError</Code></Error>")), SAY(EMPTY_OK));
+static void detects_an_error_in_a_200_response(void **state) {
+    RESPONSES(REPLY(BEGUN), REPLY(PART), REPLY(PART), REPLY(PART),
+        REPLY(XML("200 OK", "<?xml?>\n  <Error><Code>InternalError</Code></Error>")), REPLY(EMPTY_OK));
     assert_int_equal(kl_blob_put(store, "a", kl_slice(content, 2500), NULL, &err), KL_E_IO);
     assert_non_null(strstr(err.msg, "InternalError"));
     assert_int_equal(server.n_requests, 6);
 }
 
 /* Checks that an upload succeeds if the store completed it, but the response to the completion request was lost. */
-static void knows_an_upload_that_was_done(void **state) {
-    ANSWERS(SAY(BEGUN), SAY(PART), SAY(PART), SAY(PART), SAY(""), SAY(XML("404 No", "")),
-        SAY("HTTP/1.1 200 OK\r\nContent-Length: 2500\r\nConnection: close\r\n\r\n"));
+static void detects_a_completed_upload_after_a_lost_response(void **state) {
+    RESPONSES(REPLY(BEGUN), REPLY(PART), REPLY(PART), REPLY(PART), REPLY(""), REPLY(XML("404 No", "")),
+        REPLY("HTTP/1.1 200 OK\r\nContent-Length: 2500\r\nConnection: close\r\n\r\n"));
     assert_int_equal(kl_blob_put(store, "a", kl_slice(content, 2500), NULL, &err), KL_OK);
     assert_int_equal(server.n_requests, 7);
     assert_string_equal(server.requests[6], "HEAD /bucket/a HTTP/1.1");
 }
 
-static void says_when_nobody_is_there(void **state) {
+static void reports_an_unreachable_endpoint(void **state) {
     shutdown(server.fd, SHUT_RDWR);
     close(server.fd);
     assert_int_equal(kl_blob_put(store, "a", KL_S("x"), NULL, &err), KL_E_IO);
@@ -342,11 +342,12 @@ static void says_when_nobody_is_there(void **state) {
 
 int main(void) {
 #define TEST(f) cmocka_unit_test_setup_teardown(f, start, stop)
-    const struct CMUnitTest tests[] = {TEST(outlives_errors), TEST(waits_as_long_as_told),
-        TEST(reads_again_what_was_cut), TEST(leaves_who_falls_silent), TEST(gives_up_in_the_end),
-        TEST(asks_once_when_refused), TEST(repeats_no_secret), TEST(says_where_the_bucket_is_not),
-        TEST(believes_no_other_range), TEST(stops_at_the_limit_of_a_buffer), TEST(reads_no_foreign_listing),
-        TEST(keeps_the_deadline), TEST(stops_when_cancelled), TEST(aborts_an_upload_that_fails),
-        TEST(hears_a_late_error), TEST(knows_an_upload_that_was_done), TEST(says_when_nobody_is_there)};
+    const struct CMUnitTest tests[] = {TEST(retries_server_errors), TEST(honors_retry_after),
+        TEST(retries_a_truncated_response), TEST(retries_a_stalled_response), TEST(fails_after_the_last_attempt),
+        TEST(does_not_retry_access_denied), TEST(errors_do_not_leak_the_secret), TEST(a_redirect_hints_at_the_region),
+        TEST(rejects_a_wrong_range), TEST(stops_at_the_limit_of_a_buffer), TEST(rejects_an_invalid_listing),
+        TEST(stops_at_the_deadline), TEST(stops_when_canceled), TEST(aborts_an_upload_that_fails),
+        TEST(detects_an_error_in_a_200_response), TEST(detects_a_completed_upload_after_a_lost_response),
+        TEST(reports_an_unreachable_endpoint)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -62,9 +62,9 @@ static int entries(const char *path) {
 /* ---- filesystem store ---- */
 
 /* Checks that no operation follows a symbolic link out of the base directory. */
-static void never_leaves_its_folder(void **state) {
+static void never_escapes_the_base_directory(void **state) {
     struct kl_buf got = {0};
-    assert_int_equal(kl_dir_make(DIR_PATH "/outside", 0700, &err), KL_OK);
+    assert_int_equal(kl_dir_create(DIR_PATH "/outside", 0700, &err), KL_OK);
     assert_int_equal(kl_file_write_atomic(DIR_PATH "/outside/f", KL_S("private"), 0600, &err), KL_OK);
     assert_int_equal(symlink(DIR_PATH "/outside", BASE "/folder"), 0);
     assert_int_equal(symlink(DIR_PATH "/outside/f", BASE "/file"), 0);
@@ -97,7 +97,7 @@ static int listed(void) {
 
 /* Checks that a partial temporary file is not listed, and that the first write after reopening deletes it. A temporary
  * file that a writer has locked is kept. */
-static void clears_up_after_a_crash(void **state) {
+static void cleans_up_after_a_crash(void **state) {
     struct kl_blob *second;
     struct kl_blob_config c = {.type = KL_BLOB_FILESYSTEM, .name = "test", .base = BASE};
     assert_int_equal(put("a/b/c", "x"), KL_OK);
@@ -118,7 +118,7 @@ static void clears_up_after_a_crash(void **state) {
 }
 
 /* Checks that a failed write leaves either the old or the new object, and no other file. */
-static void replaces_whole_or_not(void **state) {
+static void replaces_objects_atomically(void **state) {
     static const char *const faults[] = {"blob.fs.write:1", "blob.fs.sync:1", "blob.fs.sync:2"};
     assert_int_equal(put("a/x", "old"), KL_OK);
     for (size_t i = 0; i < KL_LEN(faults); i++) {
@@ -144,7 +144,7 @@ static void *churn(void *ctx) {
 }
 
 /* Checks that a write succeeds while another thread removes the same directory because it has become empty. */
-static void survives_folders_that_go(void **state) {
+static void survives_concurrent_directory_removal(void **state) {
     static char paths[2][20] = {"deep/er/one", "deep/er/two"};
     pthread_t threads[2];
     void *failed;
@@ -173,7 +173,7 @@ static void seals_for_one_storage(void **state) {
     assert_int_equal(kl_blob_unseal(KL_S("another secret"), "a", sealed, &arena, &got, &err), KL_E_INVALID_CREDENTIALS);
 }
 
-static void opens_nothing_that_was_changed(void **state) {
+static void rejects_tampered_credentials(void **state) {
     const char *sealed, *got = NULL;
     assert_int_equal(kl_blob_seal(SECRET, "a", "{}", &arena, &sealed, &err), KL_OK);
     kl_autofree char *text = kl_xstrdup(sealed);
@@ -192,7 +192,7 @@ static void opens_nothing_that_was_changed(void **state) {
 
 #define S3_KEYS "{\"access_key_id\":\"i\",\"secret_access_key\":\"k\"}"
 
-static enum kl_rc open_texts(struct kl_blob_texts t, struct kl_blob **ret) {
+static enum kl_rc open_from_options(struct kl_blob_definition t, struct kl_blob **ret) {
     struct kl_blob_config c;
     t.id = "x";
     *ret = NULL;
@@ -201,9 +201,9 @@ static enum kl_rc open_texts(struct kl_blob_texts t, struct kl_blob **ret) {
 }
 
 /* Checks the origin, root path and key prefix that are derived from the options of each storage type. */
-static void finds_the_place(void **state) {
+static void resolves_endpoints(void **state) {
     static const struct {
-        struct kl_blob_texts texts;
+        struct kl_blob_definition texts;
         const char *origin, *root, *folder;
     } cases[] = {{{.type = "s3", .base = "s3://logs", .credentials = S3_KEYS},
                      "https://logs.s3.us-east-1.amazonaws.com", "/", ""},
@@ -229,20 +229,20 @@ static void finds_the_place(void **state) {
             "https://storage.googleapis.com", "/logs/", ""}};
     for (size_t i = 0; i < KL_LEN(cases); i++) {
         struct kl_blob *b;
-        if (open_texts(cases[i].texts, &b) != KL_OK) {
+        if (open_from_options(cases[i].texts, &b) != KL_OK) {
             fail_msg("%zu: %s", i, err.msg);
         }
         assert_string_equal(b->origin, cases[i].origin);
         assert_string_equal(b->root, cases[i].root);
-        assert_string_equal(b->folder, cases[i].folder);
+        assert_string_equal(b->key_prefix, cases[i].folder);
         kl_blob_close(b);
     }
 }
 
 /* Checks that invalid storage options are rejected with a message that names the problem. */
-static void refuses_texts(void **state) {
+static void rejects_invalid_options(void **state) {
     static const struct {
-        struct kl_blob_texts texts;
+        struct kl_blob_definition texts;
         const char *message;
     } cases[] = {{{.type = "floppy"}, "floppy"}, {{.type = "filesystem"}, "BASE_DIRECTORY"},
         {{.type = "filesystem", .base = "rel/ative"}, "absolute"},
@@ -275,7 +275,7 @@ static void refuses_texts(void **state) {
             "token_uri"}};
     for (size_t i = 0; i < KL_LEN(cases); i++) {
         struct kl_blob *b;
-        assert_int_equal(open_texts(cases[i].texts, &b), KL_E_INVALID_INPUT);
+        assert_int_equal(open_from_options(cases[i].texts, &b), KL_E_INVALID_INPUT);
         if (!strstr(err.msg, cases[i].message)) {
             fail_msg("%zu: %s", i, err.msg);
         }
@@ -326,9 +326,9 @@ static void reads_xml(void **state) {
 
 int main(void) {
 #define TEST(f) cmocka_unit_test_setup_teardown(f, start, stop)
-    const struct CMUnitTest tests[] = {TEST(never_leaves_its_folder), TEST(clears_up_after_a_crash),
-        TEST(replaces_whole_or_not), TEST(survives_folders_that_go), TEST(seals_for_one_storage),
-        TEST(opens_nothing_that_was_changed), TEST(finds_the_place), TEST(refuses_texts), TEST(signs_as_published),
-        TEST(reads_xml)};
+    const struct CMUnitTest tests[] = {TEST(never_escapes_the_base_directory), TEST(cleans_up_after_a_crash),
+        TEST(replaces_objects_atomically), TEST(survives_concurrent_directory_removal), TEST(seals_for_one_storage),
+        TEST(rejects_tampered_credentials), TEST(resolves_endpoints), TEST(rejects_invalid_options),
+        TEST(signs_as_published), TEST(reads_xml)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

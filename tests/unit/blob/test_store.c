@@ -46,7 +46,7 @@ static const char *at(const char *path) {
 /* Opens the store that the environment selects, and picks a random prefix for this run. Returns 0. */
 static int open_store(void **state) {
     const char *type = getenv("KALAMDB_TEST_STORAGE_TYPE");
-    struct kl_blob_texts t = {.id = "test",
+    struct kl_blob_definition t = {.id = "test",
         .type = type ? type : "filesystem",
         .base = type ? getenv("KALAMDB_TEST_STORAGE_BASE") : DIR_PATH "/base",
         .credentials = getenv("KALAMDB_TEST_STORAGE_CREDENTIALS"),
@@ -55,7 +55,7 @@ static int open_store(void **state) {
     struct kl_arena arena;
     kl_arena_init(&arena, 0);
     kl_dir_remove(DIR_PATH);
-    OK(kl_dir_make(DIR_PATH, 0700, &err));
+    OK(kl_dir_create(DIR_PATH, 0700, &err));
     OK(kl_blob_read_config(&t, &arena, &c, &err));
     c.part_bytes = PART_BYTES;
     OK(kl_blob_open(&c, &store, &err));
@@ -87,7 +87,7 @@ static void expect(const char *path, const struct kl_blob_range *range, struct k
     kl_buf_deinit(&got);
 }
 
-static void keeps_what_is_put(void **state) {
+static void objects_round_trip(void **state) {
     static const size_t sizes[] = {0, 1, 1000, 300000};
     for (size_t i = 0; i < KL_LEN(sizes); i++) {
         kl_autofree char *content = make_content(sizes[i]);
@@ -142,7 +142,7 @@ static enum kl_rc note_name(void *ctx, const struct kl_blob_item *item, struct k
 }
 
 /* Checks that objects with special characters in their names can be written, read and listed. */
-static void takes_any_name(void **state) {
+static void accepts_special_characters_in_names(void **state) {
     struct listing l = {0};
     const struct kl_blob_visitor v = {note_name, &l};
     char path[300];
@@ -172,7 +172,7 @@ static enum kl_rc count(void *ctx, const struct kl_blob_item *item, struct kl_er
 static void keeps_prefixes_apart(void **state) {
     struct listing l = {0};
     const struct kl_blob_visitor v = {note_name, &l};
-    uint64_t gone = 0;
+    uint64_t n_deleted = 0;
     for (int i = 0; i < 5; i++) {
         char path[100];
         snprintf(path, sizeof path, "%suser/ann/t/%d", root, i);
@@ -185,8 +185,8 @@ static void keeps_prefixes_apart(void **state) {
     size_t seen = 0;
     OK(kl_blob_list(store, at("user/"), &(struct kl_blob_visitor){count, &seen}, NULL, &err));
     assert_int_equal(seen, 3);
-    OK(kl_blob_delete_prefix(store, at("user/ann/"), &gone, NULL, &err));
-    assert_int_equal(gone, 5);
+    OK(kl_blob_delete_prefix(store, at("user/ann/"), &n_deleted, NULL, &err));
+    assert_int_equal(n_deleted, 5);
     l = (struct listing){0};
     OK(kl_blob_list(store, at("user/"), &v, NULL, &err));
     assert_int_equal(l.n, 1);
@@ -200,7 +200,7 @@ static void keeps_prefixes_apart(void **state) {
 static void lists_more_than_a_page(void **state) {
     struct listing l = {0};
     const struct kl_blob_visitor v = {note_name, &l};
-    uint64_t gone = 0;
+    uint64_t n_deleted = 0;
     for (int i = 0; i < MANY; i++) {
         char path[100];
         snprintf(path, sizeof path, "%smany/%d/%d", root, i % 7, i);
@@ -208,14 +208,14 @@ static void lists_more_than_a_page(void **state) {
     }
     OK(kl_blob_list(store, at("many/"), &v, NULL, &err));
     assert_int_equal(l.n, MANY);
-    OK(kl_blob_delete_prefix(store, at("many/"), &gone, NULL, &err));
-    assert_int_equal(gone, MANY);
+    OK(kl_blob_delete_prefix(store, at("many/"), &n_deleted, NULL, &err));
+    assert_int_equal(n_deleted, MANY);
     l = (struct listing){0};
     OK(kl_blob_list(store, at("many/"), &v, NULL, &err));
     assert_int_equal(l.n, 0);
 }
 
-static void misses_what_is_not_there(void **state) {
+static void reports_missing_objects(void **state) {
     struct kl_buf got = {0};
     uint64_t size;
     assert_int_equal(kl_blob_get(store, at("no/such"), NULL, &got, NULL, &err), KL_E_NOT_FOUND);
@@ -275,7 +275,7 @@ static void *put_and_get(void *ctx) {
     return NULL;
 }
 
-static void serves_threads(void **state) {
+static void supports_concurrent_threads(void **state) {
     pthread_t threads[8];
     unsigned numbers[8];
     for (unsigned i = 0; i < KL_LEN(threads); i++) {
@@ -289,17 +289,17 @@ static void serves_threads(void **state) {
     }
 }
 
-static void gives_up_when_told(void **state) {
+static void honors_cancellation_and_deadline(void **state) {
     atomic_bool yes = true;
-    const struct kl_until cancelled = {.cancelled = &yes};
-    const struct kl_until late = {.deadline_ns = kl_clock_mono_ns() - 1};
+    const struct kl_deadline cancelled = {.cancelled = &yes};
+    const struct kl_deadline late = {.deadline_ns = kl_clock_mono_ns() - 1};
     assert_int_equal(kl_blob_put(store, at("never"), KL_S("x"), &cancelled, &err), KL_E_CANCELLED);
     assert_int_equal(kl_blob_put(store, at("never"), KL_S("x"), &late, &err), KL_E_TIMEOUT);
     uint64_t size;
     assert_int_equal(kl_blob_size(store, at("never"), &size, NULL, &err), KL_E_NOT_FOUND);
 }
 
-static void refuses_paths(void **state) {
+static void rejects_invalid_paths(void **state) {
     static const char *const bad[] = {"", "/", "/etc/passwd", "a//b", "a/", "..", "../x", "a/../b", "a/..", ".",
         "a/./b", "a\\b", "a\nb", "\xff", "a/.kl-temp"};
     for (size_t i = 0; i < KL_LEN(bad); i++) {
@@ -312,31 +312,32 @@ static void refuses_paths(void **state) {
 }
 
 /* Checks that writing a storage marker neither blocks on an existing FIFO nor follows an existing symbolic link. */
-static void takes_a_mark_that_is_there(void **state) {
+static void accepts_an_existing_marker(void **state) {
     if (getenv("KALAMDB_TEST_STORAGE_TYPE") != NULL) {
         return;
     }
     struct stat s;
     assert_int_equal(mkfifo(DIR_PATH "/base/.kl-storage-pipe", 0600), 0);
     assert_int_equal(symlink(DIR_PATH "/elsewhere", DIR_PATH "/base/.kl-storage-link"), 0);
-    OK(kl_blob_mark(store, "pipe", &err));
-    OK(kl_blob_mark(store, "link", &err));
+    OK(kl_blob_create_marker(store, "pipe", &err));
+    OK(kl_blob_create_marker(store, "link", &err));
     assert_int_equal(stat(DIR_PATH "/elsewhere", &s), -1);
 }
 
-static void can_be_tried(void **state) {
+static void probe_succeeds(void **state) {
     struct kl_blob_probe p;
-    kl_blob_try(store, NULL, &p);
+    kl_blob_run_probe(store, NULL, &p);
     assert_string_equal(p.error, "");
     assert_true(p.readable && p.writable && p.listable && p.deletable);
 }
 
 int main(void) {
-    const struct CMUnitTest tests[] = {cmocka_unit_test(keeps_what_is_put), cmocka_unit_test(reads_ranges),
-        cmocka_unit_test(takes_any_name), cmocka_unit_test(keeps_prefixes_apart),
-        cmocka_unit_test(lists_more_than_a_page), cmocka_unit_test(misses_what_is_not_there),
-        cmocka_unit_test(uploads_in_parts), cmocka_unit_test(serves_threads), cmocka_unit_test(gives_up_when_told),
-        cmocka_unit_test(refuses_paths), cmocka_unit_test(takes_a_mark_that_is_there), cmocka_unit_test(can_be_tried)};
+    const struct CMUnitTest tests[] = {cmocka_unit_test(objects_round_trip), cmocka_unit_test(reads_ranges),
+        cmocka_unit_test(accepts_special_characters_in_names), cmocka_unit_test(keeps_prefixes_apart),
+        cmocka_unit_test(lists_more_than_a_page), cmocka_unit_test(reports_missing_objects),
+        cmocka_unit_test(uploads_in_parts), cmocka_unit_test(supports_concurrent_threads),
+        cmocka_unit_test(honors_cancellation_and_deadline), cmocka_unit_test(rejects_invalid_paths),
+        cmocka_unit_test(accepts_an_existing_marker), cmocka_unit_test(probe_succeeds)};
     cmocka_set_skip_filter(getenv("KALAMDB_TEST_STORAGE_SKIP"));
     return cmocka_run_group_tests(tests, open_store, close_store);
 }

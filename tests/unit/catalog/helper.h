@@ -128,10 +128,10 @@ static inline enum kl_rc make_table(const char *ns, const char *name, uint32_t *
 
 /* Alters a table and commits the change. Returns the result code, and the schema version in ret_version unless that is
  * NULL. */
-static inline enum kl_rc alter(const char *ns, const char *name, const struct kl_alter *what, uint32_t *ret_version) {
+static inline enum kl_rc alter(const char *ns, const char *name, const struct kl_alter *change, uint32_t *ret_version) {
     uint32_t version = 0;
     enum kl_rc rc = CHANGE(
-        kl_cat_alter_table(world.catalog, kl_slice_str(ns), kl_slice_str(name), what, 3000, &version, &world.err));
+        kl_cat_alter_table(world.catalog, kl_slice_str(ns), kl_slice_str(name), change, 3000, &version, &world.err));
     if (ret_version) {
         *ret_version = version;
     }

@@ -46,9 +46,10 @@ static void namespaces(void **state) {
     assert_err("Namespace 'system' is reserved and cannot be used");
     assert_int_equal(CHANGE(kl_cat_drop_namespace(world.catalog, KL_S("nope"), &world.err)), KL_E_NOT_FOUND);
     assert_err("Not found: Namespace 'nope' not found");
-    const char *kept[] = {"default", "dba", "system", "information_schema"};
-    for (size_t i = 0; i < KL_LEN(kept); i++) {
-        assert_int_equal(CHANGE(kl_cat_drop_namespace(world.catalog, kl_slice_str(kept[i]), &world.err)), KL_E_EXEC);
+    const char *reserved[] = {"default", "dba", "system", "information_schema"};
+    for (size_t i = 0; i < KL_LEN(reserved); i++) {
+        assert_int_equal(
+            CHANGE(kl_cat_drop_namespace(world.catalog, kl_slice_str(reserved[i]), &world.err)), KL_E_EXEC);
     }
     uint32_t a, b, other;
     assert_int_equal(make_table("app", "a", &a), KL_OK);
@@ -59,8 +60,8 @@ static void namespaces(void **state) {
     assert_int_equal(CHANGE(kl_cat_drop_namespace(world.catalog, KL_S("app"), &world.err)), KL_OK);
     struct kl_cat *after = kl_catalog_acquire(world.catalog);
     struct kl_cat_diff d = {0};
-    assert_true(kl_cat_diff(before, after, &d) && d.was->id == a && d.is == NULL);
-    assert_true(kl_cat_diff(before, after, &d) && d.was->id == b && d.is == NULL);
+    assert_true(kl_cat_diff(before, after, &d) && d.old_table->id == a && d.new_table == NULL);
+    assert_true(kl_cat_diff(before, after, &d) && d.old_table->id == b && d.new_table == NULL);
     assert_false(kl_cat_diff(before, after, &d));
     kl_cat_release(after);
     assert_null(get_table("app", "a"));
@@ -105,7 +106,7 @@ static void namespace_options(void **state) {
 }
 
 /* Fills `cols` with 12 columns of various types and defaults, and returns a table definition that uses them. */
-static struct kl_table_def full_def(struct kl_column_def *cols) {
+static struct kl_table_def wide_table_def(struct kl_column_def *cols) {
     static const float vector[3] = {1, 2, 3};
     cols[0] = col("a", KL_TYPE(TEXT), 2);
     cols[1] = col("b", KL_TYPE(BIGINT), 1);
@@ -145,7 +146,7 @@ static struct kl_table_def full_def(struct kl_column_def *cols) {
 /* Checks that a new table matches its definition, both immediately and after a restart. */
 static void create_round_trip(void **state) {
     struct kl_column_def cols[12];
-    struct kl_table_def def = full_def(cols);
+    struct kl_table_def def = wide_table_def(cols);
     uint32_t id;
     assert_int_equal(CHANGE(kl_cat_create_table(world.catalog, &def, 42, &id, &world.err)), KL_OK);
     for (int pass = 0; pass < 2; pass++) {
@@ -193,13 +194,13 @@ static void create_round_trip(void **state) {
     }
 }
 
-static enum kl_rc make(struct kl_table_def def) {
+static enum kl_rc try_create(struct kl_table_def def) {
     uint32_t id;
     return CHANGE(kl_cat_create_table(world.catalog, &def, 1, &id, &world.err));
 }
 
 /* Checks the errors for invalid table definitions. */
-static void create_refusals(void **state) {
+static void create_errors(void **state) {
     struct kl_column_def c[9];
     for (int i = 0; i < 9; i++) {
         static const char *const names[] = {"a", "b", "c", "d", "e", "f", "g", "h", "i"};
@@ -208,48 +209,48 @@ static void create_refusals(void **state) {
     struct kl_table_def def = {.ns = KL_S("default"), .name = KL_S("t"), .type = KL_TABLE_USER, .cols = c, .n_cols = 8};
     struct kl_table_def d = def;
     d.ns = KL_S("system");
-    assert_int_equal(make(d), KL_E_EXEC);
+    assert_int_equal(try_create(d), KL_E_EXEC);
     assert_err("Cannot create system table 'system.t'. System tables are managed internally.");
     d = def;
     d.ns = KL_S("nope");
-    assert_int_equal(make(d), KL_E_NOT_FOUND);
+    assert_int_equal(try_create(d), KL_E_NOT_FOUND);
     assert_err("Namespace 'nope' does not exist. Create it first with CREATE NAMESPACE nope");
     d = def;
     d.n_cols = 0;
-    assert_int_equal(make(d), KL_E_INVALID_SQL);
+    assert_int_equal(try_create(d), KL_E_INVALID_SQL);
     assert_err("Table must have at least one column");
     d = def;
     d.n_cols = 9;
-    assert_int_equal(make(d), KL_E_INVALID_SQL);
+    assert_int_equal(try_create(d), KL_E_INVALID_SQL);
     assert_err("a PRIMARY KEY can have at most 8 columns");
     struct kl_column_def twice[] = {col("a", KL_TYPE(INT), 0), col("A", KL_TYPE(INT), 0)};
     d = def;
     d.cols = twice;
     d.n_cols = 2;
-    assert_int_equal(make(d), KL_E_INVALID_SQL);
+    assert_int_equal(try_create(d), KL_E_INVALID_SQL);
     assert_err("Duplicate column name 'A'. Column names are case-insensitive.");
     struct kl_column_def json[] = {col("a", KL_TYPE(JSON), 1)};
     d = def;
     d.cols = json;
     d.n_cols = 1;
-    assert_int_equal(make(d), KL_E_INVALID_SQL);
+    assert_int_equal(try_create(d), KL_E_INVALID_SQL);
     assert_err("column \"a\" of type JSON cannot be part of a PRIMARY KEY");
     struct kl_column_def bad[] = {col("a", KL_TYPE(INT), 0)};
     bad[0].def = (struct kl_default){.kind = KL_DEFAULT_LITERAL, .value = kl_val_i64(1LL << 40)};
     d = def;
     d.cols = bad;
     d.n_cols = 1;
-    assert_int_equal(make(d), KL_E_TYPE);
+    assert_int_equal(try_create(d), KL_E_TYPE);
     d = def;
     d.type = KL_TABLE_STREAM;
-    assert_int_equal(make(d), KL_E_INVALID_SQL);
+    assert_int_equal(try_create(d), KL_E_INVALID_SQL);
     assert_err("STREAM tables must specify 'TTL_SECONDS'");
     d = def;
     d.options.storage_id = "s3";
-    assert_int_equal(make(d), KL_E_NOT_FOUND);
+    assert_int_equal(try_create(d), KL_E_NOT_FOUND);
     assert_err("Storage 's3' does not exist");
-    assert_int_equal(make(def), KL_OK);
-    assert_int_equal(make(def), KL_E_EXISTS);
+    assert_int_equal(try_create(def), KL_OK);
+    assert_int_equal(try_create(def), KL_E_EXISTS);
     assert_err("Already exists: Table default.t already exists");
     /* None of the rejected definitions changed the catalog. */
     struct kl_cat *cat = kl_catalog_acquire(world.catalog);
@@ -260,7 +261,7 @@ static void create_refusals(void **state) {
 }
 
 /* Checks the errors for invalid ALTER TABLE operations, and that they create no schema version. */
-static void alter_refusals(void **state) {
+static void alter_errors(void **state) {
     assert_int_equal(make_table("default", "t", NULL), KL_OK);
     uint32_t version;
     struct {
@@ -388,7 +389,7 @@ static char *json_of(const struct kl_table *t, size_t version) {
 }
 
 /* Checks the JSON descriptions of columns and table options, and the SQL text of defaults. */
-static void texts(void **state) {
+static void json_descriptions(void **state) {
     struct kl_column_def cols[] = {col("id", KL_TYPE(BIGINT), 1), col("n", KL_TYPE(BIGINT), 0),
         col("s", (struct kl_type){.id = KL_T_DECIMAL, .precision = 10, .scale = 2}, 0)};
     cols[0].def.kind = KL_DEFAULT_SNOWFLAKE;
@@ -434,7 +435,7 @@ static void texts(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {CASE(boot), CASE(namespaces), CASE(namespace_options), CASE(create_round_trip),
-        CASE(create_refusals), CASE(alter_refusals), CASE(access_level), CASE(ids_are_never_used_twice),
-        CASE(abort_leaves_nothing), CASE(scopes), CASE(texts)};
+        CASE(create_errors), CASE(alter_errors), CASE(access_level), CASE(ids_are_never_used_twice),
+        CASE(abort_leaves_nothing), CASE(scopes), CASE(json_descriptions)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

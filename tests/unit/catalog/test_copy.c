@@ -34,7 +34,7 @@ static void tables(void **state) {
     assert_int_equal(copy->n_indexes, 1);
     assert_int_equal(copy->n_versions, 2);
 
-    OK(CHANGE(kl_cat_take_ids(world.catalog, 2, &first, &world.err)));
+    OK(CHANGE(kl_cat_allocate_ids(world.catalog, 2, &first, &world.err)));
     assert_true(first > id);
     assert_int_equal(CHANGE(kl_cat_copy_table(world.catalog, copy, NULL, first, &world.err)), KL_E_EXISTS);
     OK(CHANGE(kl_cat_drop_table(world.catalog, S("app"), S("t"), &world.err)));
@@ -57,21 +57,21 @@ static void tables(void **state) {
  * maximum length. */
 static void renamed_tables(void **state) {
     static const char longest[] = "a234567890123456789012345678901234567890123456789012345678901234";
-    static const char *const given[] = {"t_body_idx", "by_body"}, *const short_names[] = {
-                                                                      "old_body_idx", "old_by_body_idx"};
+    static const char *const index_names[] = {"t_body_idx", "by_body"}, *const short_names[] = {
+                                                                            "old_body_idx", "old_by_body_idx"};
     struct kl_slice body = S("body");
     uint32_t table, id, first;
     OK(make_ns("app"));
     OK(make_table("app", "t", &table));
     for (size_t i = 0; i < 2; i++) {
-        struct kl_index_def def = {.name = S(given[i]), .cols = &body, .n_cols = 1};
+        struct kl_index_def def = {.name = S(index_names[i]), .cols = &body, .n_cols = 1};
         OK(CHANGE(kl_cat_create_index(world.catalog, S("app"), S("t"), &def, 5, &id, &world.err)));
         OK(CHANGE(kl_cat_index_ready(world.catalog, table, id, &world.err)));
     }
     struct kl_table *copy = copy_of("t");
     for (size_t k = 0; k < 2; k++) {
         const struct kl_table_as as = {"app", k == 0 ? "old" : longest};
-        OK(CHANGE(kl_cat_take_ids(world.catalog, 3, &first, &world.err)));
+        OK(CHANGE(kl_cat_allocate_ids(world.catalog, 3, &first, &world.err)));
         OK(CHANGE(kl_cat_copy_table(world.catalog, copy, &as, first, &world.err)));
         struct kl_table *t = get_table("app", as.name);
         for (size_t i = 0; i < 2; i++) {

@@ -47,7 +47,7 @@ static enum kl_rc try_open(void) {
 
 /* Corrupts the last record of the given kind in many different ways, and tries to open the catalog each time. Restores
  * the record at the end. */
-static void damage_every_way(char kind) {
+static void corrupt_exhaustively(char kind) {
     struct kl_buf key = {0}, good = {0};
     read_raw(kind, &key, &good);
     kl_catalog_close(world.catalog);
@@ -95,17 +95,17 @@ static void tables(void **state) {
     assert_int_equal(make_table_of(KL_TABLE_USER, "default", "t", cols, 5, NULL), KL_OK);
     struct kl_alter add = alter_add("more", KL_TYPE(UUID));
     assert_int_equal(alter("default", "t", &add, NULL), KL_OK);
-    damage_every_way(KL_META_TABLE);
+    corrupt_exhaustively(KL_META_TABLE);
 }
 
 static void namespaces(void **state) {
     assert_int_equal(make_ns("zz"), KL_OK);
     assert_int_equal(
         CHANGE(kl_cat_set_namespace_options(world.catalog, KL_S("zz"), KL_S("{\"a\":1}"), &world.err)), KL_OK);
-    damage_every_way(KL_META_NAMESPACE);
+    corrupt_exhaustively(KL_META_NAMESPACE);
 }
 
-static void identity(void **state) { damage_every_way(KL_META_IDENTITY); }
+static void identity(void **state) { corrupt_exhaustively(KL_META_IDENTITY); }
 
 static void newer_format(void **state) {
     char key = KL_META_IDENTITY;
@@ -138,7 +138,7 @@ static void table_without_namespace(void **state) {
     assert_int_equal(try_open(), KL_E_CORRUPT);
 }
 
-static void counter_damaged(void **state) {
+static void counter_corrupt(void **state) {
     put_raw(KL_S("\x04next_table_id"), KL_S("\x01"));
     assert_int_equal(make_table("default", "t", NULL), KL_E_CORRUPT);
     put_raw(KL_S("\x04next_table_id"), KL_S("\x00\x00\x00\xf0\x00\x00\x00\x00"));
@@ -160,7 +160,7 @@ static void counter_too_low(void **state) {
     assert_true(first < second && second < third);
 }
 
-static void shards_are_kept(void **state) {
+static void shard_count_is_persistent(void **state) {
     world_close();
     world_open_store();
     OK(kl_catalog_init_store(world.batch, 3, &world.err));
@@ -213,7 +213,7 @@ static void commit_fails(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {CASE(tables), CASE(namespaces), CASE(identity), CASE(newer_format),
-        CASE(identity_lost), CASE(table_without_namespace), CASE(counter_damaged), CASE(counter_too_low),
-        CASE(shards_are_kept) FAULT_CASES};
+        CASE(identity_lost), CASE(table_without_namespace), CASE(counter_corrupt), CASE(counter_too_low),
+        CASE(shard_count_is_persistent) FAULT_CASES};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -33,7 +33,7 @@ static void leave(void) {
     world.catalog = real.cat;
     world.batch = real.batch;
 }
-static enum kl_rc own_end(const struct txn *t, enum kl_rc rc) {
+static enum kl_rc end_txn_change(const struct txn *t, enum kl_rc rc) {
     if (rc == KL_OK) {
         kl_catalog_publish(t->cat);
     } else {
@@ -41,28 +41,29 @@ static enum kl_rc own_end(const struct txn *t, enum kl_rc rc) {
     }
     return rc;
 }
-#define OWN(t, expr) (kl_catalog_begin((t)->cat, (t)->batch, NULL), kl_err_clear(&world.err), own_end(t, expr))
+#define TXN_CHANGE(t, expr)                                                                                            \
+    (kl_catalog_begin((t)->cat, (t)->batch, NULL), kl_err_clear(&world.err), end_txn_change(t, expr))
 
-static enum kl_rc own_table(struct txn *t, const char *ns, const char *name, uint32_t *ret_id) {
+static enum kl_rc txn_create_table(struct txn *t, const char *ns, const char *name, uint32_t *ret_id) {
     struct kl_column_def cols[] = {col("id", KL_TYPE(BIGINT), 1), col("body", KL_TYPE(TEXT), 0)};
     struct kl_table_def def = {.ns = S(ns), .name = S(name), .type = KL_TABLE_SHARED, .cols = cols, .n_cols = 2};
-    return OWN(t, kl_cat_create_table(t->cat, &def, 2000, ret_id, &world.err));
+    return TXN_CHANGE(t, kl_cat_create_table(t->cat, &def, 2000, ret_id, &world.err));
 }
 
-static enum kl_rc own_alter(struct txn *t, const char *ns, const char *name, struct kl_alter what) {
+static enum kl_rc txn_alter_table(struct txn *t, const char *ns, const char *name, struct kl_alter what) {
     uint32_t version;
-    return OWN(t, kl_cat_alter_table(t->cat, S(ns), S(name), &what, 3000, &version, &world.err));
+    return TXN_CHANGE(t, kl_cat_alter_table(t->cat, S(ns), S(name), &what, 3000, &version, &world.err));
 }
 
 static enum kl_rc commit(struct txn *t) {
     const struct kl_snowflake_block none = {0};
-    kl_batch_take(world.batch, t->batch, &none);
+    kl_batch_append(world.batch, t->batch, &none);
     enum kl_rc rc = CHANGE(kl_catalog_merge(world.catalog, t->cat, &world.err));
     end(t);
     return rc;
 }
 
-static bool is_there(const char *ns, const char *name) {
+static bool table_exists(const char *ns, const char *name) {
     struct kl_table *t = get_table(ns, name);
     kl_table_unref(t);
     return t != NULL;
@@ -91,26 +92,27 @@ static void check_records(void) {
 }
 
 /* Checks that a transaction's changes become visible only at the merge, and coexist with concurrent changes. */
-static void seen_after_the_merge(void **state) {
+static void changes_are_visible_after_the_merge(void **state) {
     uint32_t own, other;
     OK(make_ns("app"));
     OK(make_table("app", "old", NULL));
     struct txn t = begin();
-    OK(OWN(&t, kl_cat_create_namespace(t.cat, S("mine"), 1000, &world.err)));
-    OK(own_table(&t, "mine", "a", &own));
-    OK(own_alter(&t, "mine", "a", alter_add("more", KL_TYPE(INT))));
-    OK(own_alter(&t, "app", "old", (struct kl_alter){.op = KL_ALTER_RENAME_TABLE, .new_name = S("new")}));
-    OK(own_table(&t, "app", "old", &own));
-    assert_false(is_there("mine", "a"));
-    assert_true(is_there("app", "old"));
+    OK(TXN_CHANGE(&t, kl_cat_create_namespace(t.cat, S("mine"), 1000, &world.err)));
+    OK(txn_create_table(&t, "mine", "a", &own));
+    OK(txn_alter_table(&t, "mine", "a", alter_add("more", KL_TYPE(INT))));
+    OK(txn_alter_table(&t, "app", "old", (struct kl_alter){.op = KL_ALTER_RENAME_TABLE, .new_name = S("new")}));
+    OK(txn_create_table(&t, "app", "old", &own));
+    assert_false(table_exists("mine", "a"));
+    assert_true(table_exists("app", "old"));
     OK(make_table("app", "other", &other)); /* a concurrent change outside the transaction */
     assert_true(other > own);
-    OK(kl_catalog_follow(t.cat, &world.err));
+    OK(kl_catalog_rebase(t.cat, &world.err));
     enter(&t);
-    assert_true(is_there("app", "other") && is_there("app", "new") && is_there("mine", "a"));
+    assert_true(table_exists("app", "other") && table_exists("app", "new") && table_exists("mine", "a"));
     leave();
     OK(commit(&t));
-    assert_true(is_there("app", "other") && is_there("app", "new") && is_there("app", "old") && is_there("mine", "a"));
+    assert_true(table_exists("app", "other") && table_exists("app", "new") && table_exists("app", "old") &&
+                table_exists("mine", "a"));
     check_records();
     world_close();
     world_open(); /* the commit included the id counter */
@@ -119,14 +121,14 @@ static void seen_after_the_merge(void **state) {
 }
 
 /* Checks that changes are discarded by restoring a savepoint or by rolling back, and that their ids are not reused. */
-static void nothing_is_left_of_others(void **state) {
+static void rolled_back_changes_leave_nothing(void **state) {
     uint32_t own, next;
     struct txn t = begin();
-    OK(own_table(&t, "default", "a", &own));
-    assert_int_equal(own_table(&t, "default", "a", &next), KL_E_EXISTS);
+    OK(txn_create_table(&t, "default", "a", &own));
+    assert_int_equal(txn_create_table(&t, "default", "a", &next), KL_E_EXISTS);
     struct kl_catalog_state s = kl_catalog_save(t.cat);
-    OK(own_alter(&t, "default", "a", alter_drop("body")));
-    OK(OWN(&t, kl_cat_drop_table(t.cat, S("default"), S("a"), &world.err)));
+    OK(txn_alter_table(&t, "default", "a", alter_drop("body")));
+    OK(TXN_CHANGE(&t, kl_cat_drop_table(t.cat, S("default"), S("a"), &world.err)));
     kl_catalog_restore(t.cat, &s);
     enter(&t);
     struct kl_table *a = get_table("default", "a");
@@ -134,14 +136,14 @@ static void nothing_is_left_of_others(void **state) {
     assert_int_equal(a->n_cols, 2);
     kl_table_unref(a);
     end(&t);
-    assert_false(is_there("default", "a"));
+    assert_false(table_exists("default", "a"));
     OK(make_table("default", "a", &next));
     assert_true(next > own);
     check_records();
 }
 
 /* Checks each kind of conflict between two concurrent changes: the one that commits second fails. */
-static void second_one_loses(void **state) {
+static void second_commit_conflicts(void **state) {
     uint32_t id, version;
     OK(make_ns("app"));
     OK(make_ns("bare"));
@@ -149,51 +151,51 @@ static void second_one_loses(void **state) {
     struct kl_alter add = alter_add("x", KL_TYPE(INT)), add_y = alter_add("y", KL_TYPE(INT));
 
     struct txn t = begin(); /* both alter the same table */
-    OK(own_alter(&t, "app", "t", add));
+    OK(txn_alter_table(&t, "app", "t", add));
     OK(alter("app", "t", &add_y, &version));
-    assert_int_equal(kl_catalog_follow(t.cat, &world.err), KL_E_CONFLICT);
+    assert_int_equal(kl_catalog_rebase(t.cat, &world.err), KL_E_CONFLICT);
     assert_non_null(strstr(world.err.msg, "app.t"));
     assert_int_equal(commit(&t), KL_E_CONFLICT);
 
     t = begin(); /* both create a table with the same name */
-    OK(own_table(&t, "app", "n", &id));
+    OK(txn_create_table(&t, "app", "n", &id));
     OK(make_table("app", "n", NULL));
     assert_int_equal(commit(&t), KL_E_CONFLICT);
 
     t = begin(); /* a new index takes the name of the transaction's new table */
-    OK(own_table(&t, "app", "by_body", &id));
+    OK(txn_create_table(&t, "app", "by_body", &id));
     struct kl_slice body = S("body");
     struct kl_index_def by_body = {.name = S("by_body"), .cols = &body, .n_cols = 1};
     OK(CHANGE(kl_cat_create_index(world.catalog, S("app"), S("t"), &by_body, 5, &id, &world.err)));
     assert_int_equal(commit(&t), KL_E_CONFLICT);
 
     t = begin(); /* a table is created in a namespace that the transaction drops */
-    OK(OWN(&t, kl_cat_drop_namespace(t.cat, S("app"), &world.err)));
+    OK(TXN_CHANGE(&t, kl_cat_drop_namespace(t.cat, S("app"), &world.err)));
     OK(make_table("app", "late", NULL));
     assert_int_equal(commit(&t), KL_E_CONFLICT);
 
     t = begin(); /* a topic is created in a namespace that the transaction drops */
     uint32_t topic;
     const struct kl_topic_options options = {.partitions = 1, .visibility_seconds = 60};
-    OK(OWN(&t, kl_cat_drop_namespace(t.cat, S("bare"), &world.err)));
+    OK(TXN_CHANGE(&t, kl_cat_drop_namespace(t.cat, S("bare"), &world.err)));
     OK(CHANGE(kl_cat_create_topic(world.catalog, S("bare"), S("late"), &options, 5, &topic, &world.err)));
     assert_int_equal(commit(&t), KL_E_CONFLICT);
 
     t = begin(); /* both allocate the same id, as can happen on two nodes of a cluster */
-    OK(own_table(&t, "app", "here", &id));
+    OK(txn_create_table(&t, "app", "here", &id));
     world.catalog->next_id = id;
     OK(make_table("app", "there", &version));
     assert_int_equal(version, id);
     assert_int_equal(commit(&t), KL_E_CONFLICT);
 
     t = begin();
-    OK(own_table(&t, "app", "early", &id));
+    OK(txn_create_table(&t, "app", "early", &id));
     OK(CHANGE(kl_cat_drop_namespace(world.catalog, S("app"), &world.err)));
     assert_int_equal(commit(&t), KL_E_CONFLICT);
     check_records();
 
     t = begin(); /* both create the same namespace */
-    OK(OWN(&t, kl_cat_create_namespace(t.cat, S("app"), 1000, &world.err)));
+    OK(TXN_CHANGE(&t, kl_cat_create_namespace(t.cat, S("app"), 1000, &world.err)));
     OK(CHANGE(kl_cat_create_namespace(world.catalog, S("app"), 1001, &world.err)));
     assert_int_equal(commit(&t), KL_E_CONFLICT);
     check_records();
@@ -206,7 +208,7 @@ static void source_of_a_changed_table(void **state) {
     OK(make_table("default", "t", &table));
     OK(CHANGE(kl_cat_create_topic(world.catalog, S("default"), S("news"), &options, 5, &id, &world.err)));
     struct txn t = begin();
-    OK(own_alter(&t, "default", "t", alter_drop("body")));
+    OK(txn_alter_table(&t, "default", "t", alter_drop("body")));
     struct kl_cat *cat = kl_catalog_acquire(world.catalog);
     const struct kl_topic_source source = {
         .table_id = table, .op = KL_CHANGE_INSERT, .payload = KL_PAYLOAD_FULL, .filter = "body = 'a'"};
@@ -225,7 +227,7 @@ static void *acquire_later(void *version) {
 
 /* Checks that announcing a change raises the catalog version, and that a reader then waits until the change is
  * published or aborted. */
-static void announced(void **state) {
+static void readers_wait_for_an_announced_change(void **state) {
     struct kl_cat *before = kl_catalog_acquire(world.catalog);
     uint64_t version = kl_cat_version(before), seen = 0;
     kl_cat_release(before);
@@ -235,7 +237,7 @@ static void announced(void **state) {
         OK(kl_cat_create_namespace(world.catalog, S("app"), 1000, &world.err));
         kl_catalog_announce(world.catalog);
         assert_int_equal(kl_catalog_version(world.catalog), version + 1);
-        assert_null(kl_catalog_try(world.catalog));
+        assert_null(kl_catalog_try_acquire(world.catalog));
         assert_int_equal(pthread_create(&thread, NULL, acquire_later, &seen), 0);
         if (published) {
             kl_catalog_publish(world.catalog);
@@ -255,7 +257,7 @@ static void random_transactions(void **state) {
     static const char *const names[] = {"a", "b", "c", "d", "e"};
     enum { OPEN = 3, STEPS = 3000 };
     struct txn open[OPEN];
-    int committed = 0, lost = 0;
+    int committed = 0, conflicts = 0;
     srand(20);
     OK(make_ns("app"));
     for (int i = 0; i < OPEN; i++) {
@@ -268,24 +270,24 @@ static void random_transactions(void **state) {
         switch (rand() % 6) {
         case 0:
         case 1:
-            own_table(t, ns, name, &id);
+            txn_create_table(t, ns, name, &id);
             break;
         case 2:
-            OWN(t, kl_cat_drop_table(t->cat, S(ns), S(name), &world.err));
+            TXN_CHANGE(t, kl_cat_drop_table(t->cat, S(ns), S(name), &world.err));
             break;
         case 3:
-            own_alter(t, ns, name, alter_add(names[rand() % (int)KL_LEN(names)], KL_TYPE(INT)));
+            txn_alter_table(t, ns, name, alter_add(names[rand() % (int)KL_LEN(names)], KL_TYPE(INT)));
             break;
         case 4:
-            own_alter(t, ns, name,
+            txn_alter_table(t, ns, name,
                 (struct kl_alter){.op = KL_ALTER_RENAME_TABLE, .new_name = S(names[rand() % (int)KL_LEN(names)])});
             break;
         default: {
-            enum kl_rc rc = rand() % 2 ? kl_catalog_follow(t->cat, &world.err) : KL_OK;
+            enum kl_rc rc = rand() % 2 ? kl_catalog_rebase(t->cat, &world.err) : KL_OK;
             rc = rc == KL_OK ? commit(t) : (end(t), rc);
             assert_true(rc == KL_OK || rc == KL_E_CONFLICT);
             committed += rc == KL_OK;
-            lost += rc != KL_OK;
+            conflicts += rc != KL_OK;
             *t = begin();
             check_records();
         }
@@ -294,12 +296,13 @@ static void random_transactions(void **state) {
     for (int i = 0; i < OPEN; i++) {
         end(&open[i]);
     }
-    assert_true(committed > 50 && lost > 50);
+    assert_true(committed > 50 && conflicts > 50);
 }
 
 int main(void) {
 #define TEST(f) cmocka_unit_test_setup_teardown(f, world_setup, world_teardown)
-    const struct CMUnitTest tests[] = {TEST(seen_after_the_merge), TEST(nothing_is_left_of_others),
-        TEST(second_one_loses), TEST(source_of_a_changed_table), TEST(announced), TEST(random_transactions)};
+    const struct CMUnitTest tests[] = {TEST(changes_are_visible_after_the_merge),
+        TEST(rolled_back_changes_leave_nothing), TEST(second_commit_conflicts), TEST(source_of_a_changed_table),
+        TEST(readers_wait_for_an_announced_change), TEST(random_transactions)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

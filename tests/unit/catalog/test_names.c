@@ -1,9 +1,9 @@
 /* Tests which object names are accepted, and the error messages for the others. */
 #include "helper.h"
 
-static void check(const char *what, const char *name, const char *text) {
+static void check(const char *object_kind, const char *name, const char *text) {
     struct kl_err err = {0};
-    enum kl_rc rc = kl_name_check(what, kl_slice_str(name), &err);
+    enum kl_rc rc = kl_name_check(object_kind, kl_slice_str(name), &err);
     if (!text) {
         assert_int_equal(rc, KL_OK);
         return;
@@ -44,12 +44,12 @@ static void names(void **state) {
     for (size_t i = 0; i < KL_LEN(free_names); i++) {
         check("column", free_names[i], NULL);
     }
-    const char *taken[] = {"system", "sys", "root", "kalamdb", "kalam", "main", "default", "sql", "admin", "internal",
-        "information_schema", "pg_catalog", "datafusion"};
-    for (size_t i = 0; i < KL_LEN(taken); i++) {
+    const char *reserved[] = {"system", "sys", "root", "kalamdb", "kalam", "main", "default", "sql", "admin",
+        "internal", "information_schema", "pg_catalog", "datafusion"};
+    for (size_t i = 0; i < KL_LEN(reserved); i++) {
         char text[200];
-        snprintf(text, sizeof(text), "Namespace '%s' is reserved and cannot be used", taken[i]);
-        check("namespace", taken[i], text);
+        snprintf(text, sizeof(text), "Namespace '%s' is reserved and cannot be used", reserved[i]);
+        check("namespace", reserved[i], text);
     }
     check("table", "system", NULL);
 }

@@ -42,7 +42,7 @@ static void expect_index(size_t at, const char *name, enum kl_index_state state,
 }
 
 /* Checks creating, naming, looking up and dropping indexes, and that their state survives a restart. */
-static void indexes_come_and_go(void **state) {
+static void indexes_are_created_and_dropped(void **state) {
     uint32_t table = make_items(), one, two, three;
     OK(index_on("", "a", "b", false, &one));
     OK(index_on("", "a", "b", true, &two));
@@ -81,7 +81,7 @@ static void indexes_come_and_go(void **state) {
 }
 
 /* Checks the errors for invalid index definitions, and the limit on indexes per table. */
-static void indexes_that_are_refused(void **state) {
+static void invalid_indexes_are_rejected(void **state) {
     uint32_t id;
     make_items();
     OK(index_on("x", "a", NULL, false, &id));
@@ -109,7 +109,7 @@ static void indexes_that_are_refused(void **state) {
 }
 
 /* Checks that generated index names are truncated to 63 bytes and keep their unique suffix. */
-static void long_names_are_cut(void **state) {
+static void long_index_names_are_truncated(void **state) {
     char table[65], column[65];
     memset(table, 'x', 64);
     memset(column, 'y', 64);
@@ -263,7 +263,7 @@ static void every_alter(void **state) {
 
 /* Checks that an old value is cast through every intermediate column type: DOUBLE 2.6 becomes INT 3 and then TEXT
  * "3". */
-static void a_value_keeps_what_each_type_made_of_it(void **state) {
+static void old_values_are_cast_through_each_type_change(void **state) {
     uint32_t version;
     struct kl_column_def cols[] = {col("id", KL_TYPE(BIGINT), 1), col("v", KL_TYPE(DOUBLE), 0)};
     OK(make_ns("app"));
@@ -291,7 +291,7 @@ static void a_value_keeps_what_each_type_made_of_it(void **state) {
 }
 
 /* Checks which CHECK expressions count as using a column, and are therefore dropped together with that column. */
-static void words_of_conditions(void **state) {
+static void column_references_in_check_constraints(void **state) {
     static const struct {
         const char *expr, *column;
         bool uses;
@@ -448,21 +448,21 @@ static void records_of_the_first_format(void **state) {
     OK(kl_batch_get(world.batch, KL_CF_META, kl_slice(key, 5), &rec, &world.err));
     assert_int_equal(rec.data[0], 3);
     assert_int_equal(rec.data[rec.len - 1], 0); /* the table has no CHECK constraints and no indexes */
-    struct kl_table *made = get_table("app", "t");
+    struct kl_table *created = get_table("app", "t");
     struct kl_buf versions = {0};
     kl_buf_varint(&versions, 1); /* the record has one schema version, whose number is 1 */
     kl_buf_varint(&versions, 1);
-    kl_buf_le64(&versions, (uint64_t)made->versions[0].created_us);
-    kl_buf_varint(&versions, made->versions[0].n_cols);
-    char *as_before = memmem(rec.data, rec.len, versions.data, versions.len);
-    assert_non_null(as_before);
-    as_before += versions.len;
+    kl_buf_le64(&versions, (uint64_t)created->versions[0].created_us);
+    kl_buf_varint(&versions, created->versions[0].n_cols);
+    char *first_column = memmem(rec.data, rec.len, versions.data, versions.len);
+    assert_non_null(first_column);
+    first_column += versions.len;
     /* in format 3, a tag byte precedes the columns; older formats start directly with the first column */
-    assert_int_equal(*as_before, 0);
-    memmove(as_before, as_before + 1, (size_t)(rec.data + rec.len - as_before) - 1);
+    assert_int_equal(*first_column, 0);
+    memmove(first_column, first_column + 1, (size_t)(rec.data + rec.len - first_column) - 1);
     rec.data[0] = 1;
     kl_batch_put(world.batch, KL_CF_META, kl_slice(key, 5), kl_slice(rec.data, rec.len - 3));
-    kl_table_unref(made);
+    kl_table_unref(created);
     kl_buf_deinit(&versions);
     OK(kl_store_commit(world.store, &world.batch, 1, false, &world.err));
     kl_buf_deinit(&rec);
@@ -521,10 +521,10 @@ static void a_restored_topic_waits_for_the_upgrade(void **state) {
 
 #define CASE(f) cmocka_unit_test_setup_teardown(f, world_setup, world_teardown)
 int main(void) {
-    const struct CMUnitTest tests[] = {CASE(indexes_come_and_go), CASE(indexes_that_are_refused),
-        CASE(long_names_are_cut), CASE(constraints_of_a_new_table), CASE(every_alter),
-        CASE(a_value_keeps_what_each_type_made_of_it), CASE(words_of_conditions), CASE(views), CASE(storages),
-        CASE(records_of_the_first_format), CASE(new_definitions_wait_for_the_upgrade),
+    const struct CMUnitTest tests[] = {CASE(indexes_are_created_and_dropped), CASE(invalid_indexes_are_rejected),
+        CASE(long_index_names_are_truncated), CASE(constraints_of_a_new_table), CASE(every_alter),
+        CASE(old_values_are_cast_through_each_type_change), CASE(column_references_in_check_constraints), CASE(views),
+        CASE(storages), CASE(records_of_the_first_format), CASE(new_definitions_wait_for_the_upgrade),
         CASE(a_restored_topic_waits_for_the_upgrade)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

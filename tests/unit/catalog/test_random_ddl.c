@@ -6,12 +6,12 @@
 enum { NAMESPACES = 4, TABLES = 4, COLUMNS = 6, STEPS = 1500 };
 
 struct model_table {
-    bool there;
+    bool exists;
     uint32_t id, version;
     bool column[COLUMNS]; /* whether each non-key column exists */
 };
 struct model_ns {
-    bool there;
+    bool exists;
     struct model_table tables[TABLES];
 };
 static struct model_ns model[NAMESPACES];
@@ -23,7 +23,7 @@ static const char *const column_names[COLUMNS] = {"u", "v", "w", "x", "y", "z"};
 static void check_table(const struct kl_cat *cat, int n, int i) {
     const struct model_table *m = &model[n].tables[i];
     struct kl_table *t = kl_cat_table(cat, kl_slice_str(ns_names[n]), kl_slice_str(table_names[i]));
-    assert_int_equal(t != NULL, m->there);
+    assert_int_equal(t != NULL, m->exists);
     if (!t) {
         return;
     }
@@ -44,15 +44,15 @@ static void check_all(void) {
     size_t namespaces = 4, tables = KL_SYS_COUNT;
     for (int n = 0; n < NAMESPACES; n++) {
         const struct kl_namespace *ns = kl_cat_namespace(cat, kl_slice_str(ns_names[n]));
-        assert_int_equal(ns != NULL, model[n].there);
-        uint32_t here = 0;
+        assert_int_equal(ns != NULL, model[n].exists);
+        uint32_t n_in_namespace = 0;
         for (int i = 0; i < TABLES; i++) {
             check_table(cat, n, i);
-            here += model[n].tables[i].there;
+            n_in_namespace += model[n].tables[i].exists;
         }
-        assert_int_equal(ns ? ns->n_tables : 0, here);
-        namespaces += model[n].there;
-        tables += here;
+        assert_int_equal(ns ? ns->n_tables : 0, n_in_namespace);
+        namespaces += model[n].exists;
+        tables += n_in_namespace;
     }
     assert_int_equal(kl_cat_n_namespaces(cat), namespaces);
     assert_int_equal(kl_cat_n_tables(cat), tables);
@@ -61,7 +61,7 @@ static void check_all(void) {
 
 static void drop_ns(int n) {
     enum kl_rc rc = CHANGE(kl_cat_drop_namespace(world.catalog, kl_slice_str(ns_names[n]), &world.err));
-    assert_int_equal(rc, model[n].there ? KL_OK : KL_E_NOT_FOUND);
+    assert_int_equal(rc, model[n].exists ? KL_OK : KL_E_NOT_FOUND);
     memset(&model[n], 0, sizeof(model[n]));
 }
 
@@ -72,14 +72,14 @@ static void create_table(int n, int i) {
     struct kl_column_def cols[] = {col("id", KL_TYPE(BIGINT), 1)};
     enum kl_rc rc = make_table_of((enum kl_table_type)(1 + rand() % 3), ns_names[n], table_names[i], cols, 1, &id);
     enum kl_rc expected = KL_OK;
-    if (!model[n].there) {
+    if (!model[n].exists) {
         expected = KL_E_NOT_FOUND;
-    } else if (m->there) {
+    } else if (m->exists) {
         expected = KL_E_EXISTS;
     }
     assert_int_equal(rc, expected);
     if (rc == KL_OK) {
-        *m = (struct model_table){.there = true, .id = id, .version = 1};
+        *m = (struct model_table){.exists = true, .id = id, .version = 1};
     }
 }
 
@@ -87,7 +87,7 @@ static void drop_table(int n, int i) {
     struct model_table *m = &model[n].tables[i];
     enum kl_rc rc =
         CHANGE(kl_cat_drop_table(world.catalog, kl_slice_str(ns_names[n]), kl_slice_str(table_names[i]), &world.err));
-    assert_int_equal(rc, m->there ? KL_OK : KL_E_NOT_FOUND);
+    assert_int_equal(rc, m->exists ? KL_OK : KL_E_NOT_FOUND);
     memset(m, 0, sizeof(*m));
 }
 
@@ -104,7 +104,7 @@ static void alter_table(int n, int i) {
         change = alter_rename(column_names[a], column_names[b]);
     }
     enum kl_rc expected = KL_OK;
-    if (!m->there || (dice != 0 && !m->column[a])) {
+    if (!m->exists || (dice != 0 && !m->column[a])) {
         expected = KL_E_NOT_FOUND;
     } else if ((dice == 0 && m->column[a]) || (dice == 2 && a != b && m->column[b])) {
         expected = KL_E_EXISTS;
@@ -121,7 +121,7 @@ static void alter_table(int n, int i) {
     }
 }
 
-static void give_up(int n, int i) {
+static void run_aborted_change(int n, int i) {
     OK(kl_catalog_begin(world.catalog, world.batch, &world.err));
     (void)kl_cat_drop_table(world.catalog, kl_slice_str(ns_names[n]), kl_slice_str(table_names[i]), NULL);
     (void)kl_cat_drop_namespace(world.catalog, kl_slice_str(ns_names[(n + 1) % NAMESPACES]), NULL);
@@ -136,8 +136,8 @@ static void random_ddl(void **state) {
     for (int step = 0; step < STEPS; step++) {
         int n = rand() % NAMESPACES, i = rand() % TABLES, dice = rand() % 100;
         if (dice < 10) {
-            assert_int_equal(make_ns(ns_names[n]), model[n].there ? KL_E_EXISTS : KL_OK);
-            model[n].there = true;
+            assert_int_equal(make_ns(ns_names[n]), model[n].exists ? KL_E_EXISTS : KL_OK);
+            model[n].exists = true;
         } else if (dice < 13) {
             drop_ns(n);
         } else if (dice < 35) {
@@ -145,7 +145,7 @@ static void random_ddl(void **state) {
         } else if (dice < 42) {
             drop_table(n, i);
         } else if (dice < 50) {
-            give_up(n, i);
+            run_aborted_change(n, i);
         } else {
             alter_table(n, i);
         }

@@ -58,15 +58,15 @@ static void concurrent(void **state) {
         assert_int_equal(pthread_create(&threads[i], NULL, reader, NULL), 0);
     }
     assert_int_equal(make_ns("app"), KL_OK);
-    int made = 0;
+    int n_created = 0;
     for (int i = 0; i < CHANGES; i++) {
         char name[20];
         if (i % 3 == 0) {
-            snprintf(name, sizeof(name), "t%d", made++);
+            snprintf(name, sizeof(name), "t%d", n_created++);
             assert_int_equal(make_table("app", name, NULL), KL_OK);
         } else {
             char table[20];
-            snprintf(table, sizeof(table), "t%d", rand() % made);
+            snprintf(table, sizeof(table), "t%d", rand() % n_created);
             snprintf(name, sizeof(name), "c%d", i);
             struct kl_alter add = alter_add(name, KL_TYPE(INT));
             assert_int_equal(alter("app", table, &add, NULL), KL_OK);

@@ -32,7 +32,7 @@ static void assert_text(const struct kl_val *v, const char *text) {
 
 /* Checks how old rows are read: a renamed column keeps its values, an added column has its default, and a dropped
  * column's values are lost. */
-static void rename_keeps_add_defaults_drop_forgets(void **state) {
+static void old_rows_after_rename_add_and_drop(void **state) {
     struct kl_arena arena = {0};
     struct kl_val v;
     assert_int_equal(make_table("default", "t", NULL), KL_OK);
@@ -221,6 +221,6 @@ static void record_limit(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {
-        CASE(rename_keeps_add_defaults_drop_forgets), CASE(many_versions), CASE(column_limit), CASE(record_limit)};
+        CASE(old_rows_after_rename_add_and_drop), CASE(many_versions), CASE(column_limit), CASE(record_limit)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -33,7 +33,7 @@ static void *run_feed(void *arg) {
     return NULL;
 }
 
-struct opened {
+struct piped_file {
     struct kl_copy_file file;
     struct kl_copy_reader reader;
     struct kl_copy_columns names;
@@ -42,11 +42,11 @@ struct opened {
     int fd;
 };
 
-static void open_text(struct opened *o, struct kl_slice text, enum kl_copy_format format) {
+static void open_text(struct piped_file *o, struct kl_slice text, enum kl_copy_format format) {
     int ends[2];
     char path[32];
     struct kl_err err;
-    *o = (struct opened){0};
+    *o = (struct piped_file){0};
     assert_int_equal(pipe(ends), 0);
     o->fd = ends[0];
     o->feed = (struct feed){ends[1], text};
@@ -57,7 +57,7 @@ static void open_text(struct opened *o, struct kl_slice text, enum kl_copy_forma
     o->reader.names = &o->names;
 }
 
-static void close_text(struct opened *o) {
+static void close_text(struct piped_file *o) {
     pthread_join(o->thread, NULL);
     kl_copy_reader_deinit(&o->reader);
     kl_copy__close(&o->file);
@@ -69,20 +69,20 @@ static void close_text(struct opened *o) {
 
 /* Returns a random cell made of CSV special characters and a few ordinary ones. */
 static struct kl_slice random_cell(struct kl_arena *arena) {
-    static const char signs[] = "\"\",,\n\r\t;| ab'\\";
+    static const char characters[] = "\"\",,\n\r\t;| ab'\\";
     size_t n = kl_random_below(8);
     char *text = kl_arena_alloc(arena, n + 1);
     for (size_t i = 0; i < n; i++) {
-        text[i] = signs[kl_random_below(sizeof(signs) - 1)];
+        text[i] = characters[kl_random_below(sizeof(characters) - 1)];
     }
     return kl_slice(text, n);
 }
 
 /* Checks that random cells, including NULLs, survive being written as CSV and read back. */
-static void test_csv_comes_back(void **state) {
+static void test_csv_round_trip(void **state) {
     struct kl_arena arena;
     struct kl_buf text = {0};
-    struct opened o;
+    struct piped_file o;
     struct kl_copy_row row;
     struct kl_err err;
     struct kl_slice cells[ROWS][COLUMNS];
@@ -123,7 +123,7 @@ static void test_csv_comes_back(void **state) {
 
 /* Reads `text` as rows of two columns, and compares them with `expected`, which has "line: cell|cell;" for each row. */
 static void read_pairs(struct kl_slice text, enum kl_copy_format format, const char *expected) {
-    struct opened o;
+    struct piped_file o;
     struct kl_copy_row row;
     struct kl_err err;
     struct kl_buf found = {0};
@@ -204,12 +204,12 @@ static void test_encodings(void **state) {
 /* Reads JSON objects from `text`, and compares them with `expected`, which has "line: key=value ...|" for each row. An
  * absent value is shown as "-". */
 static void read_objects(const char *text, enum kl_copy_format format, const char *expected) {
-    struct opened o;
+    struct piped_file o;
     struct kl_copy_row row;
     struct kl_err err;
     struct kl_buf found = {0};
     open_text(&o, kl_slice_str(text), format);
-    o.reader.learns = true;
+    o.reader.discovers_columns = true;
     while (kl_copy_next(&o.reader, &row, &err) == KL_OK) {
         kl_buf_printf(&found, "%llu:", (unsigned long long)row.line);
         for (size_t i = 0; row.fault == NULL && i < o.names.n; i++) {
@@ -240,22 +240,23 @@ static void test_json(void **state) {
 
 /* ---- type inference ---- */
 
-static uint8_t guess(enum kl_copy_kind kind, bool json, int n, const char *const *texts) {
+static uint8_t infer_type(enum kl_copy_kind kind, bool json, int n, const char *const *texts) {
     struct kl_type type = KL_TYPE(NULL);
     for (int i = 0; i < n; i++) {
-        type = kl_copy__guess(type, &(struct kl_copy_cell){kind, kl_slice_str(texts[i])}, json);
+        type = kl_copy__guess_type(type, &(struct kl_copy_cell){kind, kl_slice_str(texts[i])}, json);
     }
     return type.id;
 }
-#define GUESS(...)                                                                                                     \
-    guess(KL_COPY_PLAIN, false, sizeof((const char *[]){__VA_ARGS__}) / sizeof(char *), (const char *[]){__VA_ARGS__})
+#define INFER(...)                                                                                                     \
+    infer_type(                                                                                                        \
+        KL_COPY_PLAIN, false, sizeof((const char *[]){__VA_ARGS__}) / sizeof(char *), (const char *[]){__VA_ARGS__})
 
 /* Checks that a row with too many values is rejected, which bounds its memory, and that the next row is still read. */
 static void test_wide_rows(void **state) {
     static const enum kl_copy_format formats[] = {KL_COPY_CSV, KL_COPY_CSV, KL_COPY_TSV, KL_COPY_TEXT};
     for (size_t i = 0; i < KL_LEN(formats); i++) {
         struct kl_buf text = {0};
-        struct opened o;
+        struct piped_file o;
         struct kl_copy_row row;
         struct kl_err err;
         kl_buf_puts(&text, i == 1 ? "\"a\"" : "");
@@ -277,10 +278,10 @@ static void test_wide_rows(void **state) {
 }
 
 /* Checks that JSON keys are normalized to column names, regardless of their order, case and punctuation. */
-static void test_names_of_json(void **state) {
+static void test_json_key_names(void **state) {
     static const char text[] =
         "{\"Order Date\":1,\"b\":2}\n{\"b\":2,\"order_date\":1}\n{\"?\":3,\"B\":2,\"ORDER-date\":1}\n";
-    struct opened o;
+    struct piped_file o;
     struct kl_copy_row row;
     struct kl_err err;
     open_text(&o, KL_S(text), KL_COPY_JSONL);
@@ -299,12 +300,12 @@ static void test_names_of_json(void **state) {
 
 /* Checks that a BYTES column accepts the same JSON forms as INSERT does. Any other value rejects the whole row instead
  * of being read partially. */
-static void test_bytes_of_json(void **state) {
+static void test_json_bytes_values(void **state) {
     static const char text[] = "{\"a\":[1,255]}\n{\"a\":[]}\n{\"a\":{\"type\":\"Buffer\",\"data\":[2]}}\n"
                                "{\"a\":{\"0\":3}}\n{\"a\":\"\\\\x04\"}\n"
                                "{\"a\":[1,256]}\n{\"a\":[1,\"2\"]}\n{\"a\":{\"b\":1}}\n";
     static const char *const expected[] = {"\\x01ff", "\\x", "\\x02", "\\x03", "\\x04", NULL, NULL, NULL};
-    struct opened o;
+    struct piped_file o;
     struct kl_copy_row row;
     struct kl_err err;
     open_text(&o, KL_S(text), KL_COPY_JSONL);
@@ -319,32 +320,32 @@ static void test_bytes_of_json(void **state) {
 
 /* Checks the column type that is inferred from sample values. */
 static void test_types(void **state) {
-    assert_int_equal(GUESS("1", "-9223372036854775808"), KL_T_BIGINT);
+    assert_int_equal(INFER("1", "-9223372036854775808"), KL_T_BIGINT);
     /* too large for BIGINT, and DOUBLE would lose digits */
-    assert_int_equal(GUESS("1", "9223372036854775808"), KL_T_TEXT);
-    assert_int_equal(GUESS("1", "1.5", "-2e-3"), KL_T_DOUBLE);
-    assert_int_equal(GUESS("0.1234567890123456"), KL_T_TEXT);
-    assert_int_equal(GUESS("0", "0.5"), KL_T_DOUBLE);
-    assert_int_equal(GUESS("9007199254740993", "1", "0.5"), KL_T_TEXT);
-    assert_int_equal(GUESS("0.5", "9007199254740993"), KL_T_TEXT);
-    assert_int_equal(GUESS("1.2345e-320"), KL_T_TEXT);
-    assert_int_equal(GUESS("2026-01-31 10:00:00.123456789"), KL_T_TEXT);
-    assert_int_equal(GUESS("007"), KL_T_TEXT);
-    assert_int_equal(GUESS("+49"), KL_T_TEXT);
-    assert_int_equal(GUESS("-"), KL_T_TEXT);
-    assert_int_equal(GUESS("true", "False"), KL_T_BOOLEAN);
-    assert_int_equal(GUESS("t", "f"), KL_T_BOOLEAN); /* the boolean spelling that PostgreSQL writes */
-    assert_int_equal(GUESS("f", "m"), KL_T_TEXT);
-    assert_int_equal(GUESS("true", "1"), KL_T_TEXT);
-    assert_int_equal(GUESS("2026-01-31"), KL_T_DATE);
-    assert_int_equal(GUESS("2026-02-31"), KL_T_TEXT);
-    assert_int_equal(GUESS("2026-01-31 10:00"), KL_T_TIMESTAMP);
-    assert_int_equal(GUESS("2026-01-31T10:00:00Z"), KL_T_DATETIME);
-    assert_int_equal(GUESS("[1]", "{}"), KL_T_JSON);
-    assert_int_equal(GUESS("[1"), KL_T_TEXT);
+    assert_int_equal(INFER("1", "9223372036854775808"), KL_T_TEXT);
+    assert_int_equal(INFER("1", "1.5", "-2e-3"), KL_T_DOUBLE);
+    assert_int_equal(INFER("0.1234567890123456"), KL_T_TEXT);
+    assert_int_equal(INFER("0", "0.5"), KL_T_DOUBLE);
+    assert_int_equal(INFER("9007199254740993", "1", "0.5"), KL_T_TEXT);
+    assert_int_equal(INFER("0.5", "9007199254740993"), KL_T_TEXT);
+    assert_int_equal(INFER("1.2345e-320"), KL_T_TEXT);
+    assert_int_equal(INFER("2026-01-31 10:00:00.123456789"), KL_T_TEXT);
+    assert_int_equal(INFER("007"), KL_T_TEXT);
+    assert_int_equal(INFER("+49"), KL_T_TEXT);
+    assert_int_equal(INFER("-"), KL_T_TEXT);
+    assert_int_equal(INFER("true", "False"), KL_T_BOOLEAN);
+    assert_int_equal(INFER("t", "f"), KL_T_BOOLEAN); /* the boolean spelling that PostgreSQL writes */
+    assert_int_equal(INFER("f", "m"), KL_T_TEXT);
+    assert_int_equal(INFER("true", "1"), KL_T_TEXT);
+    assert_int_equal(INFER("2026-01-31"), KL_T_DATE);
+    assert_int_equal(INFER("2026-02-31"), KL_T_TEXT);
+    assert_int_equal(INFER("2026-01-31 10:00"), KL_T_TIMESTAMP);
+    assert_int_equal(INFER("2026-01-31T10:00:00Z"), KL_T_DATETIME);
+    assert_int_equal(INFER("[1]", "{}"), KL_T_JSON);
+    assert_int_equal(INFER("[1"), KL_T_TEXT);
     const char *number = "12";
-    assert_int_equal(guess(KL_COPY_QUOTED, true, 1, &number), KL_T_TEXT);
-    assert_int_equal(guess(KL_COPY_QUOTED, false, 1, &number), KL_T_BIGINT);
+    assert_int_equal(infer_type(KL_COPY_QUOTED, true, 1, &number), KL_T_TEXT);
+    assert_int_equal(infer_type(KL_COPY_QUOTED, false, 1, &number), KL_T_BIGINT);
 }
 
 /* ---- table arguments ---- */
@@ -380,14 +381,14 @@ static void test_tables(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_csv_comes_back),
+        cmocka_unit_test(test_csv_round_trip),
         cmocka_unit_test(test_line_ends),
         cmocka_unit_test(test_utf16),
         cmocka_unit_test(test_encodings),
         cmocka_unit_test(test_json),
         cmocka_unit_test(test_wide_rows),
-        cmocka_unit_test(test_names_of_json),
-        cmocka_unit_test(test_bytes_of_json),
+        cmocka_unit_test(test_json_key_names),
+        cmocka_unit_test(test_json_bytes_values),
         cmocka_unit_test(test_types),
         cmocka_unit_test(test_tables),
     };

@@ -29,8 +29,8 @@ static void progress(void **state) {
         {"open (62 %", "open (62 %", 0}, {"more (62 %) after", "more (62 %) after", 0}, {"", "", 0}};
     for (size_t i = 0; i < KL_LEN(cases); i++) {
         int percent = -1;
-        struct kl_slice said = kl_cli__progress(kl_slice_str(cases[i].message), &percent);
-        assert_true(kl_slice_eq_str(said, cases[i].text));
+        struct kl_slice text = kl_cli__progress(kl_slice_str(cases[i].message), &percent);
+        assert_true(kl_slice_eq_str(text, cases[i].text));
         assert_int_equal(percent, cases[i].percent);
     }
     struct kl_buf out = {0};
@@ -68,44 +68,44 @@ static void json(void **state) {
     json_decref(value);
 }
 
-static void failure(const char *all, size_t place, const char *name, int width, const char *want) {
+static void expect_failure(const char *all, size_t position, const char *name, int width, const char *want) {
     struct kl_buf out = {0};
     struct kl_cli_failure f = {.code = "INVALID_SQL",
         .message = "no",
         .hint = "try",
-        .all = kl_slice_str(all),
-        .place = place,
+        .source = kl_slice_str(all),
+        .offset = position,
         .name = name,
         .width = width};
-    kl_cli__failure(&f, &out);
+    kl_cli__format_failure(&f, &out);
     expect(&out, want);
 }
 
 /* Checks that an error shows the offending line with a caret under its position, and shortens long lines. */
-static void errors_show_their_place(void **state) {
-    failure("SELECT nope", 7, NULL, 0,
+static void errors_show_their_position(void **state) {
+    expect_failure("SELECT nope", 7, NULL, 0,
         "ERROR INVALID_SQL: no\n"
         "LINE 1: SELECT nope\n"
         "               ^\n"
         "HINT: try\n");
-    failure("a;\nSELECT '日本', nope\nFROM x", 20, "s.sql", 0,
+    expect_failure("a;\nSELECT '日本', nope\nFROM x", 20, "s.sql", 0,
         "s.sql:2: ERROR INVALID_SQL: no\n"
         "LINE 2: SELECT '日本', nope\n"
         "                       ^\n"
         "HINT: try\n");
-    failure("a\tb\tc\r\nd", 4, NULL, 0,
+    expect_failure("a\tb\tc\r\nd", 4, NULL, 0,
         "ERROR INVALID_SQL: no\n"
         "LINE 1: a b c\n"
         "            ^\n"
         "HINT: try\n");
-    failure("SELECT", 6, NULL, 0,
+    expect_failure("SELECT", 6, NULL, 0,
         "ERROR INVALID_SQL: no\n"
         "LINE 1: SELECT\n"
         "              ^\n"
         "HINT: try\n");
-    failure("SELECT", 99, NULL, 0, "ERROR INVALID_SQL: no\nHINT: try\n");
-    failure("SELECT", SIZE_MAX, "f", 0, "f: ERROR INVALID_SQL: no\nHINT: try\n");
-    failure("SELECT aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa, nope, bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb", 46, NULL, 42,
+    expect_failure("SELECT", 99, NULL, 0, "ERROR INVALID_SQL: no\nHINT: try\n");
+    expect_failure("SELECT", SIZE_MAX, "f", 0, "f: ERROR INVALID_SQL: no\nHINT: try\n");
+    expect_failure("SELECT aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa, nope, bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb", 46, NULL, 42,
         "ERROR INVALID_SQL: no\n"
         "LINE 1: …aaaaaaaaaaaaaaaaaa, nope, bb…\n"
         "                             ^\n"
@@ -114,12 +114,13 @@ static void errors_show_their_place(void **state) {
 
 /* Checks that every error position in a string with wide characters, invalid bytes and control bytes yields a caret and
  * valid UTF-8 without escape sequences. */
-static void every_place(void **state) {
+static void every_error_position(void **state) {
     static const char text[] = "a\xff\xe6\x97\xa5\n\x1b[1m\xf0\x9f\x98\x80 \t\r\nend";
     for (size_t i = 0; i <= sizeof(text); i++) {
         struct kl_buf out = {0};
-        struct kl_cli_failure f = {.message = "m", .all = kl_slice(text, sizeof(text) - 1), .place = i, .width = 30};
-        kl_cli__failure(&f, &out);
+        struct kl_cli_failure f = {
+            .message = "m", .source = kl_slice(text, sizeof(text) - 1), .offset = i, .width = 30};
+        kl_cli__format_failure(&f, &out);
         assert_true(kl_utf8_valid(kl_buf_view(&out)));
         assert_null(memchr(out.data, 0x1b, out.len));
         assert_int_equal(memchr(out.data, '^', out.len) != NULL, i < sizeof(text));
@@ -193,7 +194,7 @@ static void usage_names_every_option(void **state) {
     }
 }
 
-static void offers(const struct kl_words *words, const char *word, const char *want) {
+static void expect_completions(const struct kl_words *words, const char *word, const char *want) {
     char **list = NULL;
     struct kl_buf out = {0};
     size_t n = kl_words__match(words, kl_slice_str(word), &list);
@@ -214,14 +215,14 @@ static void completion(void **state) {
     kl_words__add_table(&words, "chat", NULL);
     kl_words__add_table(&words, NULL, "selected_at");
     kl_words__add(&words, "evil\x1b[2J");
-    offers(words, "cha", "change chat. chat.\"Odd Name\" chat.messages");
-    offers(words, "chat.m", "chat.messages");
-    offers(words, "sel", "select selected_at");
-    offers(words, "SEL", "SELECT selected_at");
-    offers(words, "evil", "");
-    offers(words, "\\di", "");
-    offers(words, "\\d", "\\d \\dn \\dt \\du");
-    offers(NULL, "wher", "where");
+    expect_completions(words, "cha", "change chat. chat.\"Odd Name\" chat.messages");
+    expect_completions(words, "chat.m", "chat.messages");
+    expect_completions(words, "sel", "select selected_at");
+    expect_completions(words, "SEL", "SELECT selected_at");
+    expect_completions(words, "evil", "");
+    expect_completions(words, "\\di", "");
+    expect_completions(words, "\\d", "\\d \\dn \\dt \\du");
+    expect_completions(NULL, "wher", "where");
     kl_words_free(words);
 }
 
@@ -231,8 +232,8 @@ int main(void) {
         cmocka_unit_test(progress),
         cmocka_unit_test(csv),
         cmocka_unit_test(json),
-        cmocka_unit_test(errors_show_their_place),
-        cmocka_unit_test(every_place),
+        cmocka_unit_test(errors_show_their_position),
+        cmocka_unit_test(every_error_position),
         cmocka_unit_test(options),
         cmocka_unit_test(usage_names_every_option),
         cmocka_unit_test(completion),

@@ -55,7 +55,7 @@ static void colors(void **state) {
         "└────┴───────┘\n");
 }
 
-static void wide_and_strange_characters(void **state) {
+static void wide_and_control_characters(void **state) {
     check("[{\"name\":\"日本\",\"data_type\":\"Text\"},{\"name\":\"x\",\"data_type\":\"Text\"}]",
         "[[\"日本語\",\"e\\u0301\"],[\"ab\",\"a\\nb\\t\\u001b[31m\"],[\"\\u202egnp\","
         "\"a\\u0000b\\u0085\"]]",
@@ -144,7 +144,7 @@ static void random_tables_fit(void **state) {
 }
 
 /* Checks the expanded display, which prints one line per column and wraps long values. */
-static void tall(void **state) {
+static void expanded_display(void **state) {
     check(TWO, "[[\"1\",\"hello\"],[\"2\",null]]", (struct kl_grid_style){.expanded = KL_CLI_TALL},
         "─[ row 1 ]───────\n"
         "id    │ 1\n"
@@ -171,7 +171,7 @@ static void tall(void **state) {
 
 /* Checks that automatic layout truncates only text, because a truncated number, id or time would look like a different
  * value. If that is not enough, it switches to the expanded display. */
-static void only_texts_are_cut(void **state) {
+static void only_text_is_truncated(void **state) {
     check(TWO, "[[\"393602276371234567\",\"the quick brown fox\"]]",
         (struct kl_grid_style){.width = 34, .expanded = KL_CLI_AUTO},
         "┌────────────────────┬───────────┐\n"
@@ -205,12 +205,12 @@ int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(plain),
         cmocka_unit_test(colors),
-        cmocka_unit_test(wide_and_strange_characters),
+        cmocka_unit_test(wide_and_control_characters),
         cmocka_unit_test(types),
         cmocka_unit_test(narrow_terminals),
         cmocka_unit_test(random_tables_fit),
-        cmocka_unit_test(tall),
-        cmocka_unit_test(only_texts_are_cut),
+        cmocka_unit_test(expanded_display),
+        cmocka_unit_test(only_text_is_truncated),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -12,12 +12,12 @@
 #include <sys/stat.h>
 
 static char home[200];
-static const char *runtime_folder; /* XDG_RUNTIME_DIR for the CLI process, or NULL to leave it unset */
+static const char *runtime_dir; /* XDG_RUNTIME_DIR for the CLI process, or NULL to leave it unset */
 
 /* Handles a request to the fake server. A wrong token gets 401, the first two "busy" statements get 429, and "nope"
  * gets an error with its position. USE and "big" have fixed responses, and any other SQL is echoed with its
  * namespace. */
-static bool answer(int fd, const char *request, const char *body) {
+static bool handle_request(int fd, const char *request, const char *body) {
     static char json[65536];
     if (strstr(request, "Authorization: Bearer 0123abcd\r\n") == NULL) {
         fake_json(fd, 401,
@@ -72,7 +72,7 @@ static bool answer(int fd, const char *request, const char *body) {
 static struct fake_server server;
 
 static int start(void **state) {
-    server = fake_start(answer);
+    server = fake_start(handle_request);
     char path[400];
     snprintf(home, sizeof(home), "%s/cli-home-%d", KL_TEST_TMP, (int)getpid());
     mkdir(home, 0700);
@@ -130,8 +130,8 @@ static struct outcome run(const char *input, bool close_output, const char *cons
         close(out[1]);
         close(err[1]);
         unsetenv("XDG_RUNTIME_DIR");
-        if (runtime_folder != NULL) {
-            setenv("XDG_RUNTIME_DIR", runtime_folder, 1);
+        if (runtime_dir != NULL) {
+            setenv("XDG_RUNTIME_DIR", runtime_dir, 1);
         }
         unsetenv("KALAMDB_TOKEN");
         setenv("HOME", home, 1);
@@ -170,7 +170,7 @@ static void commands_run_in_order(void **state) {
         "┌─────┬──────┐\n│ sql │ ns   │\n├─────┼──────┤\n│ a   │ NULL │\n└─────┴──────┘\n(1 row)\n", "");
 }
 
-static void the_first_error_stops(void **state) {
+static void the_first_error_stops_execution(void **state) {
     check(run("", false, ARGS("--csv", "-c", "ok; select nope; never")), 1, "sql,ns\nok;,\n",
         "ERROR SQL_EXECUTION_ERROR: no such thing\nLINE 1: ok; select nope; never\n                "
         "   ^\n");
@@ -183,13 +183,13 @@ static void scripts_come_from_standard_input(void **state) {
         "sql,ns\n\"BEGIN;\na;\nCOMMIT;\",\n\nsql,ns\nb,\n", "");
 }
 
-static void a_broken_script_is_told(void **state) {
+static void invalid_utf8_in_a_script_is_reported(void **state) {
     check(run("first;\nSELECT 'a\xff';\n", false, ARGS("--csv")), 1, "sql,ns\nfirst;,\n",
         "stdin:2: ERROR: the statement is not valid UTF-8\nLINE 2: SELECT 'a�';\n"
         "                 ^\n");
 }
 
-static void a_limited_statement_waits(void **state) {
+static void a_rate_limited_statement_is_retried(void **state) {
     check(run("busy", false, ARGS("--csv")), 0, "sql,ns\nbusy,\n", "");
 }
 
@@ -209,7 +209,7 @@ static void backslash_commands_work_in_scripts(void **state) {
 
 static void a_closed_pipe_is_quiet(void **state) { check(run("", true, ARGS("-c", "big", "-c", "big")), 1, NULL, ""); }
 
-static void a_wrong_token_is_told(void **state) {
+static void a_wrong_token_is_reported(void **state) {
     struct outcome o = run("", false, ARGS("--token", "wrong", "-c", "SELECT 1"));
     assert_int_equal(o.code, 1);
     assert_non_null(strstr(o.err.data, "INVALID_CREDENTIALS"));
@@ -217,7 +217,7 @@ static void a_wrong_token_is_told(void **state) {
     kl_buf_deinit(&o.err);
 }
 
-static void a_missing_token_is_told(void **state) {
+static void a_missing_token_is_reported(void **state) {
     char path[400];
     snprintf(path, sizeof(path), "%s/.kalam/run/%d.token", home, server.port);
     assert_int_equal(rename(path, home[0] ? strcat(strcpy((char[500]){0}, path), ".away") : path), 0);
@@ -230,7 +230,7 @@ static void a_missing_token_is_told(void **state) {
 }
 
 /* Checks that a stale token file left by a killed server does not hide the token of the running server. */
-static void a_stale_token_is_passed_over(void **state) {
+static void a_stale_token_is_skipped(void **state) {
     char path[400];
     snprintf(path, sizeof(path), "%s/kalamdb", home);
     mkdir(path, 0700);
@@ -238,20 +238,20 @@ static void a_stale_token_is_passed_over(void **state) {
     int fd = open(path, O_CREAT | O_WRONLY | O_TRUNC, 0600);
     assert_int_equal(write(fd, "0ld\n", 4), 4);
     close(fd);
-    runtime_folder = home;
+    runtime_dir = home;
     check(run("x", false, ARGS("--csv")), 0, "sql,ns\nx,\n", "");
-    runtime_folder = NULL;
+    runtime_dir = NULL;
     assert_int_equal(unlink(path), 0);
 }
 
-static void no_server_is_told(void **state) {
+static void an_unreachable_server_is_reported(void **state) {
     fake_stop(&server);
     struct outcome o = run("", false, ARGS("-c", "SELECT 1"));
     assert_int_equal(o.code, 1);
     assert_non_null(strstr(o.err.data, "Is the server running?"));
     kl_buf_deinit(&o.out);
     kl_buf_deinit(&o.err);
-    server = fake_start(answer);
+    server = fake_start(handle_request);
 }
 
 static void usage(void **state) {
@@ -270,18 +270,18 @@ int main(void) {
     signal(SIGPIPE, SIG_IGN);
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(commands_run_in_order),
-        cmocka_unit_test(the_first_error_stops),
+        cmocka_unit_test(the_first_error_stops_execution),
         cmocka_unit_test(scripts_come_from_standard_input),
-        cmocka_unit_test(a_broken_script_is_told),
-        cmocka_unit_test(a_limited_statement_waits),
+        cmocka_unit_test(invalid_utf8_in_a_script_is_reported),
+        cmocka_unit_test(a_rate_limited_statement_is_retried),
         cmocka_unit_test(the_namespace_is_kept),
         cmocka_unit_test(backslash_commands_work_in_scripts),
         cmocka_unit_test(a_closed_pipe_is_quiet),
-        cmocka_unit_test(a_wrong_token_is_told),
-        cmocka_unit_test(a_missing_token_is_told),
-        cmocka_unit_test(a_stale_token_is_passed_over),
+        cmocka_unit_test(a_wrong_token_is_reported),
+        cmocka_unit_test(a_missing_token_is_reported),
+        cmocka_unit_test(a_stale_token_is_skipped),
         cmocka_unit_test(usage),
-        cmocka_unit_test(no_server_is_told),
+        cmocka_unit_test(an_unreachable_server_is_reported),
     };
     return cmocka_run_group_tests(tests, start, stop);
 }

@@ -16,11 +16,11 @@
 #include <sys/stat.h>
 
 /* set when the fake server receives the slow statement; in memory shared with the server's process */
-static _Atomic bool *slow_asked;
+static _Atomic bool *slow_received;
 
 /* Handles a request to the fake server. Special statements have fixed responses, and any other SQL is echoed as a
  * message. */
-static bool answer(int fd, const char *request, const char *body) {
+static bool handle_request(int fd, const char *request, const char *body) {
     static char json[65536];
     if (strstr(request, "/auth/me") != NULL) {
         fake_json(fd, 200, "{\"user\":{\"id\":\"root\",\"role\":\"system\"}}");
@@ -64,7 +64,7 @@ static bool answer(int fd, const char *request, const char *body) {
             full ? "2" : "0");
         fake_json(fd, 200, json);
     } else if (sql && strstr(sql, "slow")) {
-        *slow_asked = true;
+        *slow_received = true;
         usleep(5000000); /* longer than the test waits for the cancellation */
         return false;
     } else {
@@ -127,7 +127,7 @@ static void expect(const char *text) {
 
 static void type(const char *text) { assert_int_equal(write(terminal, text, strlen(text)), (ssize_t)strlen(text)); }
 
-static void leave(void) {
+static void close_prompt(void) {
     int status = 0;
     type("\\q\n");
     waitpid(kalam, &status, 0);
@@ -136,9 +136,9 @@ static void leave(void) {
 }
 
 static int start(void **state) {
-    slow_asked = mmap(NULL, sizeof(*slow_asked), PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
-    assert_true(slow_asked != MAP_FAILED);
-    server = fake_start(answer);
+    slow_received = mmap(NULL, sizeof(*slow_received), PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
+    assert_true(slow_received != MAP_FAILED);
+    server = fake_start(handle_request);
     snprintf(home, sizeof(home), "%s/prompt-home-%d", KL_TEST_TMP, (int)getpid());
     mkdir(home, 0700);
     kl_buf_init(&screen, 16 << 20);
@@ -152,7 +152,7 @@ static int stop(void **state) {
 }
 
 /* Checks that a statement can span lines, and that the continuation prompt shows an open quote. */
-static void statements_take_several_lines(void **state) {
+static void statements_span_several_lines(void **state) {
     open_prompt();
     expect("KalamDB 9.9.9");
     expect("as root");
@@ -166,7 +166,7 @@ static void statements_take_several_lines(void **state) {
     expect("ms)");
     expect("select 2;");
     expect("kalam> ");
-    leave();
+    close_prompt();
 }
 
 /* Checks that long results go through $PAGER, unless the pager is turned off. */
@@ -185,12 +185,12 @@ static void long_results_have_a_pager(void **state) {
     expect("the last");
     expect("(3000 rows");
     expect("kalam> ");
-    leave();
+    close_prompt();
     unsetenv("PAGER");
 }
 
 /* Checks that "help" and "exit" work as commands, but only at the start of a statement. */
-static void words_of_other_prompts(void **state) {
+static void help_and_exit_work_without_a_backslash(void **state) {
     int status = 0;
     open_prompt();
     expect("kalam> ");
@@ -209,7 +209,7 @@ static void words_of_other_prompts(void **state) {
 }
 
 /* Checks that dropping a namespace with tables requires confirmation, unless CASCADE is specified. */
-static void a_namespace_with_rows_is_not_dropped_unasked(void **state) {
+static void dropping_a_namespace_with_rows_needs_confirmation(void **state) {
     open_prompt();
     expect("kalam> ");
     type("drop namespace if exists full;\n");
@@ -227,7 +227,7 @@ static void a_namespace_with_rows_is_not_dropped_unasked(void **state) {
     expect("drop namespace empty; (");
     expect("kalam> ");
     assert_null(memmem(screen.data + seen, screen.len - seen, "[y/N]", 5));
-    leave();
+    close_prompt();
 }
 
 static void tab_completes(void **state) {
@@ -241,11 +241,11 @@ static void tab_completes(void **state) {
     expect("select * from chat.messages x;");
     expect("ms)");
     expect("kalam> ");
-    leave();
+    close_prompt();
 }
 
 /* Checks that Ctrl+C and \r discard an unfinished statement. */
-static void an_interrupt_drops_what_was_typed(void **state) {
+static void an_interrupt_discards_the_input(void **state) {
     open_prompt();
     expect("kalam> ");
     type("select (\n");
@@ -260,20 +260,20 @@ static void an_interrupt_drops_what_was_typed(void **state) {
     expect("(> ");
     type("\\r\n");
     expect("kalam> ");
-    leave();
+    close_prompt();
 }
 
 static void an_interrupt_stops_a_statement(void **state) {
     open_prompt();
     expect("kalam> ");
     type("slow;\n");
-    WAIT_FOR(*slow_asked);
+    WAIT_FOR(*slow_received);
     int64_t start_ms = kl_clock_mono_ms();
     type("\x03");
     expect("cancelled");
     assert_true(kl_clock_mono_ms() - start_ms < 3000);
     expect("kalam> ");
-    leave();
+    close_prompt();
 }
 
 /* Checks that the history file is private, omits statements with passwords, and is loaded by the next session. */
@@ -290,7 +290,7 @@ static void history_keeps_statements_but_no_secrets(void **state) {
     type("'remember me';\n");
     expect("ms)");
     expect("kalam> ");
-    leave();
+    close_prompt();
     snprintf(path, sizeof(path), "%s/.kalam/history", home);
     assert_int_equal(stat(path, &st), 0);
     assert_int_equal(st.st_mode & 0777, 0600);
@@ -308,17 +308,17 @@ static void history_keeps_statements_but_no_secrets(void **state) {
     type("\n");
     expect("ms)");
     expect("kalam> ");
-    leave();
+    close_prompt();
 }
 
 int main(void) {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(statements_take_several_lines),
+        cmocka_unit_test(statements_span_several_lines),
         cmocka_unit_test(long_results_have_a_pager),
-        cmocka_unit_test(words_of_other_prompts),
-        cmocka_unit_test(a_namespace_with_rows_is_not_dropped_unasked),
+        cmocka_unit_test(help_and_exit_work_without_a_backslash),
+        cmocka_unit_test(dropping_a_namespace_with_rows_needs_confirmation),
         cmocka_unit_test(tab_completes),
-        cmocka_unit_test(an_interrupt_drops_what_was_typed),
+        cmocka_unit_test(an_interrupt_discards_the_input),
         cmocka_unit_test(an_interrupt_stops_a_statement),
         cmocka_unit_test(history_keeps_statements_but_no_secrets),
     };

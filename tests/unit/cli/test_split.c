@@ -97,7 +97,7 @@ static void transactions(void **state) {
     check("BEGIN -- begin\n; /* x */ COMMIT -- y\n; b;", "S BEGIN -- begin\n; /* x */ COMMIT -- y\n; | S b;");
 }
 
-static void numbers(void **state) {
+static void statement_offsets(void **state) {
     const struct kl_slice all = KL_S("SELECT 0; BEGIN;; -- a;b\n;SELECT ';'; COMMIT");
     (void)state;
     assert_int_equal(kl_cli__statement_at(all, 9, 1), 10);
@@ -112,7 +112,7 @@ static void commands(void **state) {
 }
 
 /* Checks with random input that splitting terminates, and that the parts are non-empty and do not overlap. */
-static void random_texts(void **state) {
+static void random_input(void **state) {
     static const char pieces[] = "'\"$;()-/*\\ \nabEBEGIN;COMMIT;$x$";
     srand(5);
     for (int i = 0; i < 50000; i++) {
@@ -121,9 +121,9 @@ static void random_texts(void **state) {
         for (size_t k = 0; k < n; k++) {
             text[k] = pieces[(size_t)rand() % (sizeof(pieces) - 1)];
         }
-        for (int guard = 0;; guard++) {
+        for (int iterations = 0;; iterations++) {
             struct kl_split_part part;
-            assert_true(guard < 50);
+            assert_true(iterations < 50);
             kl_cli__split_next(kl_slice(text, n), &pos, &part);
             assert_true(pos <= n && pos >= last);
             if (part.kind == KL_SPLIT_NONE) {
@@ -184,9 +184,9 @@ int main(void) {
         cmocka_unit_test(dollars),
         cmocka_unit_test(parentheses),
         cmocka_unit_test(transactions),
-        cmocka_unit_test(numbers),
+        cmocka_unit_test(statement_offsets),
         cmocka_unit_test(commands),
-        cmocka_unit_test(random_texts),
+        cmocka_unit_test(random_input),
         cmocka_unit_test(live_options),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

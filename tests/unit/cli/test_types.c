@@ -9,14 +9,14 @@
 
 static struct kl_buf found;
 
-static void take(void *ctx, struct kl_slice sql, struct kl_slice type, unsigned line) {
+static void record_query(void *ctx, struct kl_slice sql, struct kl_slice type, unsigned line) {
     (void)ctx;
     kl_buf_printf(&found, "%u %.*s: %.*s\n", line, KL_FMT(type), KL_FMT(sql));
 }
 
 static void expect_found(const char *source, const char *expect) {
     kl_buf_clear(&found);
-    kl_types__find(kl_slice_str(source), take, NULL);
+    kl_types__find(kl_slice_str(source), record_query, NULL);
     kl_buf_putc(&found, '\0');
     assert_string_equal(found.data, expect);
 }
@@ -50,7 +50,7 @@ static void expect_probe(const char *sql, const char *expect, unsigned params, u
     kl_buf_deinit(&p.sql);
 }
 
-static void asks_for_columns(void **state) {
+static void builds_probe_queries(void **state) {
     (void)state;
     expect_probe("SELECT a FROM t WHERE b = $2 -- so ;  ", "SELECT a FROM t WHERE b = $2 -- so\nLIMIT 0", 2, 0);
     expect_probe("select (select 1 limit 1), 'limit'", "select (select 1 limit 1), 'limit'\nLIMIT 0", 0, 0);
@@ -65,7 +65,7 @@ static void asks_for_columns(void **state) {
     expect_probe("", "", 0, 0);
 }
 
-static void asks_nothing_that_changes_rows(void **state) {
+static void never_probes_with_a_write(void **state) {
     static const char *const texts[] = {"WITH x AS (DELETE FROM t WHERE TRUE RETURNING *) SELECT * FROM x LIMIT 5",
         "WITH x AS (SELECT 1 AS a) INSERT INTO t SELECT a FROM x LIMIT 1",
         "with x as ( /* ( */ update t set a = 1) table x", "SELECT 1 LIMIT 1; DROP TABLE t",
@@ -98,7 +98,7 @@ static void matches_paths(void **state) {
 }
 
 int main(void) {
-    const struct CMUnitTest tests[] = {cmocka_unit_test(finds_queries), cmocka_unit_test(asks_for_columns),
-        cmocka_unit_test(asks_nothing_that_changes_rows), cmocka_unit_test(matches_paths)};
+    const struct CMUnitTest tests[] = {cmocka_unit_test(finds_queries), cmocka_unit_test(builds_probe_queries),
+        cmocka_unit_test(never_probes_with_a_write), cmocka_unit_test(matches_paths)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

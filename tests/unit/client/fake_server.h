@@ -13,7 +13,7 @@
 #include <sys/prctl.h>
 #include <sys/wait.h>
 
-typedef bool (*fake_answer)(int fd, const char *request, const char *body);
+typedef bool (*fake_handler)(int fd, const char *request, const char *body);
 
 struct fake_server {
     pid_t pid;
@@ -43,7 +43,7 @@ static inline void fake_json(int fd, int status, const char *json) {
 }
 
 /* Passes each request on a connection to the handler, until the client disconnects or the handler returns false. */
-static inline void fake_serve(int fd, fake_answer answer) {
+static inline void fake_serve(int fd, fake_handler handler) {
     static char text[1 << 20];
     size_t len = 0;
     for (;;) {
@@ -63,7 +63,7 @@ static inline void fake_serve(int fd, fake_answer answer) {
             continue;
         }
         end[2] = '\0';
-        if (!answer(fd, text, end + 4)) {
+        if (!handler(fd, text, end + 4)) {
             return;
         }
         len = 0;
@@ -71,7 +71,7 @@ static inline void fake_serve(int fd, fake_answer answer) {
 }
 
 /* Starts a fake server on a free port. Returns its process ID and port. The caller must stop it with fake_stop. */
-static inline struct fake_server fake_start(fake_answer answer) {
+static inline struct fake_server fake_start(fake_handler handler) {
     struct fake_server server = {0};
     int listener = listener_open(&server.port);
     fflush(NULL);
@@ -81,7 +81,7 @@ static inline struct fake_server fake_start(fake_answer answer) {
         for (;;) {
             int fd = accept(listener, NULL, NULL);
             if (fd >= 0) {
-                fake_serve(fd, answer);
+                fake_serve(fd, handler);
                 close(fd);
             }
         }

@@ -18,7 +18,7 @@ static struct kl_client *client_for(const struct fake_server *server, int timeou
     return kl_client_new(&options);
 }
 
-static enum kl_rc ask(struct kl_client *client, const char *sql, struct kl_reply *reply, struct kl_err *err) {
+static enum kl_rc run_query(struct kl_client *client, const char *sql, struct kl_reply *reply, struct kl_err *err) {
     struct kl_query query = {.sql = kl_slice_str(sql), .namespace_id = "app"};
     return kl_client_query(client, &query, reply, err);
 }
@@ -28,7 +28,7 @@ static enum kl_rc ask(struct kl_client *client, const char *sql, struct kl_reply
 /* Responds with one row: the request's SQL, its namespace, the number of requests served so far, and its bearer
  * token. */
 static bool echo_back(int fd, const char *request, const char *body) {
-    static int last_fd_count;
+    static int n_requests;
     static char json[8192];
     json_t *in = json_loads(body, 0, NULL);
     const char *auth = strstr(request, "Authorization: Bearer ");
@@ -39,21 +39,21 @@ static bool echo_back(int fd, const char *request, const char *body) {
         "\"auth\",\"data_type\":\"Text\"}],"
         "\"rows\":[[\"%s\",\"%s\",%d,\"%.*s\"]],\"row_count\":1}]}",
         json_string_value(json_object_get(in, "sql")), json_string_value(json_object_get(in, "namespace_id")),
-        ++last_fd_count, auth ? (int)strcspn(auth + 22, "\r") : 0, auth ? auth + 22 : "");
+        ++n_requests, auth ? (int)strcspn(auth + 22, "\r") : 0, auth ? auth + 22 : "");
     json_decref(in);
     fake_json(fd, 200, json);
     return true;
 }
 
 /* Checks that a query sends its SQL, namespace and token, and that invalid UTF-8 and header injection are rejected. */
-static void a_query_and_its_answer(void **state) {
+static void a_query_round_trip(void **state) {
     struct fake_server server = fake_start(echo_back);
     struct kl_client *client = client_for(&server, 5000, -1);
     kl_client_set_token(client, "tok.en");
     for (int i = 1; i <= 3; i++) {
         struct kl_reply reply;
         struct kl_err err = {0};
-        if (ask(client, "SELECT 'é'", &reply, &err) != KL_OK) {
+        if (run_query(client, "SELECT 'é'", &reply, &err) != KL_OK) {
             fail_msg("%s", err.msg);
         }
         json_t *row = json_array_get(json_object_get(json_array_get(reply.results, 0), "rows"), 0);
@@ -65,9 +65,9 @@ static void a_query_and_its_answer(void **state) {
         kl_reply_deinit(&reply);
     }
     struct kl_reply reply;
-    assert_int_equal(ask(client, "bad \xff utf8", &reply, NULL), KL_E_INVALID_INPUT);
+    assert_int_equal(run_query(client, "bad \xff utf8", &reply, NULL), KL_E_INVALID_INPUT);
     kl_client_set_token(client, "evil\r\nX: 1");
-    assert_int_equal(ask(client, "SELECT 1", &reply, NULL), KL_E_INVALID_CREDENTIALS);
+    assert_int_equal(run_query(client, "SELECT 1", &reply, NULL), KL_E_INVALID_CREDENTIALS);
     kl_client_free(client);
     fake_stop(&server);
 }
@@ -84,7 +84,7 @@ static void a_closed_connection_is_opened_again(void **state) {
     for (int i = 0; i < 5; i++) {
         struct kl_reply reply;
         struct kl_err err = {0};
-        if (ask(client, "SELECT 1", &reply, &err) != KL_OK) {
+        if (run_query(client, "SELECT 1", &reply, &err) != KL_OK) {
             fail_msg("%s", err.msg);
         }
         assert_true(reply.took_ms == 1.5);
@@ -133,11 +133,11 @@ static void an_expired_login_is_renewed_once(void **state) {
     assert_false(kl_client_can_refresh(client));
     assert_int_equal(kl_client_login(client, "al\"ice", "p w", &err), KL_OK);
     assert_true(kl_client_can_refresh(client));
-    assert_int_equal(ask(client, "SELECT 1", &reply, &err), KL_OK);
+    assert_int_equal(run_query(client, "SELECT 1", &reply, &err), KL_OK);
     assert_false(reply.failed);
     kl_reply_deinit(&reply);
     /* the token has expired again, and the server rejects the second refresh */
-    assert_int_equal(ask(client, "again", &reply, &err), KL_OK);
+    assert_int_equal(run_query(client, "again", &reply, &err), KL_OK);
     assert_true(reply.failed);
     assert_string_equal(reply.code, "TOKEN_EXPIRED");
     assert_int_equal(reply.http_status, 401);
@@ -146,7 +146,7 @@ static void an_expired_login_is_renewed_once(void **state) {
     fake_stop(&server);
 }
 
-static bool picky(int fd, const char *request, const char *body) {
+static bool accept_only_second_token(int fd, const char *request, const char *body) {
     if (strstr(request, "Authorization: Bearer second\r\n") != NULL) {
         fake_json(fd, 200, EMPTY);
     } else {
@@ -169,19 +169,19 @@ static bool next_token(struct kl_client *client, void *ctx) {
 
 /* Checks that a rejected token is replaced through the renew callback, and that the error is returned if no other token
  * is available. */
-static void a_refused_token_is_replaced_once(void **state) {
-    struct fake_server server = fake_start(picky);
+static void a_rejected_token_is_replaced_once(void **state) {
+    struct fake_server server = fake_start(accept_only_second_token);
     const char *token = "second";
     struct kl_client_options options = {.cancel_fd = -1, .renew = next_token, .renew_ctx = &token};
     assert_int_equal(kl_url_from_host(KL_S("127.0.0.1"), server.port, &options.url, NULL), KL_OK);
     struct kl_client *client = kl_client_new(&options);
     struct kl_reply reply;
     kl_client_set_token(client, "first");
-    assert_int_equal(ask(client, "SELECT 1", &reply, NULL), KL_OK);
+    assert_int_equal(run_query(client, "SELECT 1", &reply, NULL), KL_OK);
     assert_false(reply.failed);
     kl_reply_deinit(&reply);
     kl_client_set_token(client, "third");
-    assert_int_equal(ask(client, "SELECT 1", &reply, NULL), KL_OK);
+    assert_int_equal(run_query(client, "SELECT 1", &reply, NULL), KL_OK);
     assert_true(reply.failed);
     kl_reply_deinit(&reply);
     kl_client_free(client);
@@ -193,12 +193,12 @@ static bool silent(int fd, const char *request, const char *body) {
     return false;
 }
 
-static bool own_port_is_taken;
+static bool force_self_connect;
 
 /* Overrides connect() of the C library. If force_self_connect is set, it first binds the socket to the destination
  * address, so that the client connects to itself. */
 int connect(int fd, const struct sockaddr *to, socklen_t len) {
-    if (own_port_is_taken && bind(fd, to, len) != 0) {
+    if (force_self_connect && bind(fd, to, len) != 0) {
         return -1;
     }
     return (int)syscall(SYS_connect, fd, to, len);
@@ -210,20 +210,20 @@ static void a_connection_to_itself_is_refused(void **state) {
     struct kl_client *client = client_for(&server, 2000, -1);
     struct kl_reply reply;
     struct kl_err err = {0};
-    own_port_is_taken = true;
-    assert_int_equal(ask(client, "SELECT 1", &reply, &err), KL_E_IO);
-    own_port_is_taken = false;
+    force_self_connect = true;
+    assert_int_equal(run_query(client, "SELECT 1", &reply, &err), KL_E_IO);
+    force_self_connect = false;
     assert_non_null(strstr(err.msg, "Connection refused"));
     kl_client_free(client);
 }
 
 /* Checks that a query ends on a timeout, on cancellation, and if the connection is refused. */
-static void waiting_ends(void **state) {
+static void timeouts_and_cancellation(void **state) {
     struct fake_server server = fake_start(silent);
     struct kl_client *client = client_for(&server, 100, -1);
     struct kl_reply reply;
     int64_t start = kl_clock_mono_ms();
-    assert_int_equal(ask(client, "SELECT 1", &reply, NULL), KL_E_TIMEOUT);
+    assert_int_equal(run_query(client, "SELECT 1", &reply, NULL), KL_E_TIMEOUT);
     assert_true(kl_clock_mono_ms() - start < 2000);
     kl_client_free(client);
     fake_stop(&server);
@@ -233,12 +233,12 @@ static void waiting_ends(void **state) {
     server = fake_start(silent);
     client = client_for(&server, 0, wake[0]);
     assert_int_equal(write(wake[1], "x", 1), 1);
-    assert_int_equal(ask(client, "SELECT 1", &reply, NULL), KL_E_CANCELLED);
+    assert_int_equal(run_query(client, "SELECT 1", &reply, NULL), KL_E_CANCELLED);
     kl_client_free(client);
     fake_stop(&server);
     struct kl_err err = {0};
     client = client_for(&server, 0, -1); /* the server has stopped, so the port has no listener */
-    assert_int_equal(ask(client, "SELECT 1", &reply, &err), KL_E_IO);
+    assert_int_equal(run_query(client, "SELECT 1", &reply, &err), KL_E_IO);
     assert_non_null(strstr(err.msg, "cannot connect"));
     kl_client_free(client);
     close(wake[0]);
@@ -276,7 +276,7 @@ static void the_next_address_is_used(void **state) {
     kl_reply_deinit(&reply);
     assert_int_equal(kl_client_url(client)->port, servers[3].port);
     fake_stop(&servers[3]);
-    query = (struct kl_query){.sql = KL_S("SELECT"), .reads = true};
+    query = (struct kl_query){.sql = KL_S("SELECT"), .read_only = true};
     assert_int_equal(kl_client_query(client, &query, &reply, NULL), KL_OK);
     /* the error comes from the server that is shutting down, because no other server responds */
     assert_true(reply.failed);
@@ -286,16 +286,16 @@ static void the_next_address_is_used(void **state) {
     fake_stop(&servers[2]);
 }
 
-static bool refuse_early(int fd, const char *request, const char *body) {
+static bool reject_large_body(int fd, const char *request, const char *body) {
     fake_json(fd, 413, "{\"error\":\"BODY_TOO_LARGE\",\"message\":\"too much\",\"size_bytes\":1}");
     return false;
 }
 
-static void errors_of_the_layers_before_sql(void **state) {
-    struct fake_server server = fake_start(refuse_early);
+static void http_level_errors_are_parsed(void **state) {
+    struct fake_server server = fake_start(reject_large_body);
     struct kl_client *client = client_for(&server, 5000, -1);
     struct kl_reply reply;
-    assert_int_equal(ask(client, "SELECT 1", &reply, NULL), KL_OK);
+    assert_int_equal(run_query(client, "SELECT 1", &reply, NULL), KL_OK);
     assert_true(reply.failed);
     assert_string_equal(reply.code, "BODY_TOO_LARGE");
     assert_string_equal(reply.message, "too much");
@@ -320,7 +320,7 @@ static void check_reply(const char *body, int status, enum kl_rc want) {
 }
 
 /* Checks which response bodies are accepted, and which are reported as malformed. */
-static void answers_of_every_shape(void **state) {
+static void response_structure_is_validated(void **state) {
     check_reply(EMPTY, 200, KL_OK);
     check_reply("{\"status\":\"success\",\"results\":[{\"row_count\":2,\"message\":\"x\"}],"
                 "\"took\":1,\"error\":null}",
@@ -349,7 +349,7 @@ static void answers_of_every_shape(void **state) {
     check_reply("{\"status\":\"error\",\"error\":{\"code\":\"X\"},\"results\":7}", 200, KL_E_CORRUPT);
 }
 
-static void an_error_carries_its_place(void **state) {
+static void an_error_has_its_position_and_hint(void **state) {
     struct kl_reply reply;
     const char *body = "{\"status\":\"error\",\"results\":[],\"took\":0.4,\"error\":{\"code\":"
                        "\"INVALID_SQL\",\"message\":"
@@ -367,16 +367,16 @@ static void an_error_carries_its_place(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_query_and_its_answer),
+        cmocka_unit_test(a_query_round_trip),
         cmocka_unit_test(a_closed_connection_is_opened_again),
         cmocka_unit_test(an_expired_login_is_renewed_once),
-        cmocka_unit_test(a_refused_token_is_replaced_once),
+        cmocka_unit_test(a_rejected_token_is_replaced_once),
         cmocka_unit_test(a_connection_to_itself_is_refused),
-        cmocka_unit_test(waiting_ends),
+        cmocka_unit_test(timeouts_and_cancellation),
         cmocka_unit_test(the_next_address_is_used),
-        cmocka_unit_test(errors_of_the_layers_before_sql),
-        cmocka_unit_test(answers_of_every_shape),
-        cmocka_unit_test(an_error_carries_its_place),
+        cmocka_unit_test(http_level_errors_are_parsed),
+        cmocka_unit_test(response_structure_is_validated),
+        cmocka_unit_test(an_error_has_its_position_and_hint),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

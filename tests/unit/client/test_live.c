@@ -101,7 +101,7 @@ static void send_gzip(int fd, const char *text) {
 
 /* Plays a scripted session. The first connection gets two batches and some changes, and is then dropped. The second
  * gets a delete whose id is the `from` option that the client resumed with, followed by an error. */
-static bool story(int fd, const char *request, const char *body) {
+static bool scripted_server(int fd, const char *request, const char *body) {
     static int connections;
     char text[4096];
     if (!accept_ws(fd, request) || read_frame(fd, text, sizeof(text)) != KL_WS_TEXT) {
@@ -167,8 +167,8 @@ static void expect(struct kl_live *live, enum kl_live_kind kind, struct kl_live_
 }
 
 /* Checks the events of a subscription from the initial load through a reconnect to a final error. */
-static void the_whole_story(void **state) {
-    struct fake_server server = fake_start(story);
+static void subscription_lifecycle(void **state) {
+    struct fake_server server = fake_start(scripted_server);
     struct kl_client *client = client_for(&server, "good");
     json_t *options = json_pack("{s:i}", "last_rows", 7);
     struct kl_live_options live_options = {.id = "s1", .sql = "SELECT * FROM a.b", .options = options};
@@ -200,8 +200,8 @@ static void the_whole_story(void **state) {
     fake_stop(&server);
 }
 
-static void a_wrong_token_ends_it(void **state) {
-    struct fake_server server = fake_start(story);
+static void a_wrong_token_fails_the_subscription(void **state) {
+    struct fake_server server = fake_start(scripted_server);
     struct kl_client *client = client_for(&server, "bad");
     struct kl_live_options options = {.sql = "SELECT 1"};
     struct kl_live *live = NULL;
@@ -314,8 +314,8 @@ static void the_next_address_is_used(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(the_whole_story),
-        cmocka_unit_test(a_wrong_token_ends_it),
+        cmocka_unit_test(subscription_lifecycle),
+        cmocka_unit_test(a_wrong_token_fails_the_subscription),
         cmocka_unit_test(hostile_messages_are_errors),
         cmocka_unit_test(silence_is_a_timeout),
         cmocka_unit_test(the_next_address_is_used),

@@ -18,7 +18,7 @@ static EVP_PKEY *key;
 static char cert_path[300];
 
 /* Creates a self-signed certificate with the given subject alternative names, and writes it to cert_path. */
-static void make_certificate(const char *names) {
+static void create_certificate(const char *names) {
     X509_free(cert);
     EVP_PKEY_free(key);
     key = EVP_EC_gen("P-256");
@@ -60,11 +60,11 @@ static struct fake_server tls_start(void) {
         SSL *ssl = SSL_new(ctx);
         SSL_set_fd(ssl, fd);
         char text[4096];
-        static const char answer[] = "HTTP/1.1 200 OK\r\nContent-Length: 45\r\n\r\n"
-                                     "{\"status\":\"success\",\"results\":[],\"took\":12.5}";
+        static const char response[] = "HTTP/1.1 200 OK\r\nContent-Length: 45\r\n\r\n"
+                                       "{\"status\":\"success\",\"results\":[],\"took\":12.5}";
         if (SSL_accept(ssl) == 1) {
             while (SSL_read(ssl, text, sizeof(text)) > 0) {
-                SSL_write(ssl, answer, sizeof(answer) - 1);
+                SSL_write(ssl, response, sizeof(response) - 1);
             }
         }
         SSL_free(ssl);
@@ -73,7 +73,7 @@ static struct fake_server tls_start(void) {
 }
 
 /* Sends up to three queries over TLS, and stops at the first error. err->msg is empty if all succeeded. */
-static void ask(const char *host, int port, struct kl_err *err) {
+static void run_queries(const char *host, int port, struct kl_err *err) {
     struct kl_client_options options = {.timeout_ms = 5000, .cancel_fd = -1};
     struct kl_reply reply = {0};
     memset(err, 0, sizeof(*err));
@@ -93,31 +93,31 @@ static void ask(const char *host, int port, struct kl_err *err) {
 /* Checks that a certificate must be trusted, and must match the host name or IP address. */
 static void certificates_are_verified(void **state) {
     struct kl_err err;
-    make_certificate("DNS:localhost,IP:127.0.0.1");
+    create_certificate("DNS:localhost,IP:127.0.0.1");
     struct fake_server server = tls_start();
     unsetenv("SSL_CERT_FILE");
-    ask("127.0.0.1", server.port, &err);
+    run_queries("127.0.0.1", server.port, &err);
     assert_non_null(strstr(err.msg, "certificate is not trusted"));
     setenv("SSL_CERT_FILE", cert_path, 1);
-    ask("127.0.0.1", server.port, &err);
+    run_queries("127.0.0.1", server.port, &err);
     assert_string_equal(err.msg, "");
-    ask("localhost", server.port, &err);
+    run_queries("localhost", server.port, &err);
     assert_string_equal(err.msg, "");
     fake_stop(&server);
 
-    make_certificate("DNS:other.example,IP:10.1.2.3");
+    create_certificate("DNS:other.example,IP:10.1.2.3");
     server = tls_start();
-    ask("127.0.0.1", server.port, &err);
+    run_queries("127.0.0.1", server.port, &err);
     assert_non_null(strstr(err.msg, "mismatch"));
-    ask("localhost", server.port, &err);
+    run_queries("localhost", server.port, &err);
     assert_non_null(strstr(err.msg, "mismatch"));
     fake_stop(&server);
 }
 
-static bool plain_answer(int fd, const char *request, const char *body) { return false; }
+static bool hang_up(int fd, const char *request, const char *body) { return false; }
 
-static void a_plain_server_is_told(void **state) {
-    struct fake_server server = fake_start(plain_answer);
+static void a_server_without_tls_is_reported(void **state) {
+    struct fake_server server = fake_start(hang_up);
     struct kl_client_options options = {.connect_timeout_ms = 1500, .cancel_fd = -1};
     struct kl_err err = {0};
     assert_int_equal(kl_url_from_host(KL_S("127.0.0.1"), server.port, &options.url, NULL), KL_OK);
@@ -134,7 +134,7 @@ int main(void) {
     snprintf(cert_path, sizeof(cert_path), "%s/tls-%d.pem", KL_TEST_TMP, (int)getpid());
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(certificates_are_verified),
-        cmocka_unit_test(a_plain_server_is_told),
+        cmocka_unit_test(a_server_without_tls_is_reported),
     };
     int failed = cmocka_run_group_tests(tests, NULL, NULL);
     unlink(cert_path);

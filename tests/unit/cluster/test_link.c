@@ -21,25 +21,25 @@
 
 /* Exchanges a greeting from `from` to `to`, and checks that both sides reach the same result and key. Returns that
  * result, and stores each side's error. */
-static enum kl_rc greet(
-    const struct kl__keys *from, const struct kl__keys *to, struct kl_err *ret_answering, struct kl_err *ret_dialling) {
-    struct kl_buf greeting = {0}, verdict = {0};
+static enum kl_rc greet(const struct kl__keys *from, const struct kl__keys *to, struct kl_err *ret_acceptor_err,
+    struct kl_err *ret_dialer_err) {
+    struct kl_buf greeting = {0}, reply = {0};
     const struct kl__key *a = NULL, *b = NULL;
     kl__greeting_put(&greeting, from);
     assert_int_equal(greeting.len, KL__GREETING_BYTES);
-    enum kl_rc rc = kl__greeting_answer(to, kl_buf_view(&greeting), &verdict, &b, ret_answering);
-    assert_int_equal(verdict.len, KL__VERDICT_BYTES);
-    assert_int_equal(kl__verdict_read(from, kl_buf_view(&verdict), &a, ret_dialling), rc);
+    enum kl_rc rc = kl__greeting_reply(to, kl_buf_view(&greeting), &reply, &b, ret_acceptor_err);
+    assert_int_equal(reply.len, KL__GREETING_REPLY_BYTES);
+    assert_int_equal(kl__greeting_read_reply(from, kl_buf_view(&reply), &a, ret_dialer_err), rc);
     if (rc == KL_OK) {
         assert_memory_equal(a->bytes, b->bytes, KL__KEY_BYTES);
     }
     kl_buf_deinit(&greeting);
-    kl_buf_deinit(&verdict);
+    kl_buf_deinit(&reply);
     return rc;
 }
 
 /* Checks that the greeting selects a shared key, even during secret rotation, or reports the mismatch to both sides. */
-static void both_ends_learn_which_key_counts_or_what_differs(void **state) {
+static void the_greeting_selects_a_key_or_reports_the_mismatch(void **state) {
     struct kl__keys one, same, other_secret, other_cluster, rotated;
     struct kl_err a, b;
     kl__keys_init(&one, "prod", KL_S("secret"), KL_SLICE_NONE);
@@ -60,22 +60,22 @@ static void both_ends_learn_which_key_counts_or_what_differs(void **state) {
 }
 
 /* Checks that another protocol version fails on both sides, and that a greeting from another program gets no reply. */
-static void another_protocol_or_program_is_told_apart(void **state) {
+static void other_protocol_versions_and_programs_are_rejected(void **state) {
     struct kl__keys k;
-    struct kl_buf greeting = {0}, verdict = {0};
+    struct kl_buf greeting = {0}, reply = {0};
     const struct kl__key *key;
     struct kl_err err;
     kl__keys_init(&k, "prod", KL_S("secret"), KL_SLICE_NONE);
     kl__greeting_put(&greeting, &k);
     greeting.data[4]++; /* change the protocol version */
-    assert_int_equal(kl__greeting_answer(&k, kl_buf_view(&greeting), &verdict, &key, &err), KL_E_UNSUPPORTED);
-    assert_int_equal(kl__verdict_read(&k, kl_buf_view(&verdict), &key, &err), KL_E_UNSUPPORTED);
-    kl_buf_clear(&verdict);
+    assert_int_equal(kl__greeting_reply(&k, kl_buf_view(&greeting), &reply, &key, &err), KL_E_UNSUPPORTED);
+    assert_int_equal(kl__greeting_read_reply(&k, kl_buf_view(&reply), &key, &err), KL_E_UNSUPPORTED);
+    kl_buf_clear(&reply);
     greeting.data[0] = 'G';
-    assert_int_equal(kl__greeting_answer(&k, kl_buf_view(&greeting), &verdict, &key, &err), KL_E_INVALID_INPUT);
-    assert_int_equal(verdict.len, 0);
+    assert_int_equal(kl__greeting_reply(&k, kl_buf_view(&greeting), &reply, &key, &err), KL_E_INVALID_INPUT);
+    assert_int_equal(reply.len, 0);
     kl_buf_deinit(&greeting);
-    kl_buf_deinit(&verdict);
+    kl_buf_deinit(&reply);
 }
 
 /* ---- messages ---- */
@@ -105,7 +105,7 @@ static void assert_same_entry(const struct kl__entry *a, const struct kl__entry 
 
 /* Checks that a message has the same bytes after encoding, decoding and encoding again. Also checks truncated and
  * extended frames. */
-static void pass_through_a_frame(const struct kl__message *m) {
+static void assert_round_trip(const struct kl__message *m) {
     struct kl_buf body = {0}, again = {0};
     struct kl__arrival a = {0};
     struct kl_err err;
@@ -138,11 +138,11 @@ static void every_message_keeps_all_its_fields(void **state) {
     struct kl__message append = {.clock_ms = -5, .entries = entries, .raft = {.type = RAFT_APPEND_ENTRIES}};
     append.raft.append_entries = (struct raft_append_entries){
         .version = 1, .term = 4, .prev_log_index = 7, .prev_log_term = 3, .leader_commit = 6, .n_entries = 3};
-    pass_through_a_frame(&append);
+    assert_round_trip(&append);
     struct kl__message appended = {.clock_ms = 77, .raft = {.type = RAFT_APPEND_ENTRIES_RESULT}};
     appended.raft.append_entries_result = (struct raft_append_entries_result){
         .version = 1, .term = 4, .rejected = 9, .last_log_index = 8, .features = 3, .capacity = 500};
-    pass_through_a_frame(&appended);
+    assert_round_trip(&appended);
     struct kl__message vote = {.raft = {.type = RAFT_REQUEST_VOTE}};
     vote.raft.request_vote = (struct raft_request_vote){.version = 2,
         .term = 4,
@@ -151,18 +151,18 @@ static void every_message_keeps_all_its_fields(void **state) {
         .last_log_term = 2,
         .disrupt_leader = true,
         .pre_vote = false};
-    pass_through_a_frame(&vote);
+    assert_round_trip(&vote);
     struct kl__message voted = {.raft = {.type = RAFT_REQUEST_VOTE_RESULT}};
     voted.raft.request_vote_result = (struct raft_request_vote_result){
         .version = 3, .term = 4, .vote_granted = false, .pre_vote = true, .features = 1, .capacity = 2};
-    pass_through_a_frame(&voted);
+    assert_round_trip(&voted);
     struct kl__message snapshot = {.raft = {.type = RAFT_INSTALL_SNAPSHOT}};
     snapshot.raft.install_snapshot =
         (struct raft_install_snapshot){.version = 1, .term = 4, .last_index = 3, .last_term = 2, .conf_index = 1};
-    pass_through_a_frame(&snapshot);
+    assert_round_trip(&snapshot);
     struct kl__message now = {.raft = {.type = RAFT_TIMEOUT_NOW}};
     now.raft.timeout_now = (struct raft_timeout_now){.version = 1, .term = 4, .last_log_index = 3, .last_log_term = 2};
-    pass_through_a_frame(&now);
+    assert_round_trip(&now);
     for (size_t i = 0; i < KL_LEN(entries); i++) {
         kl__entry_unref(entries[i]);
     }
@@ -214,7 +214,7 @@ static const struct kl__links_ops ops = {on_hello, on_connected, on_message, on_
 
 /* Initializes nodes 1 and 2 with free ports. The ports are chosen only once, so that a restarted node keeps its
  * address. */
-static void place(struct member *a, struct member *b) {
+static void assign_ports(struct member *a, struct member *b) {
     int port_a, port_b, fd_a = listener_open(&port_a), fd_b = listener_open(&port_b);
     close(fd_a);
     close(fd_b);
@@ -244,19 +244,19 @@ static void start(struct member *m, const char *cluster, const char *secret, con
 struct call {
     struct kl_task task;
     struct member *m;
-    void (*what)(struct member *m, void *arg);
+    void (*fn)(struct member *m, void *arg);
     void *arg;
     sem_t done;
 };
 
 static void run_call(struct kl_task *t) {
     struct call *c = KL_CONTAINER_OF(t, struct call, task);
-    c->what(c->m, c->arg);
+    c->fn(c->m, c->arg);
     sem_post(&c->done);
 }
 
-static void on_loop(struct member *m, void (*what)(struct member *m, void *arg), void *arg) {
-    struct call c = {.task.run = run_call, .m = m, .what = what, .arg = arg};
+static void on_loop(struct member *m, void (*fn)(struct member *m, void *arg), void *arg) {
+    struct call c = {.task.run = run_call, .m = m, .fn = fn, .arg = arg};
     sem_init(&c.done, 0, 0);
     kl_loop_post(m->loop, &c.task);
     sem_wait(&c.done);
@@ -270,19 +270,19 @@ static void stop(struct member *m) {
     kl__links_free(m->links);
 }
 
-struct question {
+struct state_query {
     uint16_t node;
     struct kl__link_state state;
 };
 
-static void ask_state(struct member *m, void *arg) {
-    struct question *q = arg;
+static void read_link_state(struct member *m, void *arg) {
+    struct state_query *q = arg;
     kl__links_state(m->links, q->node, &q->state);
 }
 
 static struct kl__link_state state_of(struct member *m, const struct member *peer) {
-    struct question q = {.node = peer->self.node};
-    on_loop(m, ask_state, &q);
+    struct state_query q = {.node = peer->self.node};
+    on_loop(m, read_link_state, &q);
     return q.state;
 }
 
@@ -299,7 +299,7 @@ static void send_entry(struct kl__links *links, const struct member *to, struct 
     kl__links_send(links, &msg);
 }
 
-static void votes_pass_both_ways(struct member *a, struct member *b) {
+static void exchange_votes(struct member *a, struct member *b) {
     unsigned at_a = a->votes, at_b = b->votes;
     WAIT_FOR(state_of(a, b).connected && state_of(b, a).connected);
     on_loop(a, send_vote, b);
@@ -308,21 +308,21 @@ static void votes_pass_both_ways(struct member *a, struct member *b) {
 }
 
 /* Checks that two nodes connect, and reconnect after either of them restarts. */
-static void members_find_each_other_and_again_after_a_restart(void **state) {
+static void nodes_connect_and_reconnect_after_a_restart(void **state) {
     struct member a, b;
-    place(&a, &b);
+    assign_ports(&a, &b);
     start(&b, "prod", "secret", &a);
     start(&a, "prod", "secret", &b);
-    votes_pass_both_ways(&a, &b);
+    exchange_votes(&a, &b);
     assert_int_equal(state_of(&a, &b).id, b.self.id);
     stop(&b);
     WAIT_FOR(!state_of(&a, &b).connected);
     assert_true(state_of(&a, &b).problem[0] != 0);
     start(&b, "prod", "secret", &a);
-    votes_pass_both_ways(&a, &b);
+    exchange_votes(&a, &b);
     stop(&a); /* now restart the node that initiates the connection */
     start(&a, "prod", "secret", &b);
-    votes_pass_both_ways(&a, &b);
+    exchange_votes(&a, &b);
     assert_string_equal(state_of(&a, &b).problem, "");
     stop(&a);
     stop(&b);
@@ -336,9 +336,9 @@ static void send_large_and_vote(struct member *m, void *arg) {
 }
 
 /* Checks that a vote request and heartbeats overtake a 30 MiB entry that is still being sent. */
-static void large_entries_hold_up_neither_votes_nor_heartbeats(void **state) {
+static void large_entries_do_not_delay_votes_or_heartbeats(void **state) {
     struct member a, b;
-    place(&a, &b);
+    assign_ports(&a, &b);
     start(&a, "prod", "secret", &b);
     start(&b, "prod", "secret", &a);
     WAIT_FOR(state_of(&a, &b).connected);
@@ -357,7 +357,7 @@ static void large_entries_hold_up_neither_votes_nor_heartbeats(void **state) {
     stop(&b);
 }
 
-static void stick(struct kl_task *t) {
+static void block_loop(struct kl_task *t) {
     struct call *c = KL_CONTAINER_OF(t, struct call, task);
     c->m->stuck = true;
     sem_wait(&c->m->unstick);
@@ -383,11 +383,11 @@ static void a_slow_peer_holds_little_memory(void **state) {
     for (unsigned i = 0; i < MANY; i++) {
         entries[i] = make_entry(i + 1, 1, 1 << 20);
     }
-    place(&a, &b);
+    assign_ports(&a, &b);
     start(&a, "prod", "secret", &b);
     start(&b, "prod", "secret", &a);
     WAIT_FOR(state_of(&a, &b).connected);
-    struct call c = {.task.run = stick, .m = &b};
+    struct call c = {.task.run = block_loop, .m = &b};
     kl_loop_post(b.loop, &c.task);
     WAIT_FOR(b.stuck);
     struct {
@@ -400,7 +400,7 @@ static void a_slow_peer_holds_little_memory(void **state) {
     }
     assert_true(held > 0 && held <= 64);
     sem_post(&b.unstick);
-    votes_pass_both_ways(&a, &b);
+    exchange_votes(&a, &b);
     WAIT_FOR(b.appends >= held);
     for (unsigned i = 0; i < MANY; i++) {
         kl__entry_unref(entries[i]);
@@ -411,7 +411,7 @@ static void a_slow_peer_holds_little_memory(void **state) {
 
 /* Checks that a peer with another secret or cluster id, or one that rejects the hello, stays disconnected, and that the
  * reason is reported. */
-static void who_differs_is_refused_and_both_say_why(void **state) {
+static void mismatched_peers_are_rejected_with_a_reason(void **state) {
     static const struct {
         const char *cluster, *secret, *refusal, *at_a, *at_b;
     } cases[] = {
@@ -421,7 +421,7 @@ static void who_differs_is_refused_and_both_say_why(void **state) {
     };
     for (size_t i = 0; i < KL_LEN(cases); i++) {
         struct member a, b;
-        place(&a, &b);
+        assign_ports(&a, &b);
         b.refusal = cases[i].refusal;
         start(&a, "prod", "secret", &b);
         start(&b, cases[i].cluster, cases[i].secret, &a);
@@ -435,10 +435,10 @@ static void who_differs_is_refused_and_both_say_why(void **state) {
     }
 }
 
-static void who_is_looked_for_elsewhere_asks_itself(void **state) {
+static void nodes_connect_if_only_one_has_the_right_address(void **state) {
     /* a wrong address for node 2, with no listener */
     struct member a, b, elsewhere = {.self.node = 2, .address = "127.0.0.1:1"};
-    place(&a, &b);
+    assign_ports(&a, &b);
     assert_int_equal(b.self.node, elsewhere.self.node);
     start(&a, "prod", "secret", &elsewhere);
     start(&b, "prod", "secret", &a);
@@ -455,7 +455,7 @@ struct impostor {
     bool was_trusted;
 };
 
-static SSL_CTX *with_a_certificate(void) {
+static SSL_CTX *new_tls_context_with_certificate(void) {
     SSL_CTX *ctx = SSL_CTX_new(TLS_server_method());
     EVP_PKEY *key = EVP_EC_gen("P-256");
     X509 *x = X509_new();
@@ -472,35 +472,35 @@ static SSL_CTX *with_a_certificate(void) {
 
 /* Thread function of the impostor: accepts one greeting, tries a TLS handshake with a certificate, and records whether
  * the node sent any data. */
-static void *pretend(void *arg) {
+static void *run_impostor(void *arg) {
     struct impostor *i = arg;
     struct kl__keys keys;
-    struct kl_buf verdict = {0};
+    struct kl_buf reply = {0};
     const struct kl__key *key;
     char greeting[KL__GREETING_BYTES];
     int fd = accept(i->fd, NULL, NULL);
     KL_ASSERT(recv(fd, greeting, sizeof greeting, MSG_WAITALL) == sizeof greeting);
     /* the real secret is used only to produce a successful reply to the greeting */
     kl__keys_init(&keys, "prod", KL_S("secret"), KL_SLICE_NONE);
-    KL_ASSERT(kl__greeting_answer(&keys, kl_slice(greeting, sizeof greeting), &verdict, &key, NULL) == KL_OK);
-    KL_ASSERT(send(fd, verdict.data, verdict.len, 0) == (ssize_t)verdict.len);
-    SSL_CTX *ctx = with_a_certificate();
+    KL_ASSERT(kl__greeting_reply(&keys, kl_slice(greeting, sizeof greeting), &reply, &key, NULL) == KL_OK);
+    KL_ASSERT(send(fd, reply.data, reply.len, 0) == (ssize_t)reply.len);
+    SSL_CTX *ctx = new_tls_context_with_certificate();
     SSL *ssl = SSL_new(ctx);
     SSL_set_fd(ssl, fd);
     i->was_trusted = SSL_accept(ssl) == 1 && SSL_read(ssl, greeting, sizeof greeting) > 0;
     SSL_free(ssl);
     SSL_CTX_free(ctx);
     close(fd);
-    kl_buf_deinit(&verdict);
+    kl_buf_deinit(&reply);
     return NULL;
 }
 
-static void a_certificate_replaces_no_secret(void **state) {
+static void a_certificate_cannot_replace_the_secret(void **state) {
     struct impostor i = {0};
     struct member a, b;
     i.fd = listener_open(&i.port);
-    assert_int_equal(kl_thread_start(&i.thread, pretend, &i), 0);
-    place(&a, &b);
+    assert_int_equal(kl_thread_start(&i.thread, run_impostor, &i), 0);
+    assign_ports(&a, &b);
     snprintf(b.address, sizeof b.address, "127.0.0.1:%d", i.port);
     start(&a, "prod", "secret", &b);
     pthread_join(i.thread, NULL);
@@ -510,33 +510,33 @@ static void a_certificate_replaces_no_secret(void **state) {
     close(i.fd);
 }
 
-static void a_cut_connection_is_made_again(void **state) {
+static void a_dropped_connection_is_reestablished(void **state) {
     struct member a, b;
-    place(&a, &b);
+    assign_ports(&a, &b);
     start(&a, "prod", "secret", &b);
     start(&b, "prod", "secret", &a);
-    votes_pass_both_ways(&a, &b);
+    exchange_votes(&a, &b);
     kl_fault_set("cluster.link.cut:1");
     on_loop(&a, send_vote, &b);
     WAIT_FOR(strstr(state_of(&b, &a).problem, "fault point cluster.link.cut") || b.votes > 1);
     kl_fault_set(NULL);
-    votes_pass_both_ways(&a, &b);
+    exchange_votes(&a, &b);
     stop(&a);
     stop(&b);
 }
 
 int main(void) {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(both_ends_learn_which_key_counts_or_what_differs),
-        cmocka_unit_test(another_protocol_or_program_is_told_apart),
+        cmocka_unit_test(the_greeting_selects_a_key_or_reports_the_mismatch),
+        cmocka_unit_test(other_protocol_versions_and_programs_are_rejected),
         cmocka_unit_test(every_message_keeps_all_its_fields),
-        cmocka_unit_test(members_find_each_other_and_again_after_a_restart),
-        cmocka_unit_test(large_entries_hold_up_neither_votes_nor_heartbeats),
+        cmocka_unit_test(nodes_connect_and_reconnect_after_a_restart),
+        cmocka_unit_test(large_entries_do_not_delay_votes_or_heartbeats),
         cmocka_unit_test(a_slow_peer_holds_little_memory),
-        cmocka_unit_test(who_differs_is_refused_and_both_say_why),
-        cmocka_unit_test(who_is_looked_for_elsewhere_asks_itself),
-        cmocka_unit_test(a_certificate_replaces_no_secret),
-        cmocka_unit_test(a_cut_connection_is_made_again),
+        cmocka_unit_test(mismatched_peers_are_rejected_with_a_reason),
+        cmocka_unit_test(nodes_connect_if_only_one_has_the_right_address),
+        cmocka_unit_test(a_certificate_cannot_replace_the_secret),
+        cmocka_unit_test(a_dropped_connection_is_reestablished),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -27,10 +27,10 @@ struct engine {
     uint32_t entries[ENTRIES_MAX]; /* numbers of the applied entries; protected by lock */
     size_t n;                      /* number of applied entries; protected by lock */
     struct kl_position applied;    /* position of the last applied entry; protected by lock */
-    _Atomic uint64_t leads;        /* term in which this node is the leader, or 0 if it is not the leader */
-    _Atomic bool failed, filled;
+    _Atomic uint64_t leader_term;  /* term in which this node is the leader, or 0 if it is not the leader */
+    _Atomic bool failed, snapshot_received;
     struct kl_cluster_peer at;
-    char folder[200], rpc_addr[32], api_addr[48];
+    char dir[200], rpc_addr[32], api_addr[48];
 };
 static struct engine engines[MEMBERS];
 static uint32_t next_number;
@@ -74,22 +74,22 @@ static void on_committed(void *ctx, struct kl_log_entry *const *entries, size_t 
     }
 }
 
-static void on_role(void *ctx, bool leads, uint64_t term) {
+static void on_role(void *ctx, bool is_leader, uint64_t term) {
     struct engine *e = ctx;
-    KL_ASSERT(leads != (e->leads != 0));
-    e->leads = leads ? term : 0;
+    KL_ASSERT(is_leader != (e->leader_term != 0));
+    e->leader_term = is_leader ? term : 0;
 }
 
 static void on_failed(void *ctx, const struct kl_err *err) { ((struct engine *)ctx)->failed = true; }
 
-static void on_filled(void *ctx) { ((struct engine *)ctx)->filled = true; }
+static void on_snapshot_received(void *ctx) { ((struct engine *)ctx)->snapshot_received = true; }
 
 /* Writes a checkpoint that consists of one file: the applied position, followed by the entry numbers. */
-static enum kl_rc make_checkpoint(void *ctx, const char *path, struct kl_position *ret, struct kl_err *err) {
+static enum kl_rc create_checkpoint(void *ctx, const char *path, struct kl_position *ret, struct kl_err *err) {
     struct engine *e = ctx;
     struct kl_buf b = {0};
     kl_autofree char *file = kl_xprintf("%s/entries", path);
-    KL_TRY(kl_dir_make(path, 0700, err));
+    KL_TRY(kl_dir_create(path, 0700, err));
     pthread_mutex_lock(&e->lock);
     *ret = e->applied;
     kl_buf_append(&b, ret, sizeof *ret);
@@ -103,8 +103,8 @@ static enum kl_rc make_checkpoint(void *ctx, const char *path, struct kl_positio
 static const struct kl_cluster_ops ops = {.committed = on_committed,
     .role = on_role,
     .failed = on_failed,
-    .filled = on_filled,
-    .checkpoint = make_checkpoint};
+    .snapshot_received = on_snapshot_received,
+    .checkpoint = create_checkpoint};
 
 /* ---- nodes ---- */
 
@@ -118,7 +118,7 @@ static enum kl_rc open_member(struct engine *e, const char *secret, struct kl_er
             peers[n++] = engines[i].at;
         }
     }
-    struct kl_cluster_options o = {.folder = e->folder,
+    struct kl_cluster_options o = {.dir = e->dir,
         .cluster_id = "test",
         .self = e->at,
         .peers = peers,
@@ -132,7 +132,7 @@ static enum kl_rc open_member(struct engine *e, const char *secret, struct kl_er
         .applied = applied_of(e),
         .ops = &ops,
         .ctx = e};
-    e->leads = 0;
+    e->leader_term = 0;
     enum kl_rc rc = kl_cluster_open(&o, &c, err);
     if (rc == KL_OK) {
         e->cluster = c;
@@ -173,9 +173,9 @@ static int new_cluster(void **state) {
         close(fds[i]);
         e->n = 0;
         e->applied = (struct kl_position){0};
-        e->failed = e->filled = false;
-        snprintf(e->folder, sizeof e->folder, "%s/cluster-%d-%zu", KL_TEST_TMP, (int)getpid(), i);
-        snprintf(command, sizeof command, "rm -rf '%s'", e->folder);
+        e->failed = e->snapshot_received = false;
+        snprintf(e->dir, sizeof e->dir, "%s/cluster-%d-%zu", KL_TEST_TMP, (int)getpid(), i);
+        snprintf(command, sizeof command, "rm -rf '%s'", e->dir);
         assert_int_equal(system(command), 0);
         snprintf(e->rpc_addr, sizeof e->rpc_addr, "127.0.0.1:%d", ports[i]);
         snprintf(e->api_addr, sizeof e->api_addr, "http://127.0.0.1:%d", ports[i] + 1);
@@ -189,7 +189,7 @@ static int end_cluster(void **state) {
     for (size_t i = 0; i < MEMBERS; i++) {
         stop(&engines[i]);
         assert_false(engines[i].failed);
-        kl_dir_remove(engines[i].folder);
+        kl_dir_remove(engines[i].dir);
         pthread_mutex_destroy(&engines[i].lock);
     }
     return 0;
@@ -203,7 +203,7 @@ static void start_all(void) {
 
 static struct engine *leader_now(void) {
     for (size_t i = 0; i < MEMBERS; i++) {
-        if (engines[i].cluster && engines[i].leads) {
+        if (engines[i].cluster && engines[i].leader_term) {
             return &engines[i];
         }
     }
@@ -253,20 +253,20 @@ static void write_some(unsigned n) {
     }
 }
 
-static bool is_even(void) {
-    uint64_t least = UINT64_MAX, most = 0;
+static bool all_caught_up(void) {
+    uint64_t min_index = UINT64_MAX, max_index = 0;
     for (size_t i = 0; i < MEMBERS; i++) {
         uint64_t index = applied_of(&engines[i]).index;
-        least = engines[i].cluster ? KL_MIN(least, index) : least;
-        most = engines[i].cluster ? KL_MAX(most, index) : most;
+        min_index = engines[i].cluster ? KL_MIN(min_index, index) : min_index;
+        max_index = engines[i].cluster ? KL_MAX(max_index, index) : max_index;
     }
-    return least == most;
+    return min_index == max_index;
 }
 
 /* Asserts that all running nodes have the same entries in the same order. Every number must be present, and duplicates
  * are allowed only for writes with an unknown outcome. */
 static void assert_same_entries(void) {
-    WAIT_FOR(is_even());
+    WAIT_FOR(all_caught_up());
     struct engine *a = leader();
     static unsigned seen[ENTRIES_MAX];
     memset(seen, 0, sizeof seen);
@@ -287,7 +287,7 @@ static void assert_same_entries(void) {
 
 /* Checks that all nodes apply entries in the same order, and that only the leader accepts writes and holds a read
  * lease. */
-static void entries_come_out_at_all_in_one_order(void) {
+static void all_nodes_apply_entries_in_one_order(void) {
     write_some(300);
     assert_same_entries();
     struct engine *l = leader();
@@ -298,21 +298,21 @@ static void entries_come_out_at_all_in_one_order(void) {
         assert_int_equal(s.n_members, MEMBERS);
         if (e != l) {
             assert_int_equal(write_at(e, 0, 4), KL_E_NOT_LEADER);
-            assert_false(kl_cluster_may_read(e->cluster));
+            assert_false(kl_cluster_has_lease(e->cluster));
         }
     }
-    WAIT_FOR(kl_cluster_may_read(l->cluster));
+    WAIT_FOR(kl_cluster_has_lease(l->cluster));
     struct kl_cluster_stats stats;
     kl_cluster_stats(l->cluster, &stats);
     assert_true(stats.elections >= 1 && stats.commit_ns.count >= 1);
 }
 
-static void a_large_entry_costs_no_election(void) {
+static void a_large_entry_causes_no_election(void) {
     write_some(1);
     struct engine *l = leader();
-    uint64_t term = l->leads;
+    uint64_t term = l->leader_term;
     assert_int_equal(write_at(l, next_number++, 30 << 20), KL_OK);
-    assert_int_equal(l->leads, term);
+    assert_int_equal(l->leader_term, term);
     assert_same_entries();
 }
 
@@ -327,14 +327,14 @@ static void on_read(struct kl_task *t) { sem_post(&KL_CONTAINER_OF(t, struct rea
 static bool wait_for_read(struct engine *e, struct kl_loop *loop) {
     struct reader r = {.task.run = on_read};
     sem_init(&r.done, 0, 0);
-    kl_cluster_when_read(e->cluster, loop, &r.task, false, &r.ok);
+    kl_cluster_read_barrier(e->cluster, loop, &r.task, false, &r.ok);
     sem_wait(&r.done);
     return r.ok;
 }
 
 /* Checks that after a read barrier, any node has applied all acknowledged writes, and that the barrier fails without a
  * quorum. */
-static void a_read_anywhere_sees_what_was_acknowledged_before(void) {
+static void reads_on_any_node_see_acknowledged_writes(void) {
     struct kl_loop *loop = kl_loop_new(1);
     assert_int_equal(kl_loop_start(loop), KL_OK);
     for (unsigned i = 0; i < 100; i++) {
@@ -350,18 +350,18 @@ static void a_read_anywhere_sees_what_was_acknowledged_before(void) {
             stop(&engines[i]);
         }
     }
-    WAIT_FOR(!l->leads);
+    WAIT_FOR(!l->leader_term);
     assert_false(wait_for_read(l, loop));
     kl_loop_free(loop);
 }
 
 /* Checks that every node receives the status report of every other node. */
-static void each_hears_what_the_others_tell_of_themselves(void) {
+static void nodes_exchange_status_reports(void) {
     for (size_t i = 0; i < MEMBERS; i++) {
         struct kl_cluster_report r = kl_cluster_no_report;
         r.disk_free_bytes = 1000 + (int64_t)i;
         snprintf(r.hostname, sizeof r.hostname, "host-%zu", i);
-        kl_cluster_tell(engines[i].cluster, &r);
+        kl_cluster_set_report(engines[i].cluster, &r);
     }
     for (size_t i = 0; i < MEMBERS * MEMBERS; i++) {
         struct kl_cluster_state s;
@@ -373,17 +373,17 @@ static void each_hears_what_the_others_tell_of_themselves(void) {
     }
 }
 
-static void three_members_are_one(void **state) {
+static void three_nodes_form_a_cluster(void **state) {
     election_ms = 600;
     start_all();
-    entries_come_out_at_all_in_one_order();
-    each_hears_what_the_others_tell_of_themselves();
-    a_large_entry_costs_no_election();
-    a_read_anywhere_sees_what_was_acknowledged_before();
+    all_nodes_apply_entries_in_one_order();
+    nodes_exchange_status_reports();
+    a_large_entry_causes_no_election();
+    reads_on_any_node_see_acknowledged_writes();
 }
 
 /* Checks that a new leader is elected when the leader stops, and that a restarted node catches up. */
-static void another_takes_over_and_who_comes_back_catches_up(void **state) {
+static void leader_fails_over_and_restarted_nodes_catch_up(void **state) {
     start_all();
     write_some(100);
     struct engine *first = leader();
@@ -397,23 +397,23 @@ static void another_takes_over_and_who_comes_back_catches_up(void **state) {
         stop(&engines[i]);
         write_some(20);
         start(&engines[i]);
-        WAIT_FOR(is_even());
+        WAIT_FOR(all_caught_up());
     }
     assert_same_entries();
 }
 
-static void who_comes_back_knows_how_much_it_lacks(void **state) {
+static void a_restarted_node_learns_the_commit_index(void **state) {
     struct kl_cluster_state s;
     start_all();
     write_some(1);
-    struct engine *l = leader(), *away = l == &engines[0] ? &engines[1] : &engines[0];
-    stop(away);
+    struct engine *l = leader(), *stopped = l == &engines[0] ? &engines[1] : &engines[0];
+    stop(stopped);
     for (int i = 0; i < 10; i++) {
         assert_int_equal(write_at(l, next_number++, 4 << 20), KL_OK);
     }
     uint64_t committed = applied_of(l).index;
-    start(away);
-    WAIT_FOR((kl_cluster_state(away->cluster, &s), s.leader != 0));
+    start(stopped);
+    WAIT_FOR((kl_cluster_state(stopped->cluster, &s), s.leader != 0));
     assert_true(s.commit_index >= committed);
     assert_same_entries();
 }
@@ -424,7 +424,7 @@ static uint64_t first_index(struct engine *e) {
     return s.first_index;
 }
 
-static void say_durable(void) {
+static void report_durable(void) {
     for (size_t i = 0; i < MEMBERS; i++) {
         if (engines[i].cluster) {
             kl_cluster_durable(engines[i].cluster, applied_of(&engines[i]));
@@ -434,23 +434,24 @@ static void say_durable(void) {
 
 /* Checks that log compaction keeps the entries that a stopped node still needs, and discards them once it has caught
  * up. */
-static void the_log_keeps_what_a_member_lacks(void **state) {
+static void the_log_keeps_entries_for_a_stopped_node(void **state) {
     log_keep_bytes = 1 << 20;
     start_all();
     write_some(20);
-    WAIT_FOR(is_even());
-    struct engine *l = leader(), *away = l == &engines[0] ? &engines[1] : &engines[0];
-    stop(away);
-    uint64_t had = applied_of(away).index;
+    WAIT_FOR(all_caught_up());
+    struct engine *l = leader(), *stopped = l == &engines[0] ? &engines[1] : &engines[0];
+    stop(stopped);
+    uint64_t stopped_index = applied_of(stopped).index;
     write_some(50);
-    say_durable();
-    WAIT_FOR(first_index(l) > 1 || !l->leads); /* only the leader knows how much of the log the stopped node has */
+    report_durable();
+    WAIT_FOR(
+        first_index(l) > 1 || !l->leader_term); /* only the leader knows how much of the log the stopped node has */
     for (size_t i = 0; i < MEMBERS; i++) {
-        assert_true(&engines[i] == away || first_index(&engines[i]) <= had + 1);
+        assert_true(&engines[i] == stopped || first_index(&engines[i]) <= stopped_index + 1);
     }
-    start(away);
+    start(stopped);
     for (size_t i = 0; i < MEMBERS; i++) {
-        WAIT_FOR((write_some(1), say_durable(), first_index(&engines[i]) > had + 1));
+        WAIT_FOR((write_some(1), report_durable(), first_index(&engines[i]) > stopped_index + 1));
         stop(&engines[i]); /* restart the node with a compacted log */
         start(&engines[i]);
     }
@@ -458,10 +459,10 @@ static void the_log_keeps_what_a_member_lacks(void **state) {
     assert_same_entries();
 }
 
-static void all_stop_and_go_on_where_they_were(void **state) {
+static void the_cluster_resumes_after_a_full_restart(void **state) {
     start_all();
     write_some(100);
-    WAIT_FOR(is_even());
+    WAIT_FOR(all_caught_up());
     for (size_t i = 0; i < MEMBERS; i++) {
         stop(&engines[i]);
     }
@@ -474,11 +475,11 @@ static void all_stop_and_go_on_where_they_were(void **state) {
 
 /* Checks that a leader without a quorum acknowledges no write and steps down, and that the cluster recovers
  * afterwards. */
-static void without_a_majority_nothing_is_acknowledged(void **state) {
+static void nothing_is_acknowledged_without_a_quorum(void **state) {
     start_all();
     write_some(10);
     struct engine *l = leader();
-    WAIT_FOR(is_even());
+    WAIT_FOR(all_caught_up());
     for (size_t i = 0; i < MEMBERS; i++) {
         if (&engines[i] != l) {
             stop(&engines[i]);
@@ -487,8 +488,8 @@ static void without_a_majority_nothing_is_acknowledged(void **state) {
     enum kl_rc rc = write_at(l, next_number, 100);
     assert_true(rc == KL_E_COMMIT_UNKNOWN || rc == KL_E_NOT_LEADER);
     unknown++;
-    WAIT_FOR(!l->leads);
-    assert_false(kl_cluster_may_read(l->cluster));
+    WAIT_FOR(!l->leader_term);
+    assert_false(kl_cluster_has_lease(l->cluster));
     for (size_t i = 0; i < MEMBERS; i++) {
         if (&engines[i] != l) {
             start(&engines[i]);
@@ -509,7 +510,7 @@ static void cut_connections_and_lost_messages_lose_no_entry(void **state) {
     assert_same_entries();
 }
 
-static void one_with_another_secret_stays_outside(void **state) {
+static void a_node_with_another_secret_cannot_join(void **state) {
     struct kl_err err;
     struct kl_cluster_state s;
     start(&engines[0]);
@@ -524,12 +525,12 @@ static void one_with_another_secret_stays_outside(void **state) {
     assert_same_entries();
 }
 
-static void lost_data_make_no_second_cluster(void **state) {
+static void a_wiped_node_does_not_start_a_second_cluster(void **state) {
     struct kl_cluster_state s;
     start_all();
     write_some(10);
     stop(&engines[0]);
-    kl_dir_remove(engines[0].folder);
+    kl_dir_remove(engines[0].dir);
     engines[0].n = 0;
     engines[0].applied = (struct kl_position){0};
     start(&engines[0]);
@@ -541,13 +542,13 @@ static void lost_data_make_no_second_cluster(void **state) {
 }
 
 /* Returns true if the leader considers the node, with its current member id, a voter. */
-static bool votes(struct engine *e) {
+static bool is_voter(struct engine *e) {
     struct kl_cluster_state own, s;
     kl_cluster_state(e->cluster, &own);
     kl_cluster_state(leader()->cluster, &s);
     for (size_t i = 0; i < s.n_members; i++) {
         if (s.members[i].id == own.members[0].id) {
-            return s.members[i].votes;
+            return s.members[i].is_voter;
         }
     }
     return false;
@@ -555,22 +556,22 @@ static bool votes(struct engine *e) {
 
 static void lose_data(struct engine *e) {
     stop(e);
-    kl_dir_remove(e->folder);
+    kl_dir_remove(e->dir);
     e->n = 0;
     e->applied = (struct kl_position){0};
     start(e);
 }
 
 /* Checks that a node that lost its data directory is replaced automatically, and becomes a voter again. */
-static void who_lost_the_data_gets_them_again(void **state) {
+static void a_wiped_node_is_replaced(void **state) {
     replace_ms = 300;
     start_all();
     write_some(100);
-    WAIT_FOR(is_even());
+    WAIT_FOR(all_caught_up());
     struct engine *lost = leader(), *other = lost == &engines[0] ? &engines[1] : &engines[0];
     lose_data(lost);
     write_some(20);
-    WAIT_FOR(votes(lost));
+    WAIT_FOR(is_voter(lost));
     assert_same_entries();
     stop(other); /* the quorum now requires the replaced node */
     write_some(20);
@@ -584,55 +585,55 @@ static void who_lost_the_data_gets_them_again(void **state) {
         start(l);
     }
     lose_data(other);
-    WAIT_FOR(votes(other));
+    WAIT_FOR(is_voter(other));
     assert_same_entries();
 }
 
 /* Waits until the node has received a snapshot, installs the snapshot in the fake engine, and restarts the node. */
 static void start_from_checkpoint(struct engine *e) {
-    kl_autofree char *store = kl_xprintf("%s/store", e->folder), *file = kl_xprintf("%s/entries", store);
+    kl_autofree char *store = kl_xprintf("%s/store", e->dir), *file = kl_xprintf("%s/entries", store);
     struct kl_buf b = {0};
     struct kl_err err;
-    WAIT_FOR(e->filled);
+    WAIT_FOR(e->snapshot_received);
     stop(e);
-    assert_true(kl_cluster_is_filled(e->folder));
-    assert_int_equal(kl_cluster_install(e->folder, store, &err), KL_OK);
-    assert_false(kl_cluster_is_filled(e->folder));
+    assert_true(kl_cluster_has_pending_snapshot(e->dir));
+    assert_int_equal(kl_cluster_install_snapshot(e->dir, store, &err), KL_OK);
+    assert_false(kl_cluster_has_pending_snapshot(e->dir));
     assert_int_equal(kl_file_read(file, 1 << 20, &b, &err), KL_OK);
     memcpy(&e->applied, b.data, sizeof e->applied);
     memcpy(e->entries, b.data + sizeof e->applied, b.len - sizeof e->applied);
     e->n = (b.len - sizeof e->applied) / sizeof *e->entries;
-    e->filled = false;
+    e->snapshot_received = false;
     kl_buf_deinit(&b);
     start(e);
 }
 
 /* Checks that the log kept for a stopped node is limited by log_keep_bytes, and that the node then catches up by
  * snapshot transfer. */
-static void who_is_away_holds_the_log_within_a_limit_and_gets_a_checkpoint(void **state) {
+static void a_node_that_is_too_far_behind_gets_a_snapshot(void **state) {
     struct kl_cluster_state s;
     election_ms = 600;
     log_keep_bytes = 1 << 20;
     start_all();
     write_some(20);
-    WAIT_FOR(is_even());
-    struct engine *l = leader(), *away = l == &engines[0] ? &engines[1] : &engines[0];
-    stop(away);
-    uint64_t had = applied_of(away).index, term = l->leads;
+    WAIT_FOR(all_caught_up());
+    struct engine *l = leader(), *stopped = l == &engines[0] ? &engines[1] : &engines[0];
+    stop(stopped);
+    uint64_t stopped_index = applied_of(stopped).index, term = l->leader_term;
     for (int i = 0; i < 20; i++) {
         assert_int_equal(write_at(l, next_number++, 100 << 10), KL_OK);
     }
-    WAIT_FOR(is_even());
-    say_durable();
-    WAIT_FOR(first_index(l) > had + 1);
-    assert_true(first_index(l) <= had + 13);
-    start(away);
-    WAIT_FOR(away->filled);
+    WAIT_FOR(all_caught_up());
+    report_durable();
+    WAIT_FOR(first_index(l) > stopped_index + 1);
+    assert_true(first_index(l) <= stopped_index + 13);
+    start(stopped);
+    WAIT_FOR(stopped->snapshot_received);
     uint64_t first = first_index(l);
     write_some(20); /* entries that follow the checkpoint */
     stop(l);
-    start_from_checkpoint(away);
-    WAIT_FOR((kl_cluster_state(away->cluster, &s), s.term >= term && s.first_index > first));
+    start_from_checkpoint(stopped);
+    WAIT_FOR((kl_cluster_state(stopped->cluster, &s), s.term >= term && s.first_index > first));
     write_some(20); /* with the old leader stopped, these commits require the restored node */
     assert_same_entries();
 }
@@ -642,55 +643,57 @@ static void who_is_away_holds_the_log_within_a_limit_and_gets_a_checkpoint(void 
 #define FILE_BYTES ((size_t)5 << 20)
 
 static enum kl_rc open_served(void *ctx, const char *rest, int *ret_fd, struct kl_err *err) {
-    kl_autofree char *path = kl_xprintf("%s/%s", ((struct engine *)ctx)->folder, rest);
+    kl_autofree char *path = kl_xprintf("%s/%s", ((struct engine *)ctx)->dir, rest);
     *ret_fd = open(path, O_RDONLY | O_CLOEXEC);
     return *ret_fd >= 0 ? KL_OK : kl_fail(err, KL_E_FILE_NOT_FOUND, "file %s not found", rest);
 }
 
-static enum kl_rc answer_backwards(
-    void *ctx, uint16_t from, const char *rest, struct kl_slice question, struct kl_buf *answer, struct kl_err *err) {
+static enum kl_rc reply_reversed(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
     if (strcmp(rest, "never") == 0) { /* block until the node stops */
         WAIT_FOR(!((struct engine *)ctx)->cluster);
     }
-    kl_buf_printf(answer, "%u:", from);
-    for (size_t i = question.len; i-- > 0;) {
-        kl_buf_putc(answer, question.ptr[i]);
+    kl_buf_printf(response, "%u:", from);
+    for (size_t i = request.len; i-- > 0;) {
+        kl_buf_putc(response, request.ptr[i]);
     }
     return KL_OK;
 }
 
 static void serve_files(struct engine *e) {
-    kl_peer_serve(e->cluster, &(struct kl_peer_source){"test", open_served, answer_backwards, e});
+    kl_peer_serve(e->cluster, &(struct kl_peer_source){"test", open_served, reply_reversed, e});
 }
 
 static void write_file(struct engine *e, const char *name, size_t bytes) {
-    kl_autofree char *path = kl_xprintf("%s/%s", e->folder, name), *content = kl_xmalloc(bytes + 1);
+    kl_autofree char *path = kl_xprintf("%s/%s", e->dir, name), *content = kl_xmalloc(bytes + 1);
     kl_random_bytes(content, bytes);
     assert_int_equal(kl_file_write_atomic(path, kl_slice(content, bytes), 0600, NULL), KL_OK);
 }
 
-static struct kl_until soon(void) { return (struct kl_until){.deadline_ns = kl_clock_mono_ns() + 300000000}; }
+static struct kl_deadline short_deadline(void) {
+    return (struct kl_deadline){.deadline_ns = kl_clock_mono_ns() + 300000000};
+}
 
 static enum kl_rc fetch(
-    struct engine *to, struct engine *from, const char *name, const struct kl_until *until, struct kl_err *err) {
-    kl_autofree char *full = kl_xprintf("test/%s", name), *path = kl_xprintf("%s/%s", to->folder, name);
+    struct engine *to, struct engine *from, const char *name, const struct kl_deadline *until, struct kl_err *err) {
+    kl_autofree char *full = kl_xprintf("test/%s", name), *path = kl_xprintf("%s/%s", to->dir, name);
     enum kl_rc rc = kl_peer_fetch(
         to->cluster, &(struct kl_peer_fetch){.node = from->at.node, .name = full, .path = path, .until = until}, err);
     if (rc == KL_OK) {
-        kl_autofree char *command = kl_xprintf("cmp '%s' '%s/%s'", path, from->folder, name);
+        kl_autofree char *command = kl_xprintf("cmp '%s' '%s/%s'", path, from->dir, name);
         assert_int_equal(system(command), 0);
     }
     return rc;
 }
 
 /* Checks fetching files from another node and sending it requests, including errors and timeouts. */
-static void files_and_questions_pass_between_members(void **state) {
+static void nodes_exchange_files_and_requests(void **state) {
     struct kl_err err;
-    struct kl_buf answer = {0};
+    struct kl_buf response = {0};
     struct engine *a = &engines[0], *b = &engines[1];
     start_all();
     write_some(1);
-    WAIT_FOR(is_even());
+    WAIT_FOR(all_caught_up());
     serve_files(a);
     write_file(a, "large", FILE_BYTES + 1);
     write_file(a, "empty", 0);
@@ -700,20 +703,20 @@ static void files_and_questions_pass_between_members(void **state) {
     assert_string_equal(err.msg, "file none not found");
     assert_int_equal(fetch(a, b, "large", NULL, &err), KL_E_NOT_FOUND); /* node b has not registered a handler */
 
-    struct kl_until until = soon();
-    struct kl_peer_question q = {.node = 1, .name = "test/now", .text = KL_S("abc"), .until = &until};
-    assert_int_equal(kl_peer_ask(b->cluster, &q, &answer, &err), KL_OK);
-    assert_true(kl_slice_eq_str(kl_buf_view(&answer), "2:cba"));
+    struct kl_deadline until = short_deadline();
+    struct kl_peer_request q = {.node = 1, .name = "test/now", .body = KL_S("abc"), .until = &until};
+    assert_int_equal(kl_peer_call(b->cluster, &q, &response, &err), KL_OK);
+    assert_true(kl_slice_eq_str(kl_buf_view(&response), "2:cba"));
     q.name = "test/never";
-    assert_int_equal(kl_peer_ask(b->cluster, &q, &answer, &err), KL_E_TIMEOUT);
+    assert_int_equal(kl_peer_call(b->cluster, &q, &response, &err), KL_E_TIMEOUT);
     q.node = 77;
-    assert_int_equal(kl_peer_ask(b->cluster, &q, &answer, &err), KL_E_NOT_FOUND);
-    kl_buf_deinit(&answer);
+    assert_int_equal(kl_peer_call(b->cluster, &q, &response, &err), KL_E_NOT_FOUND);
+    kl_buf_deinit(&response);
     struct kl_cluster *c = a->cluster;
     a->cluster = NULL; /* this unblocks the handler of "test/never" */
     kl_cluster_stop(c);
     kl_cluster_free(c);
-    until = soon(); /* without a deadline, the fetch would wait for the node to restart */
+    until = short_deadline(); /* without a deadline, the fetch would wait for the node to restart */
     assert_int_equal(fetch(b, a, "large", &until, &err), KL_E_TIMEOUT);
 }
 
@@ -721,18 +724,18 @@ static void files_and_questions_pass_between_members(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {
-        TEST(three_members_are_one),
-        TEST(another_takes_over_and_who_comes_back_catches_up),
-        TEST(who_comes_back_knows_how_much_it_lacks),
-        TEST(the_log_keeps_what_a_member_lacks),
-        TEST(all_stop_and_go_on_where_they_were),
-        TEST(without_a_majority_nothing_is_acknowledged),
+        TEST(three_nodes_form_a_cluster),
+        TEST(leader_fails_over_and_restarted_nodes_catch_up),
+        TEST(a_restarted_node_learns_the_commit_index),
+        TEST(the_log_keeps_entries_for_a_stopped_node),
+        TEST(the_cluster_resumes_after_a_full_restart),
+        TEST(nothing_is_acknowledged_without_a_quorum),
         TEST(cut_connections_and_lost_messages_lose_no_entry),
-        TEST(one_with_another_secret_stays_outside),
-        TEST(lost_data_make_no_second_cluster),
-        TEST(who_lost_the_data_gets_them_again),
-        TEST(who_is_away_holds_the_log_within_a_limit_and_gets_a_checkpoint),
-        TEST(files_and_questions_pass_between_members),
+        TEST(a_node_with_another_secret_cannot_join),
+        TEST(a_wiped_node_does_not_start_a_second_cluster),
+        TEST(a_wiped_node_is_replaced),
+        TEST(a_node_that_is_too_far_behind_gets_a_snapshot),
+        TEST(nodes_exchange_files_and_requests),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

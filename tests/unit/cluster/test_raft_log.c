@@ -11,19 +11,19 @@
 #include <sys/stat.h>
 #include <cmocka.h>
 
-#define FOLDER KL_TEST_TMP "/raft_log"
-#define MOST 4000
+#define LOG_DIR KL_TEST_TMP "/raft_log"
+#define MAX_ENTRIES 4000
 
 static struct kl__raft_log *log_;
-static struct kl__raft_log_found found;
+static struct kl__raft_log_state found;
 static _Atomic uint64_t synced;
 static uint64_t number;
 static size_t segment_bytes;
 
 /* The contents of a log: the last index, and the term and value of each entry by index. */
 struct content {
-    uint64_t last, terms[MOST];
-    uint32_t values[MOST];
+    uint64_t last, terms[MAX_ENTRIES];
+    uint32_t values[MAX_ENTRIES];
 };
 static struct content written, replayed;
 
@@ -49,7 +49,7 @@ static void on_entry(void *ctx, enum kl__entry_type type, struct kl_position at,
 
 static enum kl_rc open_log(struct kl_err *err) {
     struct kl__raft_log_options o = {
-        .folder = FOLDER, .segment_bytes = segment_bytes, .synced = on_synced, .failed = on_failed};
+        .dir = LOG_DIR, .segment_bytes = segment_bytes, .synced = on_synced, .failed = on_failed};
     memset(&replayed, 0, sizeof(replayed));
     synced = number = 0;
     kl_buf_deinit(&found.base.members);
@@ -122,7 +122,7 @@ static int setup(void **state) {
     memset(&written, 0, sizeof(written));
     segment_bytes = 0;
     log_ = NULL;
-    kl_dir_remove(FOLDER);
+    kl_dir_remove(LOG_DIR);
     reopen();
     return 0;
 }
@@ -131,11 +131,11 @@ static int teardown(void **state) {
     (void)state;
     kl__raft_log_close(log_);
     kl_buf_deinit(&found.base.members);
-    return kl_dir_remove(FOLDER) != KL_OK;
+    return kl_dir_remove(LOG_DIR) != KL_OK;
 }
 
 /* Checks that the term, the vote and the entries survive a restart, including entries that replaced earlier ones. */
-static void test_comes_back(void **state) {
+static void test_survives_restart(void **state) {
     assert_int_equal(found.term, 0);
     assert_true(kl__raft_log_vote(log_, 3, 77));
     append(1, 10, 3, 100);
@@ -162,7 +162,7 @@ static void test_many_segments(void **state) {
     segment_bytes = 16384;
     reopen();
     kl__raft_log_vote(log_, 1, 9);
-    for (uint64_t i = 1, random = 7; i < MOST - 64 && number < 400; random = random * 6364136223846793005 + 1) {
+    for (uint64_t i = 1, random = 7; i < MAX_ENTRIES - 64 && number < 400; random = random * 6364136223846793005 + 1) {
         unsigned n = 1 + (unsigned)(random >> 33) % 20;
         append(i, n, 1 + number / 10, 4 + (random >> 40) % 900);
         i += n;
@@ -184,20 +184,20 @@ static void test_many_segments(void **state) {
 
 /* ---- disk failures ---- */
 
-static struct kl_buf whole; /* contents of the segment file that the test corrupts */
+static struct kl_buf segment_data; /* contents of the segment file that the test corrupts */
 static char path[512];
 
 static void load(uint32_t segment) {
-    char *name = kl__segment_path(FOLDER, segment);
+    char *name = kl__segment_path(LOG_DIR, segment);
     snprintf(path, sizeof(path), "%s", name);
     free(name);
-    kl_buf_clear(&whole);
-    assert_int_equal(kl_file_read(path, SIZE_MAX, &whole, NULL), KL_OK);
+    kl_buf_clear(&segment_data);
+    assert_int_equal(kl_file_read(path, SIZE_MAX, &segment_data, NULL), KL_OK);
 }
 
 static void store(size_t len) {
     FILE *f = fopen(path, "w");
-    assert_int_equal(fwrite(whole.data, 1, len, f), len);
+    assert_int_equal(fwrite(segment_data.data, 1, len, f), len);
     fclose(f);
 }
 
@@ -216,32 +216,32 @@ static void test_every_byte(void **state) {
     append(1, 3, 2, 4);
     sync_log();
     load(1);
-    size_t confirmed = whole.len;
+    size_t confirmed = segment_data.len;
     append(4, 2, 2, 4);
     sync_log();
     kl__raft_log_close(log_);
     log_ = NULL;
     load(1);
-    for (size_t i = confirmed; i < whole.len; i++) {
+    for (size_t i = confirmed; i < segment_data.len; i++) {
         store(i);
         assert_int_equal(try_log(), KL_OK);
         assert_in_range(replayed.last, 3, 4);
         assert_same(1, replayed.last);
-        whole.data[i] = (char)(whole.data[i] ^ 1 << i % 8);
-        store(whole.len);
+        segment_data.data[i] = (char)(segment_data.data[i] ^ 1 << i % 8);
+        store(segment_data.len);
         assert_int_equal(try_log(), KL_OK);
         assert_in_range(replayed.last, 3, 4);
         assert_same(1, replayed.last);
-        whole.data[i] = (char)(whole.data[i] ^ 1 << i % 8);
+        segment_data.data[i] = (char)(segment_data.data[i] ^ 1 << i % 8);
     }
     /* Corruption before the last sync is an error, because later records prove that those bytes had been synced. */
     for (size_t i = 0; i < confirmed; i++) {
-        whole.data[i] = (char)(whole.data[i] ^ 4);
-        store(whole.len);
+        segment_data.data[i] = (char)(segment_data.data[i] ^ 4);
+        store(segment_data.len);
         assert_int_equal(try_log(), KL_E_CORRUPT);
-        whole.data[i] = (char)(whole.data[i] ^ 4);
+        segment_data.data[i] = (char)(segment_data.data[i] ^ 4);
     }
-    store(whole.len);
+    store(segment_data.len);
     assert_int_equal(try_log(), KL_OK);
     assert_same(1, 5);
 }
@@ -260,8 +260,8 @@ static void test_lost_segment(void **state) {
     log_ = NULL;
     for (uint32_t segment = 1; segment < 5; segment++) {
         load(segment);
-        size_t end = whole.len;
-        while (whole.data[end - 1] == 0) { /* skip the zeros with which the segment was preallocated */
+        size_t end = segment_data.len;
+        while (segment_data.data[end - 1] == 0) { /* skip the zeros with which the segment was preallocated */
             end--;
         }
         store(end - 1);
@@ -271,13 +271,13 @@ static void test_lost_segment(void **state) {
         remove(path);
         /* a missing first segment is detected later, by the Raft core */
         assert_int_equal(try_log(), segment == 1 ? KL_OK : KL_E_CORRUPT);
-        store(whole.len);
+        store(segment_data.len);
     }
 }
 
 /* Checks log compaction, which recycles old segment files by overwriting them. The first compaction must discard
  * nothing, because its base file cannot be written. */
-static void test_forgets(void **state) {
+static void test_compaction(void **state) {
     kl__raft_log_close(log_);
     log_ = NULL;
     segment_bytes = 1000;
@@ -288,18 +288,18 @@ static void test_forgets(void **state) {
         if (i % 40 == 39) {
             struct kl__raft_log_base base = {{i - 10, 1}, 3, {0}};
             kl_buf_puts(&base.members, "members");
-            assert_int_equal(i == 39 ? mkdir(FOLDER "/base", 0700) : 0, 0);
-            kl__raft_log_forget(log_, &base, i - 20);
+            assert_int_equal(i == 39 ? mkdir(LOG_DIR "/base", 0700) : 0, 0);
+            kl__raft_log_compact(log_, &base, i - 20);
         }
         if (i == 39) {
             assert_true(kl__raft_log_vote(log_, 1, 6)); /* the vote blocks until the compaction attempt has finished */
             assert_readable(1, 40);
-            assert_int_equal(rmdir(FOLDER "/base"), 0);
+            assert_int_equal(rmdir(LOG_DIR "/base"), 0);
         }
     }
     assert_true(kl__raft_log_vote(log_, 2, 6));
     assert_readable(179, 200);
-    char *first = kl__segment_path(FOLDER, 1);
+    char *first = kl__segment_path(LOG_DIR, 1);
     assert_false(kl_path_exists(first));
     free(first);
     reopen();
@@ -314,7 +314,7 @@ static void test_forgets(void **state) {
     kl__raft_log_close(log_);
     log_ = NULL;
     for (off_t bytes = 38; bytes >= 0; bytes--) { /* a truncated base file is corrupt at every length */
-        assert_int_equal(truncate(FOLDER "/base", bytes), 0);
+        assert_int_equal(truncate(LOG_DIR "/base", bytes), 0);
         assert_int_equal(open_log(&err), KL_E_CORRUPT);
     }
 }
@@ -349,15 +349,15 @@ static void test_full_disk(void **state) {
     kl_fault_set("raft_log.room:1+");
     append(1, 1, 1, 40000);
     sync_log();
-    assert_int_equal(kl__raft_log_room(log_), KL_ROOM_LOW);
+    assert_int_equal(kl__raft_log_disk_space(log_), KL_SPACE_LOW);
     append(2, 1, 1, 60000);
     append(3, 1, 1, 10);
     assert_true(kl__raft_log_vote(log_, 2, 7));
-    assert_int_equal(kl__raft_log_room(log_), KL_ROOM_NONE);
+    assert_int_equal(kl__raft_log_disk_space(log_), KL_SPACE_NONE);
     assert_int_equal(synced, 1);
     kl_fault_set(NULL);
     sync_log();
-    assert_int_equal(kl__raft_log_room(log_), KL_ROOM_AMPLE);
+    assert_int_equal(kl__raft_log_disk_space(log_), KL_SPACE_AMPLE);
 
     /* After a restart on a full disk there is no reserve, so a vote has to wait too. An append that is still waiting
      * when the log closes was never acknowledged, and is dropped. */
@@ -367,7 +367,7 @@ static void test_full_disk(void **state) {
     assert_same(1, 3);
     assert_false(kl__raft_log_vote(log_, 3, 8));
     kl_fault_set(NULL);
-    WAIT_FOR(kl__raft_log_room(log_) == KL_ROOM_AMPLE);
+    WAIT_FOR(kl__raft_log_disk_space(log_) == KL_SPACE_AMPLE);
     kl_fault_set("raft_log.room:1+");
     append(4, 1, 3, 200000);
     reopen();
@@ -378,11 +378,11 @@ static void test_full_disk(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test_setup_teardown(test_comes_back, setup, teardown),
+        cmocka_unit_test_setup_teardown(test_survives_restart, setup, teardown),
         cmocka_unit_test_setup_teardown(test_many_segments, setup, teardown),
         cmocka_unit_test_setup_teardown(test_every_byte, setup, teardown),
         cmocka_unit_test_setup_teardown(test_lost_segment, setup, teardown),
-        cmocka_unit_test_setup_teardown(test_forgets, setup, teardown),
+        cmocka_unit_test_setup_teardown(test_compaction, setup, teardown),
         cmocka_unit_test_setup_teardown(test_failing_disk, setup, teardown),
         cmocka_unit_test_setup_teardown(test_full_disk, setup, teardown),
     };

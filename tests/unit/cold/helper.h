@@ -22,8 +22,9 @@ static inline const char *file_in_world(const char *name) {
 
 /* Creates a kl_cold with access to the fixture's directory and the given cache size. The caller must free it. */
 static inline struct kl_cold *cold_new(size_t cache_bytes) {
-    const char *folders[] = {world.path};
-    return kl_cold_new(&(struct kl_cold_options){.folders = folders, .n_folders = 1, .cache_bytes = cache_bytes});
+    const char *directories[] = {world.path};
+    return kl_cold_new(
+        &(struct kl_cold_options){.directories = directories, .n_directories = 1, .cache_bytes = cache_bytes});
 }
 
 /* ---- rows ---- */
@@ -189,8 +190,8 @@ static inline void rows_init(struct rows *r, const struct kl_table *t, size_t n)
             row->head.tombstone = seeded_below(2);
             row->head.prev_seq = 1 + (int64_t)seeded_below((uint64_t)seq - 1);
             /* a tombstone written without reading the deleted row has origin_seq 0; see store.h */
-            bool unseen = row->head.tombstone && seeded_below(2);
-            row->head.origin_seq = unseen ? 0 : 1 + (int64_t)seeded_below((uint64_t)row->head.prev_seq);
+            bool blind_delete = row->head.tombstone && seeded_below(2);
+            row->head.origin_seq = blind_delete ? 0 : 1 + (int64_t)seeded_below((uint64_t)row->head.prev_seq);
         }
         row->vals = KL_ARENA_ARRAY(&r->arena, struct kl_val, t->n_cols);
         for (size_t c = 0; c < t->n_cols; c++) {

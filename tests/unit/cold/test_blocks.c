@@ -43,7 +43,7 @@ static size_t n_cached(struct kl_cold *c, const struct kl_segment *s) {
 
 /* Checks that the cache evicts the least recently used block, and that an evicted block stays valid while it is
  * referenced. */
-static void the_cache_keeps_what_was_used_last(void **state) {
+static void the_cache_evicts_the_least_recently_used_block(void **state) {
     struct kl_cold *c = cold_new(0);
     struct kl_table *t = every_type("t");
     const char *file = file_in_world("a.parquet");
@@ -55,10 +55,10 @@ static void the_cache_keeps_what_was_used_last(void **state) {
     OK(write_rows(c, &r, file, &s, &world.err));
     OK(kl_cold_block(c, t, &s, file, 0, &b, &world.err));
     assert_null(kl_cold_cached(c, &s, 0)); /* with a cache size of 0, nothing is cached */
-    size_t room = kl_block_bytes(b) * 7 / 2;
+    size_t cache_bytes = kl_block_bytes(b) * 7 / 2;
     kl_block_release(b);
     kl_cold_free(c);
-    c = cold_new(room);
+    c = cold_new(cache_bytes);
     for (size_t g = 0; g < 3; g++) {
         OK(kl_cold_block(c, t, &s, file, g, &b, &world.err));
         kl_block_release(b);
@@ -69,7 +69,7 @@ static void the_cache_keeps_what_was_used_last(void **state) {
     OK(kl_cold_block(c, t, &s, file, 5, &b, &world.err));
     kl_block_release(b);
     kl_cold_stats(c, &stats);
-    assert_in_range(stats.cache_bytes, 1, room);
+    assert_in_range(stats.cache_bytes, 1, cache_bytes);
     assert_int_equal(stats.cache_misses, 4);
     assert_int_equal(stats.cache_hits, 4);
     assert_null(kl_cold_cached(c, &s, 1)); /* the least recently used block was evicted */
@@ -152,10 +152,10 @@ static void many_readers(void **state) {
     rows_init(&more, t, 4000);
     OK(write_rows(c, &r, file, &s, &world.err));
     OK(kl_cold_block(c, t, &s, file, 0, &b, &world.err));
-    size_t room = kl_block_bytes(b) * 7 / 2;
+    size_t cache_bytes = kl_block_bytes(b) * 7 / 2;
     kl_block_release(b);
     kl_cold_free(c);
-    c = cold_new(room);
+    c = cold_new(cache_bytes);
     struct reader readers[READERS];
     for (int i = 0; i < READERS; i++) {
         readers[i] =
@@ -180,7 +180,7 @@ int main(void) {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, world_setup, world_teardown)
     const struct CMUnitTest tests[] = {
         TEST(rows_are_found_by_seq),
-        TEST(the_cache_keeps_what_was_used_last),
+        TEST(the_cache_evicts_the_least_recently_used_block),
         TEST(many_readers),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -54,7 +54,7 @@ static void both_zeros_survive(void **state) {
 }
 
 /* Checks a segment with a single row, and one with strings of 1 MiB. */
-static void one_row_and_long_texts(void **state) {
+static void one_row_and_long_strings(void **state) {
     struct kl_cold *c = cold_new(0);
     struct kl_table *t = every_type("t");
     struct rows r;
@@ -143,7 +143,7 @@ static void get(const struct kl_table *t, struct kl_slice row, int64_t seq, cons
 }
 
 /* Checks that a segment is read correctly after columns are renamed, dropped, added and changed in type. */
-static void later_versions_read_it(void **state) {
+static void later_schema_versions_read_the_segment(void **state) {
     struct kl_cold *c = cold_new(0);
     struct kl_table *t = every_type("t");
     const char *file = file_in_world("a.parquet");
@@ -292,7 +292,7 @@ static size_t group_of(const struct kl_segment *s, uint64_t at) {
 }
 
 /* Checks that a corrupt byte fails only the row group that depends on it, and always fails verification of the file. */
-static void damage_is_noticed_where_it_matters(void **state) {
+static void corruption_affects_only_its_row_group(void **state) {
     struct kl_cold *c = cold_new(0);
     struct kl_table *t = every_type("t");
     const char *file = file_in_world("a.parquet");
@@ -303,11 +303,11 @@ static void damage_is_noticed_where_it_matters(void **state) {
     for (unsigned i = 0; i < 100; i++) {
         uint64_t at = i < 20 ? i / 2 * (s.bytes - 1) / 9 : seeded_below(s.bytes);
         at = i % 2 ? s.bytes - 1 - seeded_below(10000) : at; /* half of the time, pick a byte in or near the footer */
-        size_t damaged = group_of(&s, at);
+        size_t corrupt_group = group_of(&s, at);
         char bits = (char)(1 + seeded_below(255));
         flip(file, at, bits);
         for (size_t g = 0; g < s.n_groups; g++) {
-            if (g == damaged) {
+            if (g == corrupt_group) {
                 expect_error(c, t, &s, file, g, KL_E_CORRUPT);
             } else {
                 struct kl_block *b;
@@ -383,12 +383,12 @@ int main(void) {
     const struct CMUnitTest tests[] = {
         TEST(every_value_survives),
         TEST(both_zeros_survive),
-        TEST(one_row_and_long_texts),
+        TEST(one_row_and_long_strings),
         TEST(wide_tables),
         TEST(odd_file_names),
-        TEST(later_versions_read_it),
+        TEST(later_schema_versions_read_the_segment),
         TEST(failures_leave_no_file),
-        TEST(damage_is_noticed_where_it_matters),
+        TEST(corruption_affects_only_its_row_group),
         TEST(columns_of_another_version),
         TEST(embeddings_of_older_files),
     };

@@ -50,7 +50,7 @@ static void assert_same_value(const struct kl_val *a, const struct kl_val *b) {
 }
 
 /* Checks that all fields of a segment survive encoding and decoding. */
-static void records_come_back(void **state) {
+static void records_round_trip(void **state) {
     struct kl_segment_col cols[16];
     struct kl_segment s = example(cols), back;
     struct kl_arena arena = {0};
@@ -85,7 +85,7 @@ static void records_come_back(void **state) {
 
 /* Checks that truncated, overlong or inconsistent records are rejected, and that random corruption is handled
  * safely. */
-static void damaged_records_are_refused(void **state) {
+static void corrupt_records_are_rejected(void **state) {
     struct kl_segment_col cols[16];
     struct kl_segment s = example(cols), back;
     struct kl_arena arena = {0};
@@ -185,8 +185,8 @@ static void manifest(void **state) {
 int main(void) {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, world_setup, world_teardown)
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(records_come_back),
-        cmocka_unit_test(damaged_records_are_refused),
+        cmocka_unit_test(records_round_trip),
+        cmocka_unit_test(corrupt_records_are_rejected),
         TEST(a_written_segment_has_a_record),
         TEST(manifest),
     };

@@ -6,7 +6,7 @@
 static bool ordered(uint8_t type) { return type != KL_T_JSON && type != KL_T_FILE && type != KL_T_EMBEDDING; }
 
 /* Checks with random rows that every value is within its column's bounds, and that the NULL counts are exact. */
-static void bounds_hold_every_value(void **state) {
+static void bounds_contain_every_value(void **state) {
     struct kl_cold *c = cold_new(0);
     struct kl_table *t = every_type("t");
     for (int round = 0; round < 20; round++) {
@@ -39,25 +39,25 @@ static void bounds_hold_every_value(void **state) {
 
 /* ---- comparison with DuckDB ---- */
 
-struct answer {
+struct result_sink {
     struct kl_sink base;
     struct kl_buf text;
 };
-static enum kl_rc answer_begin(struct kl_sink *b, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
+static enum kl_rc result_begin(struct kl_sink *b, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     assert_int_equal(n, 1);
     return KL_OK;
 }
-static enum kl_rc answer_row(struct kl_sink *b, const struct kl_val *v, struct kl_err *err) {
-    struct answer *a = (struct answer *)b;
+static enum kl_rc result_row(struct kl_sink *b, const struct kl_val *v, struct kl_err *err) {
+    struct result_sink *a = (struct result_sink *)b;
     kl_buf_slice(&a->text, v->null ? KL_S("NULL") : kl_val_slice(v));
     kl_buf_putc(&a->text, '\n');
     return KL_OK;
 }
-static void answer_end(struct kl_sink *b, uint64_t n) {}
-static void answer_message(struct kl_sink *b, uint64_t n, struct kl_slice m) {}
+static void result_end(struct kl_sink *b, uint64_t n) {}
+static void result_message(struct kl_sink *b, uint64_t n, struct kl_slice m) {}
 
-static void expect_answer(struct kl_duck *d, const char *sql, const char *want) {
-    struct answer a = {.base = {answer_begin, answer_row, answer_end, answer_message}};
+static void expect_result(struct kl_duck *d, const char *sql, const char *want) {
+    struct result_sink a = {.base = {result_begin, result_row, result_end, result_message}};
     OK(kl_duck_run(d, &(struct kl_duck_query){.sql = kl_slice_str(sql)}, &a.base, &world.err));
     kl_buf_putc(&a.text, 0);
     if (strcmp(a.text.data, want) != 0) {
@@ -76,18 +76,18 @@ static void put_bound(const struct kl_val *v, struct kl_buf *out) {
 
 /* Checks that DuckDB finds the same statistics, row groups and logical types in the file. Bounds are compared only for
  * types that DuckDB prints and orders in the same way. */
-static void duckdb_finds_the_same(void **state) {
+static void statistics_match_duckdb(void **state) {
     static const char *const names[] = {"id", "i2", "i4", "ts", "d", "tm", "d4", "d9", "d18", "d38", "b"};
     struct kl_cold *c = cold_new(0);
     struct kl_table *t = every_type("t");
-    const char *file = file_in_world("a.parquet"), *folders[] = {world.path};
+    const char *file = file_in_world("a.parquet"), *directories[] = {world.path};
     struct kl_duck *d;
     struct rows r;
     struct kl_segment s;
     char sql[4096];
     rows_init(&r, t, 7000);
     OK(write_rows(c, &r, file, &s, &world.err));
-    OK(kl_duck_new(&(struct kl_duck_options){.folders = folders, .n_folders = 1}, &d, &world.err));
+    OK(kl_duck_new(&(struct kl_duck_options){.directories = directories, .n_directories = 1}, &d, &world.err));
     for (size_t i = 0; i < KL_LEN(names); i++) {
         const struct kl_segment_col *col = &s.cols[kl_table_col(t, kl_slice_str(names[i]))];
         struct kl_buf want = {0};
@@ -99,7 +99,7 @@ static void duckdb_finds_the_same(void **state) {
         snprintf(sql, sizeof(sql),
             "SELECT concat_ws(' ', min(%s), max(%s), count(*) - count(%s)) FROM read_parquet('%s')", names[i], names[i],
             names[i], file);
-        expect_answer(d, sql, want.data);
+        expect_result(d, sql, want.data);
         kl_buf_deinit(&want);
     }
     struct kl_buf want = {0};
@@ -111,12 +111,12 @@ static void duckdb_finds_the_same(void **state) {
         "SELECT concat_ws(' ', row_group_num_rows, stats_max_value) FROM parquet_metadata('%s') "
         "WHERE path_in_schema = '_seq' ORDER BY row_group_id",
         file);
-    expect_answer(d, sql, want.data);
+    expect_result(d, sql, want.data);
     snprintf(sql, sizeof(sql),
         "SELECT concat_ws(' ', name, coalesce(logical_type, '')) FROM parquet_schema('%s') "
         "WHERE name IN ('_deleted', 't', 'j', 'd38', 'u') ORDER BY name",
         file);
-    expect_answer(d, sql,
+    expect_result(d, sql,
         "_deleted \nd38 DecimalType(scale=10, precision=38)\nj JsonType()\nt \n"
         "u UUIDType()\n");
     kl_buf_deinit(&want);
@@ -157,7 +157,7 @@ static void expect_bounds(struct kl_cold *c, const struct kl_table *t, const str
 #define TOP4 TOP TOP TOP TOP
 
 /* Checks that bounds are truncated to 64 bytes, and that a truncated upper bound is rounded up or omitted. */
-static void long_values_are_cut(void **state) {
+static void long_bounds_are_truncated(void **state) {
     struct kl_cold *c = cold_new(0);
     struct kl_table *t = every_type("t");
     int text = kl_table_col(t, KL_S("t")), bytes = kl_table_col(t, KL_S("bytes"));
@@ -187,7 +187,7 @@ static void long_values_are_cut(void **state) {
 }
 
 /* Checks that NaN is ordered above all other doubles in the bounds. */
-static void nan_is_above_all(void **state) {
+static void nan_is_the_largest_value(void **state) {
     struct kl_cold *c = cold_new(0);
     struct kl_table *t = every_type("t");
     int f8 = kl_table_col(t, KL_S("f8"));
@@ -208,10 +208,10 @@ static void nan_is_above_all(void **state) {
 int main(void) {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, world_setup, world_teardown)
     const struct CMUnitTest tests[] = {
-        TEST(bounds_hold_every_value),
-        TEST(duckdb_finds_the_same),
-        TEST(long_values_are_cut),
-        TEST(nan_is_above_all),
+        TEST(bounds_contain_every_value),
+        TEST(statistics_match_duckdb),
+        TEST(long_bounds_are_truncated),
+        TEST(nan_is_the_largest_value),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -365,7 +365,7 @@ static void test_recursive_query_reads_the_table_again(void **state) {
 }
 
 /* Checks that results stay correct when more plans are used than the cache of prepared plans can hold. */
-static void test_cache_forgets_the_oldest(void **state) {
+static void test_plan_cache_eviction(void **state) {
     struct kl_duck *small;
     struct kl_err err = {0};
     struct kl_duck_options options = {.max_prepared = 2};
@@ -389,7 +389,7 @@ static struct kl_val unknown(const char *s) {
     return v;
 }
 
-static void test_a_plan_takes_no_more_with_each_run(void **state) {
+static void test_repeated_runs_do_not_leak_memory(void **state) {
     struct kl_duck_query q = {.plan_id = next_plan++, .sql = KL_S("SELECT 1")};
     size_t after_some = 0;
     for (int i = 0; i < 6000; i++) {
@@ -404,7 +404,7 @@ static void test_a_plan_takes_no_more_with_each_run(void **state) {
 }
 
 /* Checks that an untyped string parameter takes its type from the context, and that a missing parameter is an error. */
-static void test_open_text_takes_the_type_it_meets(void **state) {
+static void test_untyped_parameters_take_the_context_type(void **state) {
     struct kl_val vals[] = {kl_val_i64(1), kl_val_text(KL_S("x")), kl_val_i64(2), kl_val_text(KL_S("2"))};
     struct mem_table t = {.cols = ab, .n_cols = 2, .vals = vals, .n_rows = 2};
     struct kl_duck_scan scan = {ab, 2};
@@ -542,7 +542,7 @@ static void test_sink_stops_the_scan(void **state) {
     text_sink_deinit(&sink);
 }
 
-static void test_source_errors_arrive_whole(void **state) {
+static void test_source_errors_are_preserved(void **state) {
     struct kl_val vals[] = {kl_val_i64(1), kl_val_text(KL_S("x")), kl_val_i64(2), kl_val_text(KL_S("y"))};
     struct mem_table t = {.cols = ab, .n_cols = 2, .vals = vals, .n_rows = 2, .fail_at = 2};
     struct kl_duck_scan scan = {ab, 2};
@@ -559,7 +559,7 @@ static void test_source_errors_arrive_whole(void **state) {
 }
 
 /* Checks the codes and messages of DuckDB's errors, and that queries cannot access files, extensions or settings. */
-static void test_error_texts(void **state) {
+static void test_error_messages(void **state) {
     struct kl_duck_query q = {0};
     static const struct {
         const char *sql;
@@ -648,14 +648,14 @@ static void expect_file(struct kl_duck *d, const char *format, const char *file,
 
 /* Checks that only files under the allowed directories are accessible, including nested directories and names with
  * special characters. */
-static void test_files_below_the_folders_only(void **state) {
+static void test_file_access_is_limited_to_allowed_directories(void **state) {
     char root[400], odd[450], inner[500], file[600];
     snprintf(root, sizeof(root), "%s/duck-%d", KL_TEST_TMP, (int)getpid());
     snprintf(odd, sizeof(odd), "%s/it's [1], \"x\"", root);
     snprintf(inner, sizeof(inner), "%s/inner", odd);
-    assert_int_equal(kl_dir_make(inner, 0700, NULL), KL_OK);
-    const char *folders[] = {inner, odd};
-    struct kl_duck_options options = {.folders = folders, .n_folders = 2};
+    assert_int_equal(kl_dir_create(inner, 0700, NULL), KL_OK);
+    const char *directories[] = {inner, odd};
+    struct kl_duck_options options = {.directories = directories, .n_directories = 2};
     struct kl_err err = {0};
     struct kl_duck *d;
     if (kl_duck_new(&options, &d, &err) != KL_OK) {
@@ -682,7 +682,7 @@ static void test_files_below_the_folders_only(void **state) {
     kl_dir_remove(root);
 }
 
-static void test_plan_zero_is_not_kept(void **state) {
+static void test_plan_zero_is_not_cached(void **state) {
     for (int i = 0; i < 3; i++) {
         char sql[32], want[8];
         snprintf(sql, sizeof(sql), "SELECT %d", i);
@@ -711,19 +711,19 @@ int main(void) {
         cmocka_unit_test(test_planner_stops_safely),
         cmocka_unit_test(test_projection_reaches_the_source),
         cmocka_unit_test(test_recursive_query_reads_the_table_again),
-        cmocka_unit_test(test_cache_forgets_the_oldest),
-        cmocka_unit_test(test_a_plan_takes_no_more_with_each_run),
-        cmocka_unit_test(test_open_text_takes_the_type_it_meets),
+        cmocka_unit_test(test_plan_cache_eviction),
+        cmocka_unit_test(test_repeated_runs_do_not_leak_memory),
+        cmocka_unit_test(test_untyped_parameters_take_the_context_type),
         cmocka_unit_test(test_session_functions),
         cmocka_unit_test(test_division_and_distance),
         cmocka_unit_test(test_deadline_and_cancel),
         cmocka_unit_test(test_cancel_from_another_thread),
         cmocka_unit_test(test_sink_stops_the_scan),
-        cmocka_unit_test(test_source_errors_arrive_whole),
-        cmocka_unit_test(test_error_texts),
+        cmocka_unit_test(test_source_errors_are_preserved),
+        cmocka_unit_test(test_error_messages),
         cmocka_unit_test(test_memory_limit),
-        cmocka_unit_test(test_files_below_the_folders_only),
-        cmocka_unit_test(test_plan_zero_is_not_kept),
+        cmocka_unit_test(test_file_access_is_limited_to_allowed_directories),
+        cmocka_unit_test(test_plan_zero_is_not_cached),
         cmocka_unit_test(test_postgres_settings),
     };
     return cmocka_run_group_tests(tests, setup, teardown);

@@ -23,11 +23,11 @@ struct harness {
     struct kl_engine_loop *el;
     struct kl_engine_listener listener;
     unsigned writers;
-    size_t cache_bytes;   /* size of both the row cache and the partition cache; 0 disables them */
-    bool follows;         /* run the engine as a follower that applies another engine's commits with kl_engine_follow */
-    size_t bulk_ops;      /* value of the store's bulk_ops option */
-    const char *once_key; /* idempotency key for subsequent requests, or NULL for none */
-    bool keep_transaction; /* whether subsequent requests may leave their transaction open */
+    size_t cache_bytes; /* size of both the row cache and the partition cache; 0 disables them */
+    bool follows;       /* run the engine as a follower that applies another engine's commits with kl_engine_follow */
+    size_t bulk_ops;    /* value of the store's bulk_ops option */
+    const char *idempotency_key; /* idempotency key for subsequent requests, or NULL for none */
+    bool keep_transaction;       /* whether subsequent requests may leave their transaction open */
 };
 
 /* The result of a request. In `text`, cells are separated by `|`, and each row or status message is one line. */
@@ -106,13 +106,15 @@ static void h_done(struct kl_exec *x) {
 }
 
 /* Returns the output so far, which the engine stores as the response of an idempotent request. */
-static struct kl_slice h_answered(struct kl_exec *x) { return kl_buf_view(&((struct h_request *)x->ctx)->sink.out); }
+static struct kl_slice h_get_response(struct kl_exec *x) {
+    return kl_buf_view(&((struct h_request *)x->ctx)->sink.out);
+}
 
 /* Replaces the output with the stored response of a repeated idempotent request. */
-static void h_answer(struct kl_exec *x, struct kl_slice answered) {
+static void h_set_response(struct kl_exec *x, struct kl_slice response) {
     struct kl_buf *out = &((struct h_request *)x->ctx)->sink.out;
     kl_buf_clear(out);
-    kl_buf_slice(out, answered);
+    kl_buf_slice(out, response);
 }
 
 /* Submits the request to the engine. Runs on the event loop. */
@@ -139,10 +141,10 @@ static inline void h_exec(struct harness *h, const char *user, enum kl_role role
     r.exec.sink = &r.sink.sink;
     r.exec.arena = &r.arena;
     r.exec.done = h_done;
-    r.exec.once_key = h->once_key != NULL ? kl_slice_str(h->once_key) : KL_SLICE_NONE;
+    r.exec.idempotency_key = h->idempotency_key != NULL ? kl_slice_str(h->idempotency_key) : KL_SLICE_NONE;
     r.exec.keep_transaction = h->keep_transaction;
-    r.exec.answered = h_answered;
-    r.exec.answer = h_answer;
+    r.exec.get_response = h_get_response;
+    r.exec.set_response = h_set_response;
     r.exec.ctx = &r;
     r.task.run = h_start;
     kl_loop_post(h->loop, &r.task);
@@ -185,7 +187,7 @@ static inline enum kl_rc h_open(struct harness *h, struct kl_err *err) {
         .follows = h->follows,
         .query_threads = 2,
         .job_retries = 2,
-        .job_pause_ms = 5,
+        .job_retry_delay_ms = 5,
         .max_sql_bytes = 1 << 20,
         .max_params = 50,
         .max_param_bytes = 1 << 19,
@@ -223,7 +225,7 @@ static inline void h_make_dir(struct harness *h, const char *name) {
     struct kl_err err;
     snprintf(h->dir, sizeof(h->dir), "%s/%s-%d", KL_TEST_TMP, name, (int)getpid());
     kl_dir_remove(h->dir);
-    KL_ASSERT(kl_dir_make(h->dir, 0700, &err) == KL_OK);
+    KL_ASSERT(kl_dir_create(h->dir, 0700, &err) == KL_OK);
 }
 
 #endif

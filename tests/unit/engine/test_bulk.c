@@ -30,7 +30,7 @@ static int teardown(void **state) {
     return 0;
 }
 
-static void must(const char *user, const char *text) {
+static void exec_ok(const char *user, const char *text) {
     h_exec(&H, user, KL_ROLE_SYSTEM, text, &A);
     if (A.rc != KL_OK) {
         fail_msg("%.300s\n  failed: %s", text, A.err);
@@ -74,17 +74,17 @@ static int choose_keys(const struct partition *p, int keys[]) {
  * is a duplicate. */
 static bool add_insert(const struct partition *p, int *at, struct partition *after) {
     int keys[122], n = choose_keys(p, keys);
-    bool taken = false;
+    bool duplicate = false;
     *after = *p;
     *at += sprintf(sql + *at, "INSERT INTO k.t%d (id, v) VALUES ", p->table);
     for (int i = 0; i < n; i++) {
         *at += sprintf(sql + *at, "%s(%d, 'v')", i > 0 ? ", " : "", keys[i]);
-        taken |= after->has[keys[i]];
+        duplicate |= after->has[keys[i]];
         after->has[keys[i]] = true;
         after->top = KL_MAX(after->top, keys[i]);
     }
     *at += sprintf(sql + *at, ";");
-    return taken;
+    return duplicate;
 }
 
 /* Runs one INSERT into `p`, or a transaction that inserts into `p` and `q` and then commits or rolls back. Both
@@ -94,19 +94,20 @@ static void insert(struct partition *p, struct partition *q) {
     /* kind is 0 for a committed transaction, 1 for a rolled-back one, and otherwise a single statement */
     int at = 0, kind = pick(6);
     at += sprintf(sql, "%s", kind < 2 ? "BEGIN;" : "");
-    bool taken = add_insert(p, &at, &after_p);
+    bool duplicate = add_insert(p, &at, &after_p);
     if (kind < 2) {
-        taken = add_insert(q == p ? &after_p : q, &at, &after_q) || taken;
+        duplicate = add_insert(q == p ? &after_p : q, &at, &after_q) || duplicate;
         sprintf(sql + at, "%s;", kind == 0 ? "COMMIT" : "ROLLBACK");
     }
     h_exec(&H, p->user, KL_ROLE_USER, sql, &A);
-    if (A.rc != (taken ? KL_E_CONSTRAINT : KL_OK)) {
-        fail_msg("%.200s\n  returned %d (%s), but the keys were %s", sql, A.rc, A.err, taken ? "duplicates" : "new");
+    if (A.rc != (duplicate ? KL_E_CONSTRAINT : KL_OK)) {
+        fail_msg(
+            "%.200s\n  returned %d (%s), but the keys were %s", sql, A.rc, A.err, duplicate ? "duplicates" : "new");
     }
-    if (!taken && kind != 1) {
+    if (!duplicate && kind != 1) {
         *p = after_p;
     }
-    if (!taken && kind == 0) {
+    if (!duplicate && kind == 0) {
         *q = after_q;
     }
 }
@@ -114,7 +115,7 @@ static void insert(struct partition *p, struct partition *q) {
 static void remove_some(struct partition *p) {
     int from = pick(2) == 0 ? p->top - pick(50) : pick(KEYS), to = from + pick(60);
     sprintf(sql, "DELETE FROM k.t%d WHERE id BETWEEN %d AND %d", p->table, from, to);
-    must(p->user, sql);
+    exec_ok(p->user, sql);
     for (int i = KL_MAX(from, 0); i <= to && i < KEYS; i++) {
         p->has[i] = false;
     }
@@ -128,18 +129,18 @@ static void check(const struct partition *p) {
         sum += p->has[i] ? i : 0;
     }
     sprintf(sql, "SELECT count(*), coalesce(sum(id), 0) FROM k.t%d", p->table);
-    must(p->user, sql);
+    exec_ok(p->user, sql);
     sprintf(expected, "%lld|%lld\n", n, sum);
     assert_string_equal(A.text, expected);
 }
 
 /* Runs random inserts and deletes, and compares each result and the final contents with the model. */
-static void taken_keys_are_found(void **state) {
+static void duplicate_keys_are_detected(void **state) {
     (void)state;
-    must("root", "CREATE NAMESPACE k");
+    exec_ok("root", "CREATE NAMESPACE k");
     for (int t = 0; t < TABLES; t++) {
         sprintf(sql, "CREATE TABLE k.t%d (id INT PRIMARY KEY, v TEXT) WITH (TYPE='USER')", t);
-        must("root", sql);
+        exec_ok("root", sql);
     }
     for (int i = 0; i < USERS * TABLES; i++) {
         parts[i] = (struct partition){.table = i % TABLES, .top = -1};
@@ -160,7 +161,7 @@ static void taken_keys_are_found(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test_setup_teardown(taken_keys_are_found, setup, teardown),
+        cmocka_unit_test_setup_teardown(duplicate_keys_are_detected, setup, teardown),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -117,7 +117,7 @@ static void replica_text(const char *user, char *out) {
     sort_lines(out);
 }
 
-static void must(const char *user, const char *sql) {
+static void exec_ok(const char *user, const char *sql) {
     struct answer a;
     h_exec(&H, user, KL_ROLE_SYSTEM, sql, &a);
     if (a.rc != KL_OK) {
@@ -160,7 +160,7 @@ static void random_dml(void **state) {
     char sql[400];
     struct answer a;
     (void)state;
-    must("u0", "CREATE NAMESPACE r; CREATE TABLE r.t (id INT PRIMARY KEY, v TEXT, n INT) WITH (TYPE='USER')");
+    exec_ok("u0", "CREATE NAMESPACE r; CREATE TABLE r.t (id INT PRIMARY KEY, v TEXT, n INT) WITH (TYPE='USER')");
     for (int i = 0; i < 1500; i++) {
         char user[8];
         unsigned id = pick(40);
@@ -218,13 +218,13 @@ static void *insert_forever(void *arg) {
 }
 
 /* Checks that adding columns while four threads insert loses no row, and that all rows have the new defaults. */
-static void ddl_beside_writers(void **state) {
+static void ddl_during_concurrent_writes(void **state) {
     pthread_t threads[4];
     char sql[120];
     struct answer a;
     uint64_t total = 0;
     (void)state;
-    must("root", "CREATE NAMESPACE d; CREATE TABLE d.t (v TEXT) WITH (TYPE='USER')");
+    exec_ok("root", "CREATE NAMESPACE d; CREATE TABLE d.t (v TEXT) WITH (TYPE='USER')");
     stop_now = false;
     inserted = 0;
     for (int i = 0; i < 4; i++) {
@@ -232,7 +232,7 @@ static void ddl_beside_writers(void **state) {
     }
     for (int i = 0; i < 15; i++) {
         snprintf(sql, sizeof(sql), "ALTER TABLE d.t ADD COLUMN c%d INT DEFAULT %d", i, i);
-        must("root", sql);
+        exec_ok("root", sql);
         uint64_t before = inserted;
         WAIT_FOR(inserted > before);
     }
@@ -248,7 +248,7 @@ static void ddl_beside_writers(void **state) {
         total += strtoull(a.text, NULL, 10);
     }
     assert_true(total == inserted);
-    must("root", "DROP TABLE d.t");
+    exec_ok("root", "DROP TABLE d.t");
 }
 
 /* Checks that a failed commit is neither reported to the listener nor stored, and that later writes fail until a
@@ -257,7 +257,7 @@ static void commit_failure(void **state) {
     struct answer a;
     struct kl_err err;
     (void)state;
-    must("root",
+    exec_ok("root",
         "CREATE NAMESPACE f; CREATE TABLE f.t (id INT PRIMARY KEY) WITH (TYPE='USER'); INSERT INTO f.t VALUES (1)");
     uint64_t before = n_changes;
     kl_fault_set("store.commit:1");
@@ -277,7 +277,7 @@ static void commit_failure(void **state) {
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown(random_dml, setup, teardown),
-        cmocka_unit_test_setup_teardown(ddl_beside_writers, setup, teardown),
+        cmocka_unit_test_setup_teardown(ddl_during_concurrent_writes, setup, teardown),
         cmocka_unit_test_setup_teardown(commit_failure, setup, teardown),
     };
     (void)commit_failure;

@@ -42,7 +42,7 @@ static void write_changes(const char *user, int n) {
 static int count_read(const char *user) {
     const struct kl_session session = {.user = kl_slice_str(user), .role = KL_ROLE_USER};
     struct kl_cat *cat = kl_catalog_acquire(h.engine->o.catalog);
-    struct kl__history_reader r = {.engine = h.engine, .cat = cat, .scope = KL__SHARED_SCOPE, .shown_to = &session};
+    struct kl__history_reader r = {.engine = h.engine, .cat = cat, .scope = KL__SHARED_SCOPE, .viewer = &session};
     struct kl__change_record c = {0};
     struct kl_arena arena;
     struct kl_err err;
@@ -71,7 +71,7 @@ static void reads_only_own_changes(void **state) {
     assert_in_range(count_read("ann"), 3, 8); /* the background sweep may already have indexed the older records */
     assert_non_null(strstr(run("ann", "SELECT 'n=' || count(*) FROM system.changes"), "n=3\n"));
 
-    assert_int_equal(kl__by_user_fill(h.engine, &err), KL_OK);
+    assert_int_equal(kl__by_user_backfill(h.engine, &err), KL_OK);
     assert_int_equal(count_read("ann"), 3);
     assert_int_equal(count_read("anna"), 25);
     assert_int_equal(count_read("bob"), 0);

@@ -24,7 +24,7 @@ static void ok_as(const char *user, enum kl_role role, const char *sql, const ch
 }
 static void ok(const char *sql, const char *expect) { ok_as("root", KL_ROLE_SYSTEM, sql, expect); }
 static void user(const char *name, const char *sql, const char *expect) { ok_as(name, KL_ROLE_USER, sql, expect); }
-static void bad(const char *sql, enum kl_rc rc, const char *part) {
+static void expect_error(const char *sql, enum kl_rc rc, const char *part) {
     h_exec(&H, "root", KL_ROLE_SYSTEM, sql, &A);
     if (A.rc != rc || strstr(A.err, part) == NULL) {
         fail_msg("%s\n  expected %s with \"%s\", got %s \"%s\"", sql, kl_rc_name(rc), part, kl_rc_name(A.rc), A.err);
@@ -51,26 +51,26 @@ static void reopen(void) {
 }
 
 /* Checks that ALTER TABLE fails if any user's rows violate the change, without revealing other users' values. */
-static void rows_decide(void **state) {
+static void existing_rows_prevent_changes(void **state) {
     (void)state;
     ok("CREATE NAMESPACE a; CREATE USER TABLE a.t (id INT PRIMARY KEY, n BIGINT, s TEXT)", NULL);
     user("ann", "INSERT INTO a.t VALUES (1, 5, 'x'), (2, NULL, 'secret')", NULL);
     user("bob", "INSERT INTO a.t VALUES (1, 7000000000, '12')", NULL);
-    bad("ALTER TABLE a.t ALTER COLUMN n SET NOT NULL", KL_E_CONSTRAINT, "contains NULL values");
-    bad("ALTER TABLE a.t MODIFY COLUMN n INT", KL_E_CONSTRAINT, "a value of another user does not fit");
+    expect_error("ALTER TABLE a.t ALTER COLUMN n SET NOT NULL", KL_E_CONSTRAINT, "contains NULL values");
+    expect_error("ALTER TABLE a.t MODIFY COLUMN n INT", KL_E_CONSTRAINT, "a value of another user does not fit");
     assert_null(strstr(A.err, "7000000000"));
-    bad("ALTER TABLE a.t MODIFY COLUMN s INT", KL_E_CONSTRAINT, "cannot be converted to INT");
+    expect_error("ALTER TABLE a.t MODIFY COLUMN s INT", KL_E_CONSTRAINT, "cannot be converted to INT");
     assert_null(strstr(A.err, "secret"));
     assert_null(strstr(A.hint, "secret"));
     ok("INSERT INTO a.t VALUES (1, 1, 'mine')", NULL);
-    bad("ALTER TABLE a.t ADD CONSTRAINT small CHECK (n < 100)", KL_E_CONSTRAINT,
+    expect_error("ALTER TABLE a.t ADD CONSTRAINT small CHECK (n < 100)", KL_E_CONSTRAINT,
         "\"small\" of table a.t is violated by some row");
-    bad("ALTER TABLE a.t ADD CONSTRAINT odd CHECK (100 / (n - 5) < 100)", KL_E_CONSTRAINT,
+    expect_error("ALTER TABLE a.t ADD CONSTRAINT odd CHECK (100 / (n - 5) < 100)", KL_E_CONSTRAINT,
         "cannot be evaluated for some row");
 }
 
 /* Checks ALTER TABLE operations that the existing rows permit, and that their effects survive a restart. */
-static void rows_allow(void **state) {
+static void existing_rows_permit_changes(void **state) {
     (void)state;
     ok("CREATE NAMESPACE a; CREATE USER TABLE a.t (id INT PRIMARY KEY, n BIGINT, s TEXT)", NULL);
     user("ann", "INSERT INTO a.t VALUES (1, 5, '31')", NULL);
@@ -93,7 +93,7 @@ static void rows_allow(void **state) {
 }
 
 /* Checks that a view reads the rows of the user who queries it, and checks the errors of view statements. */
-static void views_belong_to_the_caller(void **state) {
+static void views_read_the_callers_rows(void **state) {
     (void)state;
     ok("CREATE NAMESPACE a; CREATE USER TABLE a.t (id INT PRIMARY KEY, s TEXT)", NULL);
     user("ann", "INSERT INTO a.t VALUES (1, 'of ann')", NULL);
@@ -101,10 +101,10 @@ static void views_belong_to_the_caller(void **state) {
     ok("CREATE VIEW a.v (word, n) AS SELECT s, count(*) FROM a.t GROUP BY s", "View a.v created successfully\n");
     user("ann", "SELECT word, n FROM a.v", "of ann|1\n");
     ok("SELECT * FROM a.v", "");
-    bad("CREATE VIEW a.v AS SELECT 1 AS x", KL_E_EXISTS, "already exists");
-    bad("CREATE VIEW a.w (x, y) AS SELECT 1", KL_E_INVALID_SQL, "");
-    bad("CREATE VIEW a.w AS SELECT 1 AS x, 2 AS x", KL_E_INVALID_SQL, "specified more than once");
-    bad("INSERT INTO a.v VALUES ('x', 1)", KL_E_EXEC, "cannot insert into view");
+    expect_error("CREATE VIEW a.v AS SELECT 1 AS x", KL_E_EXISTS, "already exists");
+    expect_error("CREATE VIEW a.w (x, y) AS SELECT 1", KL_E_INVALID_SQL, "");
+    expect_error("CREATE VIEW a.w AS SELECT 1 AS x, 2 AS x", KL_E_INVALID_SQL, "specified more than once");
+    expect_error("INSERT INTO a.v VALUES ('x', 1)", KL_E_EXEC, "cannot insert into view");
     ok("CREATE VIEW a.w AS SELECT word FROM a.v", NULL);
     h_exec(&H, "root", KL_ROLE_SYSTEM, "CREATE OR REPLACE VIEW a.v AS SELECT word FROM a.w", &A);
     assert_int_not_equal(A.rc, KL_OK); /* the view would depend on itself */
@@ -113,7 +113,7 @@ static void views_belong_to_the_caller(void **state) {
     reopen();
     user("bob", "SELECT word FROM a.w", "b\n");
     ok("COMMENT ON VIEW a.v IS 'second ones'", NULL);
-    bad("DROP TABLE a.v", KL_E_EXEC, "view");
+    expect_error("DROP TABLE a.v", KL_E_EXEC, "view");
     ok("DROP VIEW a.w; DROP VIEW a.v", NULL);
 }
 
@@ -124,16 +124,16 @@ static void create_table_as(void **state) {
     ok("INSERT INTO a.t VALUES (1, 'one'), (2, 'two')", NULL);
     ok("CREATE SHARED TABLE a.copy AS SELECT * FROM a.t", NULL);
     ok("SELECT id, s FROM a.copy ORDER BY id", "1|one\n2|two\n");
-    bad("CREATE SHARED TABLE a.copy AS SELECT 1 AS x", KL_E_EXISTS, "already exists");
+    expect_error("CREATE SHARED TABLE a.copy AS SELECT 1 AS x", KL_E_EXISTS, "already exists");
     ok("CREATE SHARED TABLE a.empty AS SELECT id + 1 AS n FROM a.t WITH NO DATA", NULL);
     ok("SELECT n FROM a.empty", "");
-    bad("CREATE SHARED TABLE a.broken AS SELECT 1 / (id - 2) AS n FROM a.t", KL_E_EXEC, "division by zero");
-    bad("SELECT * FROM a.broken", KL_E_NOT_FOUND, "broken");
+    expect_error("CREATE SHARED TABLE a.broken AS SELECT 1 / (id - 2) AS n FROM a.t", KL_E_EXEC, "division by zero");
+    expect_error("SELECT * FROM a.broken", KL_E_NOT_FOUND, "broken");
     /* An oversized row fails only after the table has been created, so the table must be removed again. */
     h_exec(&H, "root", KL_ROLE_SYSTEM,
         "CREATE SHARED TABLE a.broken AS SELECT repeat('x', 9000000) AS x, repeat('y', 9000000) AS y", &A);
     assert_int_equal(A.rc, KL_E_TOO_LARGE);
-    bad("SELECT * FROM a.broken", KL_E_NOT_FOUND, "broken");
+    expect_error("SELECT * FROM a.broken", KL_E_NOT_FOUND, "broken");
     ok("CREATE SHARED TABLE a.broken AS SELECT 1 AS x", NULL);
 }
 
@@ -154,12 +154,12 @@ static void storages(void **state) {
     snprintf(again, sizeof(again), "%s/file", H.dir);
     assert_int_equal(kl_file_write_atomic(again, KL_S("x"), 0600, &err), KL_OK);
     snprintf(sql, sizeof(sql), "CREATE STORAGE bad TYPE filesystem BASE_DIRECTORY '%s'", again);
-    bad(sql, KL_E_EXEC, "Storage connectivity check failed (latency ");
-    bad("CREATE STORAGE bad TYPE filesystem BASE_DIRECTORY 'somewhere'", KL_E_INVALID_INPUT, "absolute path");
-    bad("CREATE STORAGE bad TYPE s3 BUCKET 'b'", KL_E_UNSUPPORTED, "storage.credentials_secret");
-    bad("STORAGE CHECK nope", KL_E_NOT_FOUND, "Storage 'nope' not found");
+    expect_error(sql, KL_E_EXEC, "Storage connectivity check failed (latency ");
+    expect_error("CREATE STORAGE bad TYPE filesystem BASE_DIRECTORY 'somewhere'", KL_E_INVALID_INPUT, "absolute path");
+    expect_error("CREATE STORAGE bad TYPE s3 BUCKET 'b'", KL_E_UNSUPPORTED, "storage.credentials_secret");
+    expect_error("STORAGE CHECK nope", KL_E_NOT_FOUND, "Storage 'nope' not found");
     ok("CREATE NAMESPACE a; CREATE SHARED TABLE a.t (id INT PRIMARY KEY) WITH (STORAGE_ID = 'cold')", NULL);
-    bad("DROP STORAGE cold", KL_E_EXEC, "Cannot drop storage 'cold': 1 table(s) still using it");
+    expect_error("DROP STORAGE cold", KL_E_EXEC, "Cannot drop storage 'cold': 1 table(s) still using it");
     kl_dir_remove(dir);
     assert_int_equal(kl_file_write_atomic(dir, KL_S("x"), 0600, &err), KL_OK);
     ok("STORAGE CHECK cold", NULL);
@@ -169,7 +169,7 @@ static void storages(void **state) {
 
 /* Returns the number of entries in a column family that belong to the table or index `id`, or of all entries if id is
  * 0. */
-static size_t left(enum kl_cf cf, uint32_t id) {
+static size_t count_entries(enum kl_cf cf, uint32_t id) {
     size_t n = 0;
     struct kl_iter *it = kl_iter_new(H.store, &(struct kl_iter_options){.cf = cf});
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
@@ -182,7 +182,7 @@ static size_t left(enum kl_cf cf, uint32_t id) {
     kl_iter_free(it);
     return n;
 }
-static void wait_for_nothing(enum kl_cf cf, uint32_t id) { WAIT_FOR(left(cf, id) == 0); }
+static void wait_until_empty(enum kl_cf cf, uint32_t id) { WAIT_FOR(count_entries(cf, id) == 0); }
 
 /* Checks that dropping a constraint or a table eventually deletes its index entries, keys and rows from the store. */
 static void dropping_leaves_nothing(void **state) {
@@ -192,15 +192,15 @@ static void dropping_leaves_nothing(void **state) {
         NULL);
     user("ann", "INSERT INTO a.t VALUES (1, 5, 'x'), (2, 6, 'y')", NULL);
     user("bob", "INSERT INTO a.t VALUES (1, 5, 'x')", NULL);
-    assert_int_equal(left(KL_CF_IDX, 0), 6);
+    assert_int_equal(count_entries(KL_CF_IDX, 0), 6);
     ok("ALTER TABLE a.t DROP CONSTRAINT t_s_key", NULL);
-    WAIT_FOR(left(KL_CF_IDX, 0) <= 3);
-    assert_int_equal(left(KL_CF_IDX, 0), 3);
+    WAIT_FOR(count_entries(KL_CF_IDX, 0) <= 3);
+    assert_int_equal(count_entries(KL_CF_IDX, 0), 3);
     user("bob", "INSERT INTO a.t VALUES (2, 5, 'x')", NULL);
     ok("DROP TABLE a.t", NULL);
-    wait_for_nothing(KL_CF_IDX, 0);
-    wait_for_nothing(KL_CF_ROW, 0);
-    wait_for_nothing(KL_CF_PK, 0);
+    wait_until_empty(KL_CF_IDX, 0);
+    wait_until_empty(KL_CF_ROW, 0);
+    wait_until_empty(KL_CF_PK, 0);
 }
 
 /* ---- audit ---- */
@@ -211,7 +211,7 @@ struct seen {
     int64_t last_us;
 };
 
-static enum kl_rc see(void *ctx, const struct kl__audit_entry *e, struct kl_err *err) {
+static enum kl_rc record_entry(void *ctx, const struct kl__audit_entry *e, struct kl_err *err) {
     struct seen *s = ctx;
     size_t at = strlen(s->text);
     (void)err;
@@ -227,7 +227,7 @@ static struct seen read_audit(void) {
     struct seen s = {0};
     struct kl_err err;
     kl_err_clear(&err);
-    assert_int_equal(kl__audit_each(H.engine, see, &s, &err), KL_OK);
+    assert_int_equal(kl__audit_each(H.engine, record_entry, &s, &err), KL_OK);
     return s;
 }
 
@@ -237,7 +237,7 @@ static void audit(void **state) {
     ok("CREATE NAMESPACE a; CREATE USER TABLE a.t (id INT PRIMARY KEY); ALTER TABLE a.t ADD COLUMN n INT", NULL);
     /* statements that change nothing are not audited */
     ok("CREATE NAMESPACE IF NOT EXISTS a; ALTER TABLE a.t DROP COLUMN IF EXISTS nope", NULL);
-    bad("CREATE USER TABLE a.t (id INT PRIMARY KEY)", KL_E_EXISTS, "");
+    expect_error("CREATE USER TABLE a.t (id INT PRIMARY KEY)", KL_E_EXISTS, "");
     ok("CREATE USER 'ann' WITH PASSWORD 'Very-Secret-1' ROLE user; DROP TABLE a.t", NULL);
     for (int i = 0; i < 20; i++) { /* repeated impersonation is audited only once per minute */
         ok("EXECUTE AS USER 'ann' (SELECT 1)", NULL);
@@ -260,7 +260,7 @@ static void audit(void **state) {
 }
 
 /* Checks that the sweep deletes exactly the audit entries that are older than the retention period of 90 days. */
-static void audit_forgets(void **state) {
+static void audit_entries_expire(void **state) {
     struct kl_batch *b = kl_batch_new(H.store);
     struct kl_err err;
     int64_t now = kl_clock_wall_us(), day = (int64_t)24 * 3600 * 1000000;
@@ -280,7 +280,8 @@ static void audit_forgets(void **state) {
 
 #define CASE(f) cmocka_unit_test_setup_teardown(f, setup, teardown)
 int main(void) {
-    const struct CMUnitTest tests[] = {CASE(rows_decide), CASE(rows_allow), CASE(views_belong_to_the_caller),
-        CASE(create_table_as), CASE(storages), CASE(dropping_leaves_nothing), CASE(audit), CASE(audit_forgets)};
+    const struct CMUnitTest tests[] = {CASE(existing_rows_prevent_changes), CASE(existing_rows_permit_changes),
+        CASE(views_read_the_callers_rows), CASE(create_table_as), CASE(storages), CASE(dropping_leaves_nothing),
+        CASE(audit), CASE(audit_entries_expire)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

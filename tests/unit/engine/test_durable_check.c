@@ -41,19 +41,19 @@ static void note_problem(void *ctx, const char *problem) {
 }
 
 static void assert_found(const char *problems) {
-    char said[512] = "";
-    struct kl_buf out = kl_buf_on(said, sizeof(said));
+    char reported[512] = "";
+    struct kl_buf out = kl_buf_on(reported, sizeof(reported));
     kl__durable_put(&in, "source", &source);
     kl__durable_put(&in, "fork", &fork_);
     assert_int_equal(kl_store_commit(engine.o.store, &in.batch, 1, false, &err), KL_OK);
     kl_batch_clear(in.batch);
     assert_int_equal(kl__durable_check(&engine, note_problem, &out, &err), KL_OK);
-    said[out.len] = '\0';
-    assert_string_equal(said, problems);
+    reported[out.len] = '\0';
+    assert_string_equal(reported, problems);
 }
 
 /* Corrupts the stream records in one respect at a time, and checks the problem that is reported for each. */
-static void test_each_fault_is_named(void **state) {
+static void test_each_inconsistency_is_reported(void **state) {
     assert_found("");
     source.tail.appends++;
     assert_found("source: an append is corrupt or missing;");
@@ -73,12 +73,12 @@ static void test_each_fault_is_named(void **state) {
     assert_found("stream list: a record of a durable stream is corrupt or missing;");
 }
 
-static enum kl_rc fail_scope(void *ctx, const struct kl_scope *scope, struct kl_err *why) {
+static enum kl_rc fail_scope(void *ctx, const struct kl_scope *scope, struct kl_err *error) {
     ++*(int *)ctx;
-    return kl_fail(why, kl_slice_eq_str(scope->user, "ann") ? KL_E_CORRUPT : KL_E_IO, "planted");
+    return kl_fail(error, kl_slice_eq_str(scope->user, "ann") ? KL_E_CORRUPT : KL_E_IO, "planted");
 }
 
-static void test_a_sweep_passes_over_damage_alone(void **state) {
+static void test_sweep_continues_only_after_corruption(void **state) {
     int visited = 0;
     in.scope.user = KL_S("bob");
     kl__durable_put(&in, "source", &source);
@@ -90,7 +90,8 @@ static void test_a_sweep_passes_over_damage_alone(void **state) {
 }
 
 int main(void) {
-    const struct CMUnitTest tests[] = {cmocka_unit_test_setup_teardown(test_each_fault_is_named, setup, teardown),
-        cmocka_unit_test_setup_teardown(test_a_sweep_passes_over_damage_alone, setup, teardown)};
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test_setup_teardown(test_each_inconsistency_is_reported, setup, teardown),
+        cmocka_unit_test_setup_teardown(test_sweep_continues_only_after_corruption, setup, teardown)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

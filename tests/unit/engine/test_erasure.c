@@ -47,7 +47,7 @@ static void wait_for_receipt(void) {
     WAIT_FOR(strcmp(run("root", "SELECT count(*) FROM system.erasures WHERE done_at IS NOT NULL"), "1\n") == 0);
 }
 
-static void make_ann(void) {
+static void create_ann(void) {
     run("root", "CREATE USER 'ann' WITH PASSWORD 'long enough' ROLE 'user'; CREATE NAMESPACE e; CREATE TABLE e.t (id "
                 "INT PRIMARY KEY) WITH (TYPE = 'USER')");
     assert_int_equal(a.rc, KL_OK);
@@ -57,7 +57,7 @@ static void make_ann(void) {
 
 /* Checks that a dropped user can be restored after 29 days, and that the user's rows are erased after 31 days. */
 static void grace_period(void **state) {
-    make_ann();
+    create_ann();
     assert_string_equal(run("root", "DROP USER 'ann'"), "User 'ann' dropped (soft delete)\n");
     days = 29;
     kl__erasures_sweep(h.engine);
@@ -69,8 +69,8 @@ static void grace_period(void **state) {
     run("root", "DROP USER 'ann'");
     days = 62;
     kl__erasures_sweep(h.engine);
-    assert_non_null(
-        strstr(run("root", "RESTORE USER 'ann'"), "User 'ann'")); /* the user is being erased or is already gone */
+    const char *error = run("root", "RESTORE USER 'ann'"); /* the erasure may or may not have finished */
+    assert_true(strstr(error, "user \"ann\" is being erased") || strstr(error, "User 'ann' not found"));
     assert_int_not_equal(a.rc, KL_OK);
     wait_for_receipt();
     assert_string_equal(run("root", "SELECT rows, files FROM system.erasures"), "2|0\n");
@@ -78,12 +78,12 @@ static void grace_period(void **state) {
 }
 
 /* Checks that a request that was authenticated before its user was dropped cannot write. Other users still can. */
-static void late_writes(void **state) {
+static void writes_after_drop_are_rejected(void **state) {
     struct kl__erasure x;
-    make_ann();
-    struct kl_batch *nowhere = kl_batch_new(h.store);
-    kl__erasure_ask(h.engine, nowhere, KL_S("ann"), &x);
-    kl_batch_free(nowhere);
+    create_ann();
+    struct kl_batch *discarded = kl_batch_new(h.store);
+    kl__erasure_request(h.engine, discarded, KL_S("ann"), &x);
+    kl_batch_free(discarded);
     assert_string_equal(run("ann", "INSERT INTO e.t VALUES (3)"), "user \"ann\" was dropped");
     assert_string_equal(run("ann", "DELETE FROM e.t WHERE id = 1"), "user \"ann\" was dropped");
     assert_string_equal(run("bob", "INSERT INTO e.t VALUES (3)"), "Inserted 1 row(s)\n");
@@ -91,7 +91,7 @@ static void late_writes(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {cmocka_unit_test_setup_teardown(grace_period, setup, teardown),
-        cmocka_unit_test_setup_teardown(late_writes, setup, teardown)};
+        cmocka_unit_test_setup_teardown(writes_after_drop_are_rejected, setup, teardown)};
     kl_clock_set_ops(&(struct kl_clock_ops){.wall_us = wall_us});
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -22,7 +22,8 @@ struct events {
     pthread_mutex_t lock;
     struct kl_buf text[SHARDS];
 };
-static struct events told_there = {.lock = PTHREAD_MUTEX_INITIALIZER}, told_here = {.lock = PTHREAD_MUTEX_INITIALIZER};
+static struct events leader_events = {.lock = PTHREAD_MUTEX_INITIALIZER},
+                     follower_events = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
 static void put_row(struct kl_buf *out, const struct kl_change *c, struct kl_slice bytes, int64_t seq) {
     struct kl_row_view v;
@@ -63,13 +64,13 @@ static void committed(void *ctx, unsigned writer, const struct kl_change *change
 
 /* ---- leader and follower ---- */
 
-static void open_one(struct harness *h, const char *name, struct events *e) {
+static void open_engine(struct harness *h, const char *name, struct events *e) {
     struct kl_err err;
     h_make_dir(h, name);
     snprintf(h->storage_dir, sizeof(h->storage_dir), "%s/storage", leader.dir);
     snprintf(h->temp_dir, sizeof(h->temp_dir), "%s/tmp", h->dir);
-    assert_int_equal(kl_dir_make(h->storage_dir, 0700, &err), KL_OK);
-    assert_int_equal(kl_dir_make(h->temp_dir, 0700, &err), KL_OK);
+    assert_int_equal(kl_dir_create(h->storage_dir, 0700, &err), KL_OK);
+    assert_int_equal(kl_dir_create(h->temp_dir, 0700, &err), KL_OK);
     h->listener = (struct kl_engine_listener){.ctx = e, .committed = committed};
     h->cache_bytes = 16 << 20;
     if (h_open(h, &err) != KL_OK) {
@@ -81,8 +82,8 @@ static int setup(void **state) {
     (void)state;
     leader.writers = 2;
     follower.follows = true;
-    open_one(&leader, "leader", &told_there);
-    open_one(&follower, "follower", &told_here);
+    open_engine(&leader, "leader", &leader_events);
+    open_engine(&follower, "follower", &follower_events);
     tail = kl_tail_new(leader.store, 1);
     return 0;
 }
@@ -93,8 +94,8 @@ static int teardown(void **state) {
     h_close(&follower);
     h_close(&leader);
     for (size_t i = 0; i < SHARDS; i++) {
-        kl_buf_deinit(&told_there.text[i]);
-        kl_buf_deinit(&told_here.text[i]);
+        kl_buf_deinit(&leader_events.text[i]);
+        kl_buf_deinit(&follower_events.text[i]);
     }
     kl_dir_remove(follower.dir);
     return kl_dir_remove(leader.dir) != KL_OK;
@@ -132,12 +133,12 @@ static void feed(void) {
 
 /* ---- comparing the two engines ---- */
 
-static bool is_own(enum kl_cf cf, struct kl_slice key) {
+static bool is_node_local(enum kl_cf cf, struct kl_slice key) {
     return cf == KL_CF_META && (key.ptr[0] == KL_META_SHARD || key.ptr[0] == KL_META_APPLIED);
 }
 
 static void next_shared(struct kl_iter *it, enum kl_cf cf) {
-    while (kl_iter_valid(it) && is_own(cf, kl_iter_key(it))) {
+    while (kl_iter_valid(it) && is_node_local(cf, kl_iter_key(it))) {
         kl_iter_next(it);
     }
 }
@@ -173,21 +174,21 @@ static bool same_stores(void) {
 static bool same_events(void) {
     bool same = true;
     for (size_t i = 0; i < SHARDS; i++) {
-        same = same && kl_slice_eq(kl_buf_view(&told_there.text[i]), kl_buf_view(&told_here.text[i]));
+        same = same && kl_slice_eq(kl_buf_view(&leader_events.text[i]), kl_buf_view(&follower_events.text[i]));
     }
     return same;
 }
 
-static void lead_as(const char *user, const char *sql) {
+static void run_on_leader_as(const char *user, const char *sql) {
     h_exec(&leader, user, KL_ROLE_SYSTEM, sql, &a);
     if (a.rc != KL_OK) {
         fail_msg("%s\n  failed: %s", sql, a.err);
     }
 }
-static void lead(const char *sql) { lead_as("root", sql); }
+static void run_on_leader(const char *sql) { run_on_leader_as("root", sql); }
 
-static void ask_both(const char *user, const char *sql) {
-    lead_as(user, sql);
+static void compare_query(const char *user, const char *sql) {
+    run_on_leader_as(user, sql);
     h_exec(&follower, user, KL_ROLE_SYSTEM, sql, &b);
     assert_string_equal(b.err, "");
     assert_string_equal(a.text, b.text);
@@ -205,9 +206,9 @@ static void test_rows(void **state) {
     static const char *const users[] = {"root", "ann", "bob"};
     char sql[300];
     (void)state;
-    lead("CREATE NAMESPACE f; CREATE TABLE f.u (id BIGINT PRIMARY KEY, v TEXT, n INT) WITH (TYPE = 'USER');"
-         "CREATE TABLE f.s (id BIGINT PRIMARY KEY, v TEXT UNIQUE, n INT) WITH (TYPE = 'SHARED');"
-         "CREATE INDEX by_n ON f.s (n); CREATE TABLE f.k (v TEXT, n INT) WITH (TYPE = 'SHARED')");
+    run_on_leader("CREATE NAMESPACE f; CREATE TABLE f.u (id BIGINT PRIMARY KEY, v TEXT, n INT) WITH (TYPE = 'USER');"
+                  "CREATE TABLE f.s (id BIGINT PRIMARY KEY, v TEXT UNIQUE, n INT) WITH (TYPE = 'SHARED');"
+                  "CREATE INDEX by_n ON f.s (n); CREATE TABLE f.k (v TEXT, n INT) WITH (TYPE = 'SHARED')");
     check_all();
     for (int i = 0; i < 300; i++) {
         const char *user = users[seeded_below(KL_LEN(users))], *table = seeded_below(2) ? "f.u" : "f.s";
@@ -229,18 +230,18 @@ static void test_rows(void **state) {
             snprintf(sql, sizeof(sql), "INSERT INTO %s VALUES (%d, 'i%d', %d) ON CONFLICT (id) DO UPDATE SET n = %d",
                 table, id, i, i, i);
         }
-        lead_as(user, sql);
+        run_on_leader_as(user, sql);
         if (seeded_below(4) == 0) { /* the follower serves these reads from its caches, which must not be stale */
             feed();
             snprintf(sql, sizeof(sql), "SELECT * FROM %s WHERE id = %d", table, id);
-            ask_both(user, sql);
+            compare_query(user, sql);
             snprintf(sql, sizeof(sql), "SELECT id, v, n FROM %s ORDER BY id", table);
-            ask_both(user, sql);
+            compare_query(user, sql);
         }
     }
     check_all();
-    ask_both("root", "SELECT id FROM f.s WHERE n > 20 ORDER BY n, id");
-    ask_both("root", "SELECT COUNT(*), SUM(n) FROM f.k");
+    compare_query("root", "SELECT id FROM f.s WHERE n > 20 ORDER BY n, id");
+    compare_query("root", "SELECT COUNT(*), SUM(n) FROM f.k");
 }
 
 #define TABLES                                                                                                         \
@@ -249,26 +250,28 @@ static void test_rows(void **state) {
 /* Checks that the follower's catalog reflects created, renamed, altered and dropped tables, views and namespaces. */
 static void test_definitions(void **state) {
     (void)state;
-    lead("CREATE NAMESPACE d; CREATE TABLE d.a (id INT PRIMARY KEY) WITH (TYPE = 'SHARED');"
-         "CREATE TABLE d.b (id INT PRIMARY KEY, x TEXT) WITH (TYPE = 'SHARED'); INSERT INTO d.b VALUES (1, 'b')");
+    run_on_leader(
+        "CREATE NAMESPACE d; CREATE TABLE d.a (id INT PRIMARY KEY) WITH (TYPE = 'SHARED');"
+        "CREATE TABLE d.b (id INT PRIMARY KEY, x TEXT) WITH (TYPE = 'SHARED'); INSERT INTO d.b VALUES (1, 'b')");
     feed();
-    ask_both("root", "SELECT * FROM d.b");
-    lead("ALTER TABLE d.a RENAME TO c; ALTER TABLE d.b RENAME TO a; ALTER TABLE d.c RENAME TO b;"
-         "ALTER TABLE d.a ADD COLUMN y INT DEFAULT 7");
-    lead("INSERT INTO d.a VALUES (2, 'a', 8); CREATE VIEW d.w AS SELECT y FROM d.a; CREATE TABLE d.gone (id INT "
-         "PRIMARY KEY); DROP TABLE d.gone;"
-         "CREATE NAMESPACE e; DROP NAMESPACE e; ALTER NAMESPACE d SET OPTIONS (k = 1)");
+    compare_query("root", "SELECT * FROM d.b");
+    run_on_leader("ALTER TABLE d.a RENAME TO c; ALTER TABLE d.b RENAME TO a; ALTER TABLE d.c RENAME TO b;"
+                  "ALTER TABLE d.a ADD COLUMN y INT DEFAULT 7");
+    run_on_leader(
+        "INSERT INTO d.a VALUES (2, 'a', 8); CREATE VIEW d.w AS SELECT y FROM d.a; CREATE TABLE d.gone (id INT "
+        "PRIMARY KEY); DROP TABLE d.gone;"
+        "CREATE NAMESPACE e; DROP NAMESPACE e; ALTER NAMESPACE d SET OPTIONS (k = 1)");
     check_all();
-    ask_both("root", "SELECT * FROM d.a ORDER BY id");
-    ask_both("root", "SELECT * FROM d.w ORDER BY y");
+    compare_query("root", "SELECT * FROM d.a ORDER BY id");
+    compare_query("root", "SELECT * FROM d.w ORDER BY y");
     /* The system namespaces are excluded because their creation time depends on when each data directory was opened. */
-    ask_both(
+    compare_query(
         "root", "SELECT * FROM system.namespaces WHERE name NOT IN ('system', 'information_schema') ORDER BY name");
-    ask_both("root", TABLES);
-    ask_both("root", "SELECT * FROM system.columns ORDER BY 1, 2, 3, 4");
-    lead("DROP TABLE d.b; DROP VIEW d.w; DROP NAMESPACE d CASCADE");
+    compare_query("root", TABLES);
+    compare_query("root", "SELECT * FROM system.columns ORDER BY 1, 2, 3, 4");
+    run_on_leader("DROP TABLE d.b; DROP VIEW d.w; DROP NAMESPACE d CASCADE");
     check_all();
-    ask_both("root", TABLES);
+    compare_query("root", TABLES);
 }
 
 /* Checks that the follower accepts a token issued by the leader until the user's password changes. */
@@ -281,7 +284,7 @@ static void test_users(void **state) {
     struct kl_err err;
     (void)state;
     kl_arena_init(&arena, 0);
-    lead("CREATE USER 'carl' WITH PASSWORD 'SecureKey123!' ROLE 'user'");
+    run_on_leader("CREATE USER 'carl' WITH PASSWORD 'SecureKey123!' ROLE 'user'");
     check_all();
     /* Both engines sign tokens with the same secret. A password change invalidates the tokens that were issued before
      * it. */
@@ -289,52 +292,53 @@ static void test_users(void **state) {
     assert_int_equal(
         kl_auth_token(follower.tokens, follower.store, kl_buf_view(&jwt), KL_TOKEN_ACCESS, &arena, &ret, &user, &err),
         KL_OK);
-    lead("ALTER USER 'carl' SET PASSWORD 'SecureKey456!'");
+    run_on_leader("ALTER USER 'carl' SET PASSWORD 'SecureKey456!'");
     feed();
     assert_int_equal(
         kl_auth_token(follower.tokens, follower.store, kl_buf_view(&jwt), KL_TOKEN_ACCESS, &arena, &ret, &user, &err),
         KL_E_INVALID_CREDENTIALS);
-    ask_both("root", "SELECT * FROM system.users ORDER BY 1");
+    compare_query("root", "SELECT * FROM system.users ORDER BY 1");
     kl_buf_deinit(&jwt);
     kl_arena_deinit(&arena);
 }
 
 static void test_topics(void **state) {
     (void)state;
-    lead("CREATE NAMESPACE t; CREATE TABLE t.s (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED');"
-         "CREATE TOPIC t.t; ALTER TOPIC t.t ADD SOURCE t.s ON INSERT; INSERT INTO t.s VALUES (1, 'one')");
+    run_on_leader("CREATE NAMESPACE t; CREATE TABLE t.s (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'SHARED');"
+                  "CREATE TOPIC t.t; ALTER TOPIC t.t ADD SOURCE t.s ON INSERT; INSERT INTO t.s VALUES (1, 'one')");
     feed();
-    ask_both("root", "CONSUME FROM t.t FROM EARLIEST");
-    lead("INSERT INTO t.s VALUES (2, 'two'), (3, 'three'); CONSUME FROM t.t GROUP 'g' FROM EARLIEST LIMIT 2;"
-         "ACK t.t GROUP 'g' OFFSET 0");
+    compare_query("root", "CONSUME FROM t.t FROM EARLIEST");
+    run_on_leader("INSERT INTO t.s VALUES (2, 'two'), (3, 'three'); CONSUME FROM t.t GROUP 'g' FROM EARLIEST LIMIT 2;"
+                  "ACK t.t GROUP 'g' OFFSET 0");
     check_all();
-    ask_both("root", "CONSUME FROM t.t FROM EARLIEST");
-    ask_both("root", "SELECT * FROM system.topics ORDER BY 1, 2");
+    compare_query("root", "CONSUME FROM t.t FROM EARLIEST");
+    compare_query("root", "SELECT * FROM system.topics ORDER BY 1, 2");
 }
 
 /* Checks the follower after a flush has archived rows. In this test both engines share one storage directory. */
 static void test_flush(void **state) {
     (void)state;
-    lead("CREATE NAMESPACE m; CREATE TABLE m.u (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'USER');"
-         "INSERT INTO m.u VALUES (1, 'one'), (2, 'two'), (3, 'three')");
+    run_on_leader("CREATE NAMESPACE m; CREATE TABLE m.u (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'USER');"
+                  "INSERT INTO m.u VALUES (1, 'one'), (2, 'two'), (3, 'three')");
     feed();
-    ask_both("root", "SELECT * FROM m.u ORDER BY id");
-    lead("STORAGE FLUSH TABLE m.u");
-    WAIT_FOR((lead("SELECT status FROM system.jobs WHERE job_type = 'flush'"), strcmp(a.text, "completed\n") == 0));
+    compare_query("root", "SELECT * FROM m.u ORDER BY id");
+    run_on_leader("STORAGE FLUSH TABLE m.u");
+    WAIT_FOR(
+        (run_on_leader("SELECT status FROM system.jobs WHERE job_type = 'flush'"), strcmp(a.text, "completed\n") == 0));
     check_all();
-    ask_both("root", "SELECT * FROM m.u ORDER BY id");
-    ask_both("root", "SELECT job_id, status, message FROM system.jobs ORDER BY job_id");
-    lead("UPDATE m.u SET v = 'new' WHERE id = 2; DELETE FROM m.u WHERE id = 3");
+    compare_query("root", "SELECT * FROM m.u ORDER BY id");
+    compare_query("root", "SELECT job_id, status, message FROM system.jobs ORDER BY job_id");
+    run_on_leader("UPDATE m.u SET v = 'new' WHERE id = 2; DELETE FROM m.u WHERE id = 3");
     check_all(); /* the change events must include the old values of the archived rows */
-    ask_both("root", "SELECT * FROM m.u ORDER BY id");
+    compare_query("root", "SELECT * FROM m.u ORDER BY id");
 }
 
-static void test_refuses(void **state) {
+static void test_follower_rejects_writes(void **state) {
     static const char *const writes[] = {"INSERT INTO default.x VALUES (1)", "CREATE NAMESPACE z",
         "BEGIN; INSERT INTO default.x VALUES (1); COMMIT", "CREATE USER 'z' WITH PASSWORD 'SecureKey123!' ROLE 'user'",
         "DELETE FROM default.x WHERE id = 7"};
     (void)state;
-    lead("CREATE TABLE default.x (id INT PRIMARY KEY) WITH (TYPE = 'SHARED')");
+    run_on_leader("CREATE TABLE default.x (id INT PRIMARY KEY) WITH (TYPE = 'SHARED')");
     feed();
     for (size_t i = 0; i < KL_LEN(writes); i++) {
         h_exec(&follower, "root", KL_ROLE_SYSTEM, writes[i], &b);
@@ -354,11 +358,11 @@ static void *feed_thread(void *arg) {
 static void test_full_disk(void **state) {
     pthread_t thread;
     (void)state;
-    lead("CREATE NAMESPACE late");
+    run_on_leader("CREATE NAMESPACE late");
     kl_fault_set("store.room:1+");
     assert_int_equal(pthread_create(&thread, NULL, feed_thread, NULL), 0);
     for (int i = 0; i < 100; i++) {
-        struct kl_cat *cat = kl_catalog_try(follower.catalog);
+        struct kl_cat *cat = kl_catalog_try_acquire(follower.catalog);
         assert_non_null(cat);
         assert_null(kl_cat_namespace(cat, KL_S("late")));
         kl_cat_release(cat);
@@ -381,14 +385,15 @@ static void test_restart(void **state) {
     assert_int_equal(h_open(&follower, &err), KL_OK);
     assert_int_equal(kl_commit_log_applied(follower.store, &again, &err), KL_OK);
     assert_int_equal(at.index, again.index);
-    lead("CREATE TABLE default.r (id INT PRIMARY KEY) WITH (TYPE = 'SHARED'); INSERT INTO default.r VALUES (1)");
+    run_on_leader(
+        "CREATE TABLE default.r (id INT PRIMARY KEY) WITH (TYPE = 'SHARED'); INSERT INTO default.r VALUES (1)");
     check_all();
-    ask_both("root", "SELECT * FROM default.r");
+    compare_query("root", "SELECT * FROM default.r");
 }
 
 /* Checks that a log entry with a malformed row key is rejected. Entries come from another server, so they must be
  * validated. */
-static void test_damaged(void **state) {
+static void test_corrupt_entry(void **state) {
     const struct kl_position at = {.index = UINT32_MAX, .term = 1};
     struct kl_batch *batch = kl_batch_new(follower.store);
     const struct kl_commit commit = {0, batch, 1};
@@ -409,10 +414,10 @@ int main(void) {
         cmocka_unit_test(test_users),
         cmocka_unit_test(test_topics),
         cmocka_unit_test(test_flush),
-        cmocka_unit_test(test_refuses),
+        cmocka_unit_test(test_follower_rejects_writes),
         cmocka_unit_test(test_full_disk),
         cmocka_unit_test(test_restart),
-        cmocka_unit_test(test_damaged),
+        cmocka_unit_test(test_corrupt_entry),
     };
     return cmocka_run_group_tests(tests, setup, teardown);
 }

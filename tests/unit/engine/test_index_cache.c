@@ -16,7 +16,7 @@
 
 #define KEYS 1500
 #define ROUNDS 60
-#define KEPT 4 /* number of snapshots that stay open at a time */
+#define OPEN_SNAPSHOTS 4 /* number of snapshots that stay open at a time */
 
 static struct harness H = {.writers = 2, .cache_bytes = 64 << 20, .bulk_ops = 3000};
 static struct answer A;
@@ -39,7 +39,7 @@ KL_PRINTF(1, 2) static const char *sql(const char *format, ...) {
 
 /* ---- snapshots ---- */
 
-struct moment {
+struct snapshot {
     struct kl__read_view view;
     struct kl_table *table;
     /* `stored` has no read view, like the scan of a background job, so it bypasses the cache */
@@ -47,7 +47,7 @@ struct moment {
     struct kl__entries *held; /* primary key entries that have been open since the snapshot was taken */
 };
 
-static void take_moment(struct moment *m) {
+static void take_snapshot(struct snapshot *m) {
     kl__read_view_take(H.store, &m->view);
     struct kl_cat *cat = kl_catalog_acquire(H.catalog);
     m->table = kl_cat_table(cat, KL_S("c"), KL_S("t"));
@@ -58,18 +58,18 @@ static void take_moment(struct moment *m) {
     m->held = kl__entries_open(H.engine, &m->cached, 0);
 }
 
-static void end_moment(struct moment *m) {
+static void release_snapshot(struct snapshot *m) {
     kl__entries_close(m->held);
     kl_table_unref(m->table);
     kl_snapshot_release(H.store, m->view.snap);
-    *m = (struct moment){0};
+    *m = (struct snapshot){0};
 }
 
 /* Returns whether the partition and all its indexes are cached. Otherwise reports cache misses, as reading statements
  * would, so that they get loaded. */
 static bool is_loaded(void) {
-    struct moment m;
-    take_moment(&m);
+    struct snapshot m;
+    take_snapshot(&m);
     const struct kl__partition p = kl__partition_of(H.engine, &m.cached);
     bool all = true;
     for (size_t i = 0; i <= m.table->n_indexes; i++) {
@@ -81,20 +81,20 @@ static bool is_loaded(void) {
         }
         kl__entries_close(x);
     }
-    end_moment(&m);
+    release_snapshot(&m);
     return all;
 }
 
 /* ---- comparisons ---- */
 
-struct listed {
+struct entry_list {
     struct kl_arena arena;
     struct kl__entry entries[4 * KEYS];
     size_t n;
 };
 
 /* Builds the expected result by reading all entries from the store in key order. */
-static void list_entries(struct kl__entries *stored, struct listed *ret) {
+static void list_entries(struct kl__entries *stored, struct entry_list *ret) {
     struct kl__cursor c = {0};
     const struct kl__entry *e;
     kl_arena_init(&ret->arena, 0);
@@ -106,7 +106,7 @@ static void list_entries(struct kl__entries *stored, struct listed *ret) {
 }
 
 /* Returns a random range bound: an existing key, a prefix of one, or sometimes no bound. */
-static struct kl_slice some_bound(const struct listed *all) {
+static struct kl_slice random_bound(const struct entry_list *all) {
     struct kl_slice key = all->n > 0 && pick(4) > 0 ? all->entries[pick((int)all->n)].key : KL_SLICE_NONE;
     key.len -= key.len > 1 && pick(3) == 0;
     return key;
@@ -114,11 +114,11 @@ static struct kl_slice some_bound(const struct listed *all) {
 
 /* Checks that forward and backward cursors over `range`, and the entry count, agree with the expected entries in
  * `all`. */
-static void compare_range(struct kl__entries *x, const struct listed *all, struct kl__key_range range) {
+static void compare_range(struct kl__entries *x, const struct entry_list *all, struct kl__key_range range) {
     struct kl__cursor forward = {0}, backward = {0};
     const struct kl__entry *e = NULL;
     size_t from = 0, to;
-    uint64_t count, most = pick(2) ? UINT64_MAX : (uint64_t)pick(300);
+    uint64_t count, limit = pick(2) ? UINT64_MAX : (uint64_t)pick(300);
     while (from < all->n && kl_slice_cmp(all->entries[from].key, range.from) < 0) {
         from++;
     }
@@ -134,14 +134,14 @@ static void compare_range(struct kl__entries *x, const struct listed *all, struc
     }
     assert_int_equal(kl__cursor_next(&forward, &e, NULL), KL_E_END);
     assert_int_equal(kl__cursor_next(&backward, &e, NULL), KL_E_END);
-    assert_int_equal(kl__entries_count(x, range, most, &count, NULL), KL_OK);
-    assert_int_equal(count, KL_MIN(to - from, most));
+    assert_int_equal(kl__entries_count(x, range, limit, &count, NULL), KL_OK);
+    assert_int_equal(count, KL_MIN(to - from, limit));
     kl__cursor_deinit(&forward);
     kl__cursor_deinit(&backward);
 }
 
 /* Looks up 20 random primary keys and checks each result against the expected entries in `all`. */
-static void compare_keys(struct kl__entries *x, const struct listed *all) {
+static void compare_keys(struct kl__entries *x, const struct entry_list *all) {
     struct kl__entry found;
     struct kl_buf key = {0};
     for (int i = 0; i < 20; i++) {
@@ -159,15 +159,15 @@ static void compare_keys(struct kl__entries *x, const struct listed *all) {
 }
 
 /* Compares range scans and key lookups on one index between the store and the cache. Index 0 is the primary key. */
-static void compare_index(const struct moment *m, uint32_t index) {
-    static struct listed all;
+static void compare_index(const struct snapshot *m, uint32_t index) {
+    static struct entry_list all;
     struct kl__entries *stored = kl__entries_open(H.engine, &m->stored, index);
     struct kl__entries *sides[] = {stored, kl__entries_open(H.engine, &m->cached, index), m->held};
     assert_false(kl__entries_in_memory(stored));
     in_memory += kl__entries_in_memory(sides[1]);
     list_entries(stored, &all);
     for (size_t i = 0; i < (index == 0 ? 3 : 2); i++) {
-        compare_range(sides[i], &all, (struct kl__key_range){some_bound(&all), some_bound(&all)});
+        compare_range(sides[i], &all, (struct kl__key_range){random_bound(&all), random_bound(&all)});
         if (i > 0) {
             compare_range(sides[i], &all, (struct kl__key_range){0});
         }
@@ -182,7 +182,7 @@ static void compare_index(const struct moment *m, uint32_t index) {
 
 /* Scans the table through the cache and through the store, in a random direction, and checks that the rows are
  * equal. */
-static void compare_rows(const struct moment *m) {
+static void compare_rows(const struct snapshot *m) {
     static const int16_t slots[] = {KL_COL_SEQ, 0, 1};
     struct kl_scan scans[] = {m->cached, m->stored};
     struct kl_source *sources[2];
@@ -212,7 +212,7 @@ static void compare_rows(const struct moment *m) {
     kl_arena_deinit(&arena);
 }
 
-static void compare(const struct moment *m) {
+static void compare(const struct snapshot *m) {
     compare_rows(m);
     compare_index(m, 0);
     for (size_t i = 0; i < m->table->n_indexes; i++) {
@@ -273,21 +273,21 @@ static void change(int round) {
 
 /* Makes random changes, and after each one compares the cache with the store at a new snapshot and at an older one. */
 static void test_against_the_store(void **state) {
-    struct moment kept[KEPT] = {0};
+    struct snapshot snapshots[OPEN_SNAPSHOTS] = {0};
     (void)state;
     for (int round = 0; round < ROUNDS; round++) {
-        struct moment *m = &kept[pick(KEPT)], *old = &kept[pick(KEPT)];
+        struct snapshot *m = &snapshots[pick(OPEN_SNAPSHOTS)], *old = &snapshots[pick(OPEN_SNAPSHOTS)];
         change(round);
         WAIT_FOR(is_loaded());
-        end_moment(m);
-        take_moment(m);
+        release_snapshot(m);
+        take_snapshot(m);
         compare(m);
         if (old != m && old->table != NULL) {
             compare(old);
         }
     }
-    for (size_t i = 0; i < KEPT; i++) {
-        end_moment(&kept[i]);
+    for (size_t i = 0; i < OPEN_SNAPSHOTS; i++) {
+        release_snapshot(&snapshots[i]);
     }
     assert_true(in_memory >= 4 * ROUNDS);
 }
@@ -296,7 +296,7 @@ static void test_against_the_store(void **state) {
 
 static _Atomic bool writing;
 
-static void *write_on(void *arg) {
+static void *writer_thread(void *arg) {
     static struct answer answer;
     char text[200];
     for (unsigned i = 0; writing; i++) {
@@ -309,21 +309,21 @@ static void *write_on(void *arg) {
 
 /* Loads and reads the cached partition while another thread keeps committing. Every commit updates row 5, so that key
  * has many versions. */
-static void test_beside_a_writer(void **state) {
+static void test_concurrent_writer(void **state) {
     pthread_t writer;
-    struct moment m;
+    struct snapshot m;
     (void)state;
     insert(0, KEYS);
     writing = true;
-    assert_int_equal(pthread_create(&writer, NULL, write_on, NULL), 0);
+    assert_int_equal(pthread_create(&writer, NULL, writer_thread, NULL), 0);
     for (int round = 0; round < 20; round++) {
-        take_moment(&m);
+        take_snapshot(&m);
         compare(&m);
         if (round % 2 == 0) {
             kl__partition_cache_drop(H.engine->partition_cache, m.table->id, NULL);
             WAIT_FOR(is_loaded());
         }
-        end_moment(&m);
+        release_snapshot(&m);
     }
     writing = false;
     pthread_join(writer, NULL);
@@ -335,7 +335,7 @@ static int setup(void **state) {
     h_make_dir(&H, "index-cache");
     snprintf(H.storage_dir, sizeof(H.storage_dir), "%s/storage", H.dir);
     snprintf(H.temp_dir, sizeof(H.temp_dir), "%s/temp", H.dir);
-    if (kl_dir_make(H.storage_dir, 0700, &err) != KL_OK || kl_dir_make(H.temp_dir, 0700, &err) != KL_OK ||
+    if (kl_dir_create(H.storage_dir, 0700, &err) != KL_OK || kl_dir_create(H.temp_dir, 0700, &err) != KL_OK ||
         h_open(&H, &err) != KL_OK) {
         return -1;
     }
@@ -354,7 +354,7 @@ static int teardown(void **state) {
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_against_the_store),
-        cmocka_unit_test(test_beside_a_writer),
+        cmocka_unit_test(test_concurrent_writer),
     };
     return cmocka_run_group_tests(tests, setup, teardown);
 }

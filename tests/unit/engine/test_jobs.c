@@ -15,8 +15,8 @@
 
 static struct harness h;
 static struct answer a;
-static _Atomic int runs, at_work, most_at_work, failures;
-static _Atomic bool go;
+static _Atomic int runs, n_waiting, max_waiting, failures;
+static _Atomic bool released;
 
 /* Number of days by which the fake wall clock is ahead of the real one. */
 static _Atomic int days;
@@ -31,27 +31,27 @@ static int64_t wall_us(void *ctx) {
 /* Runs a test job. The job's subject selects the behavior: "wait" blocks until released or cancelled, "nothing" reports
  * no change, "io" fails with an I/O error `failures` times, "fail" always fails, and any other subject succeeds. */
 static enum kl_rc run_kind(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
-    const char *what = kl__job_subject(job);
+    const char *subject = kl__job_subject(job);
     (void)e;
     runs++;
-    kl__job_say(job, "at %s", what);
-    if (strcmp(what, "wait") == 0) {
-        int n = ++at_work;
-        most_at_work = KL_MAX(n, most_at_work);
+    kl__job_set_message(job, "at %s", subject);
+    if (strcmp(subject, "wait") == 0) {
+        int n = ++n_waiting;
+        max_waiting = KL_MAX(n, max_waiting);
         kl__job_progress(job, 0.42);
-        while (!go && !*kl__job_stop(job)) {
+        while (!released && !*kl__job_stop(job)) {
             usleep(200); /* simulates one step of a long job */
         }
-        at_work--;
-        return go ? KL_OK : KL_E_CANCELLED;
+        n_waiting--;
+        return released ? KL_OK : KL_E_CANCELLED;
     }
-    if (strcmp(what, "nothing") == 0) {
+    if (strcmp(subject, "nothing") == 0) {
         return KL_E_UNCHANGED;
     }
-    if (strcmp(what, "io") == 0 && failures-- > 0) {
+    if (strcmp(subject, "io") == 0 && failures-- > 0) {
         return kl_fail(err, KL_E_IO, "the disk is full");
     }
-    return strcmp(what, "fail") == 0 ? kl_fail(err, KL_E_INTERNAL, "test failure") : KL_OK;
+    return strcmp(subject, "fail") == 0 ? kl_fail(err, KL_E_INTERNAL, "test failure") : KL_OK;
 }
 
 static const struct kl__job_kind kind = {"test", "TE", 0, true, run_kind, NULL};
@@ -62,33 +62,33 @@ static void start(void) {
     assert_int_equal(h_open(&h, &err), KL_OK);
 }
 
-static void know_kinds(void) {
+static void register_kinds(void) {
     kl__job_register(h.engine->jobs, &kind);
     kl__job_register(h.engine->jobs, &single);
 }
 
 static int setup(void **state) {
     (void)state;
-    runs = at_work = most_at_work = failures = days = 0;
-    go = false;
+    runs = n_waiting = max_waiting = failures = days = 0;
+    released = false;
     h_make_dir(&h, "jobs");
     start();
-    know_kinds();
+    register_kinds();
     return 0;
 }
 
 static int teardown(void **state) {
     (void)state;
-    go = true;
+    released = true;
     h_close(&h);
     kl_dir_remove(h.dir);
     return 0;
 }
 
-static enum kl_rc submit(const char *name, const char *what, const char *key, char id[KL__JOB_ID_BYTES]) {
+static enum kl_rc submit(const char *name, const char *subject, const char *key, char id[KL__JOB_ID_BYTES]) {
     struct kl_err err;
     struct kl__job_request r = {
-        .kind = name, .subject = kl_slice_str(what), .parameters = KL_S("{\"a\":1}"), .key = kl_slice_str(key)};
+        .kind = name, .subject = kl_slice_str(subject), .parameters = KL_S("{\"a\":1}"), .key = kl_slice_str(key)};
     return kl__job_submit(h.engine, &r, id, &err);
 }
 
@@ -136,7 +136,7 @@ static void states(void **state) {
     assert_int_equal(submit("test", "wait", "k", id), KL_OK);
     expect(id, "running|at wait (42 %)|NULL|0|false\n");
     assert_int_equal(submit("test", "wait", "k", other), KL_E_EXISTS);
-    go = true;
+    released = true;
     expect(id, "completed|at wait|NULL|0|true\n");
     assert_int_equal(submit("test", "wait", "k", other), KL_OK);
     expect(other, "completed|at wait|NULL|0|true\n");
@@ -154,14 +154,14 @@ static void limits(void **state) {
     for (int i = 0; i < 4; i++) {
         assert_int_equal(submit("test", "wait", "", id), KL_OK);
     }
-    WAIT_FOR(at_work == 2);
+    WAIT_FOR(n_waiting == 2);
     struct kl__job_counts n;
     kl__jobs_count(h.engine->jobs, &n);
     assert_int_equal(n.running, 2);
     assert_int_equal(n.queued, 6);
-    go = true;
+    released = true;
     expect(id, "completed|at wait|NULL|0|true\n");
-    assert_int_equal(most_at_work, 2);
+    assert_int_equal(max_waiting, 2);
     memset(big, 'x', sizeof(big));
     struct kl__job_request r = {.kind = "test", .subject = kl_slice(big, sizeof(big))};
     assert_int_equal(kl__job_submit(h.engine, &r, id, &err), KL_E_TOO_LARGE);
@@ -170,10 +170,10 @@ static void limits(void **state) {
 }
 
 static void kill_job(const char *id, const char *format) {
-    char text[100], answer[200];
+    char text[100], expected[200];
     snprintf(text, sizeof(text), "KILL JOB '%s'", id);
-    snprintf(answer, sizeof(answer), format, id);
-    assert_non_null(strstr(sql(text), answer));
+    snprintf(expected, sizeof(expected), format, id);
+    assert_non_null(strstr(sql(text), expected));
 }
 
 /* Cancels a queued and a running job with KILL JOB, and checks that both are still cancelled after a restart. */
@@ -193,7 +193,7 @@ static void cancelling(void **state) {
     assert_non_null(strstr(sql("SELECT actor_user_id, target FROM system.audit_log WHERE action = 'KILL_JOB'"), first));
     h_close(&h);
     start();
-    know_kinds();
+    register_kinds();
     assert_string_equal(show(first), "cancelled|at wait|NULL|0|true\n");
     assert_string_equal(show(second), "cancelled|NULL|NULL|0|true\n");
 }
@@ -213,10 +213,10 @@ static void restarts(void **state) {
     assert_string_equal(sql("SELECT job_type, status, parameters, idempotency_key FROM system.jobs "
                             "ORDER BY created_at"),
         "test|failed|{\"a\":1}|f\nsingle|queued|{\"a\":1}|r\nsingle|queued|{\"a\":1}|q\n");
-    know_kinds();
+    register_kinds();
     expect(running, "running|at wait (42 %)|NULL|0|false\n");
     assert_int_equal(submit("single", "wait", "q", done), KL_E_EXISTS);
-    go = true;
+    released = true;
     expect(running, "completed|at wait|NULL|0|true\n");
     expect(queued, "completed|at wait|NULL|0|true\n");
 }
@@ -273,8 +273,8 @@ static size_t count_records(void) {
 }
 
 /* Checks that finished jobs are deleted by age and by count, and that a corrupt record is left in place. */
-static void what_is_kept(void **state) {
-    enum { MORE = 20, OLD = 5, ALL = KL__JOBS_KEPT + MORE };
+static void retention(void **state) {
+    enum { MORE = 20, OLD = 5, ALL = KL__JOBS_FINISHED_MAX + MORE };
     struct kl__job *jobs = kl_xcalloc(ALL, sizeof(*jobs));
     int64_t now_us = kl_clock_wall_us(), day_us = 86400 * 1000000ll;
     char id[KL__JOB_ID_BYTES];
@@ -283,7 +283,7 @@ static void what_is_kept(void **state) {
     (void)state;
     for (int i = 0; i < ALL; i++) {
         bool old = i >= ALL - OLD;
-        jobs[i] = record(KL__JOB_COMPLETED, i, now_us - (old ? KL__JOBS_KEPT_DAYS + 1 : 1) * day_us);
+        jobs[i] = record(KL__JOB_COMPLETED, i, now_us - (old ? KL__JOBS_RETENTION_DAYS + 1 : 1) * day_us);
     }
     jobs[0].status = KL__JOB_RUNNING; /* the server crashed during this job, which reaches the limit on crashes */
     jobs[0].crashes = 4;
@@ -297,16 +297,16 @@ static void what_is_kept(void **state) {
     kl__jobs_count(h.engine->jobs, &n);
     assert_int_equal(n.total, ALL);
     assert_string_equal(show("TE-000000000001"), "cancelled|NULL|NULL|0|true\n");
-    know_kinds();
+    register_kinds();
     WAIT_FOR((kl__jobs_count(h.engine->jobs, &n), n.queued + n.running == 0));
     assert_int_equal(submit("test", "once", "", id), KL_OK);
     expect(id, "completed|at once|NULL|0|true\n");
-    WAIT_FOR((kl__jobs_count(h.engine->jobs, &n), n.total <= KL__JOBS_KEPT));
-    assert_int_equal(n.total, KL__JOBS_KEPT);
+    WAIT_FOR((kl__jobs_count(h.engine->jobs, &n), n.total <= KL__JOBS_FINISHED_MAX));
+    assert_int_equal(n.total, KL__JOBS_FINISHED_MAX);
     assert_string_equal(show("TE-000000000001"), "");
-    sql("CREATE NAMESPACE later");                        /* commits after the deletions of the job records */
-    assert_int_equal(count_records(), KL__JOBS_KEPT + 1); /* the extra record is the corrupt one */
-    days = KL__JOBS_KEPT_DAYS;
+    sql("CREATE NAMESPACE later");                                /* commits after the deletions of the job records */
+    assert_int_equal(count_records(), KL__JOBS_FINISHED_MAX + 1); /* the extra record is the corrupt one */
+    days = KL__JOBS_RETENTION_DAYS;
     kl__jobs_sweep(h.engine);
     kl__jobs_count(h.engine->jobs, &n);
     assert_int_equal(n.total, 0);
@@ -324,7 +324,7 @@ static void crashes(void **state) {
     assert_int_equal(kl__awaited_end(&p.wait, kl__cmd_post(&p.wait.cmd), &err), KL_OK);
     h_close(&h);
     start();
-    know_kinds();
+    register_kinds();
     expect(
         job.id, "failed|NULL|aborted because the server crashed 5 times in a row while the job was running|0|true\n");
     assert_int_equal(runs, 0);
@@ -345,7 +345,7 @@ static void flushes(void **state) {
     for (int i = 0; i < 2; i++) {
         assert_int_equal(submit("test", "wait", "", id), KL_OK);
     }
-    WAIT_FOR(at_work == 2);
+    WAIT_FOR(n_waiting == 2);
     h_exec(&h, "ann", KL_ROLE_USER, "INSERT INTO f.a VALUES (1)", &a);
     assert_int_equal(a.rc, KL_OK);
     sql("INSERT INTO f.b VALUES (1); DELETE FROM f.b WHERE id = 1"); /* tombstones count as pending writes */
@@ -373,7 +373,7 @@ static void flush_many(void **state) {
     for (int i = 0; i < 2; i++) {
         assert_int_equal(submit("test", "wait", "", id), KL_OK);
     }
-    WAIT_FOR(at_work == 2);
+    WAIT_FOR(n_waiting == 2);
     sql("CREATE NAMESPACE m");
     for (int i = 0; i < 60; i++) {
         snprintf(text, sizeof(text), "CREATE TABLE m.t%d (id INT PRIMARY KEY) WITH (TYPE = 'USER')", i);
@@ -390,7 +390,7 @@ static void flush_many(void **state) {
 #define TEST(f) cmocka_unit_test_setup_teardown(f, setup, teardown)
 
 int main(void) {
-    const struct CMUnitTest tests[] = {TEST(states), TEST(limits), TEST(cancelling), TEST(restarts), TEST(what_is_kept),
+    const struct CMUnitTest tests[] = {TEST(states), TEST(limits), TEST(cancelling), TEST(restarts), TEST(retention),
         TEST(crashes), TEST(flushes), TEST(flush_many)};
     kl_clock_set_ops(&(struct kl_clock_ops){.wall_us = wall_us});
     return cmocka_run_group_tests(tests, NULL, NULL);

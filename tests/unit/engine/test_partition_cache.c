@@ -34,7 +34,7 @@ static size_t size_of(size_t table, const char *user) {
     return kl__cached_partition_size(cache, &tables[table], kl_slice_str(user));
 }
 
-static void test_one_user_cannot_take_it_all(void **state) {
+static void test_one_user_cannot_fill_the_cache(void **state) {
     size_t loaded = 0;
     (void)state;
     assert_true(load(0, "small", 1000));
@@ -103,7 +103,7 @@ static int teardown(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test_setup_teardown(test_one_user_cannot_take_it_all, setup, teardown),
+        cmocka_unit_test_setup_teardown(test_one_user_cannot_fill_the_cache, setup, teardown),
         cmocka_unit_test_setup_teardown(test_too_large, setup, teardown),
         cmocka_unit_test_setup_teardown(test_commits, setup, teardown),
     };

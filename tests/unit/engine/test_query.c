@@ -100,7 +100,7 @@ static int teardown(void **state) {
 }
 
 /* Checks that each query sees only its own user's partition, and that a later run sees newly inserted rows. */
-static void sees_what_is_the_user_s(void **state) {
+static void sees_only_the_users_rows(void **state) {
     static const struct {
         /* expected results; `after` is alice's result after she inserts (4, 'd') */
         const char *sql, *alice, *bob, *after;
@@ -157,7 +157,7 @@ static void partitions(void **state) {
     drop(&q);
 }
 
-static enum kl_rc refuse_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
+static enum kl_rc reject_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
     (void)s;
     (void)vals;
     return kl_fail(err, KL_E_TOO_LARGE, "enough");
@@ -165,12 +165,12 @@ static enum kl_rc refuse_row(struct kl_sink *s, const struct kl_val *vals, struc
 
 /* Checks that a query stops when it is cancelled, when it times out and when the sink returns an error. */
 static void limits(void **state) {
-    static const char *const long_ones[] = {
+    static const char *const long_queries[] = {
         "SELECT count(*) FROM q.own a, generate_series(1, 100000000) b, generate_series(1, 1000) c "
         "WHERE a.id + b + c < 0",
         "SELECT sum(id) FROM q.own",
     };
-    _Atomic bool gone = true;
+    _Atomic bool cancelled = true;
     struct query q;
     char values[200000], *at = values;
     at += sprintf(at, "INSERT INTO q.own VALUES (100, 'm')");
@@ -178,20 +178,20 @@ static void limits(void **state) {
         at += sprintf(at, ", (%d, 'm')", i);
     }
     run("carol", values);
-    for (size_t i = 0; i < KL_LEN(long_ones); i++) {
-        bind(&q, "carol", long_ones[i]);
-        q.run.cancelled = &gone;
+    for (size_t i = 0; i < KL_LEN(long_queries); i++) {
+        bind(&q, "carol", long_queries[i]);
+        q.run.cancelled = &cancelled;
         assert_string_equal(evaluate(&q), kl_rc_name(KL_E_CANCELLED));
         drop(&q);
     }
-    bind(&q, "carol", long_ones[0]);
+    bind(&q, "carol", long_queries[0]);
     q.run.timeout_ms = 50;
     assert_string_equal(evaluate(&q), kl_rc_name(KL_E_TIMEOUT));
     assert_non_null(strstr(q.err.msg, "timeout"));
     drop(&q);
     for (int duck = 0; duck < 2; duck++) {
         bind(&q, "carol", duck ? "SELECT DISTINCT id FROM q.own" : "SELECT id + 1 FROM q.own");
-        q.sink.sink.row = refuse_row;
+        q.sink.sink.row = reject_row;
         assert_string_equal(evaluate(&q), kl_rc_name(KL_E_TOO_LARGE));
         assert_string_equal(q.err.msg, "enough");
         drop(&q);
@@ -200,7 +200,7 @@ static void limits(void **state) {
 
 /* A STREAM table has no snapshots, so rows that are inserted during a read can have a newer schema than the reader
  * knows. Checks that the scan does not return them. */
-static void a_stream_s_later_schema(void **state) {
+static void stream_rows_with_newer_schema(void **state) {
     const int16_t slots[] = {0};
     struct kl_source *rows;
     struct kl_arena arena;
@@ -226,7 +226,7 @@ static void a_stream_s_later_schema(void **state) {
 }
 
 /* Checks that a plan fails with KL_E_STALE_PLAN after its table is altered, and that binding the query again works. */
-static void stale(void **state) {
+static void stale_plan(void **state) {
     struct query native, duck;
     bind(&native, "alice", "SELECT count(*) FROM q.own");
     bind(&duck, "alice", "SELECT DISTINCT v FROM q.own WHERE id = 1");
@@ -243,12 +243,12 @@ static void stale(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(sees_what_is_the_user_s),
+        cmocka_unit_test(sees_only_the_users_rows),
         cmocka_unit_test(streams),
-        cmocka_unit_test(a_stream_s_later_schema),
+        cmocka_unit_test(stream_rows_with_newer_schema),
         cmocka_unit_test(partitions),
         cmocka_unit_test(limits),
-        cmocka_unit_test(stale),
+        cmocka_unit_test(stale_plan),
     };
     return cmocka_run_group_tests(tests, setup, teardown);
 }

@@ -23,14 +23,17 @@ static void ok_as(const char *user, enum kl_role role, const char *sql, const ch
 
 static void ok(const char *sql, const char *expect) { ok_as("root", KL_ROLE_SYSTEM, sql, expect); }
 
-static void bad_as(const char *user, enum kl_role role, const char *sql, enum kl_rc rc, const char *part) {
+static void bad_as(const char *user, enum kl_role role, const char *sql, enum kl_rc rc, const char *fragment) {
     h_exec(&H, user, role, sql, &A);
-    if (A.rc != rc || strstr(A.err, part) == NULL) {
-        fail_msg("%s\n  expected %s with \"%s\", got %s \"%s\"", sql, kl_rc_name(rc), part, kl_rc_name(A.rc), A.err);
+    if (A.rc != rc || strstr(A.err, fragment) == NULL) {
+        fail_msg(
+            "%s\n  expected %s with \"%s\", got %s \"%s\"", sql, kl_rc_name(rc), fragment, kl_rc_name(A.rc), A.err);
     }
 }
 
-static void bad(const char *sql, enum kl_rc rc, const char *part) { bad_as("root", KL_ROLE_SYSTEM, sql, rc, part); }
+static void bad(const char *sql, enum kl_rc rc, const char *fragment) {
+    bad_as("root", KL_ROLE_SYSTEM, sql, rc, fragment);
+}
 
 static int setup(void **state) {
     struct kl_err err;
@@ -47,7 +50,7 @@ static int teardown(void **state) {
 }
 
 /* Creates a USER table and checks basic DML, with each user seeing only their own rows. */
-static void walk(void **state) {
+static void basic_dml(void **state) {
     (void)state;
     ok("CREATE NAMESPACE IF NOT EXISTS chat", "Namespace 'chat' created successfully\n");
     ok("CREATE NAMESPACE IF NOT EXISTS chat", "Namespace 'chat' already exists\n");
@@ -115,7 +118,7 @@ static void roles(void **state) {
         "not authorized");
     bad("EXECUTE AS USER 'svc' (INSERT INTO c.t VALUES ('e', 1))", KL_E_EXEC,
         "EXECUTE AS USER is not allowed on SHARED tables");
-    bad("EXECUTE AS USER 'svd' (SELECT * FROM chat.messages)", KL_E_NOT_FOUND, "user 'svd' does not exist");
+    bad("EXECUTE AS USER 'svd' (SELECT * FROM chat.messages)", KL_E_NOT_FOUND, "user \"svd\" does not exist");
     ok("DROP USER 'svc'", "User 'svc' dropped (soft delete)\n");
     bad("ALTER USER 'svc' SET ROLE 'dba'", KL_E_NOT_FOUND, "User 'svc' not found");
 }
@@ -174,7 +177,7 @@ static void restart(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(walk),
+        cmocka_unit_test(basic_dml),
         cmocka_unit_test(constraints),
         cmocka_unit_test(roles),
         cmocka_unit_test(alter),

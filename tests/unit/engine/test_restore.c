@@ -26,18 +26,19 @@ static void root(const char *sql) {
 
 /* Runs a statement that starts a job, waits for the job to finish, and returns "status|error". */
 static const char *outcome(const char *statement) {
-    char look[200];
+    char status_sql[200];
     root(statement);
     const char *id = strstr(a.text, "Job ID: ");
     assert_non_null(id);
-    snprintf(look, sizeof(look), "SELECT status, exception_trace FROM system.jobs WHERE job_id = '%.15s'", id + 8);
-    WAIT_FOR((root(look), strncmp(a.text, "queued", 6) != 0 && strncmp(a.text, "running", 7) != 0));
+    snprintf(status_sql, sizeof(status_sql), "SELECT status, exception_trace FROM system.jobs WHERE job_id = '%.15s'",
+        id + 8);
+    WAIT_FOR((root(status_sql), strncmp(a.text, "queued", 6) != 0 && strncmp(a.text, "running", 7) != 0));
     return a.text;
 }
 
 static void ignore_line(void *ctx, const char *line) { assert_null(strpbrk(line, "\n\x1b")); }
 static void ignore_progress(void *ctx, double done) {}
-static const struct kl_backup_report nobody = {.say = ignore_line, .progress = ignore_progress};
+static const struct kl_backup_report silent_report = {.print_line = ignore_line, .progress = ignore_progress};
 
 /* Callback that writes zero or more records to `out` in place of `record`. */
 typedef void edit_record(void *ctx, struct kl_slice record, struct kl_backup_out *out);
@@ -64,7 +65,8 @@ static bool copy_segment(struct kl_backup *old, struct kl_backup *new, uint32_t 
         FILE *f = fopen(path, "w");
         assert_int_equal(fwrite(all, 1, (size_t)bytes, f), bytes);
         fclose(f);
-        assert_int_equal(kl_backup_keep(new, number, (uint64_t)bytes, XXH3_64bits(all, (size_t)bytes), &err), KL_OK);
+        assert_int_equal(
+            kl_backup_finish_file(new, number, (uint64_t)bytes, XXH3_64bits(all, (size_t)bytes), &err), KL_OK);
     }
     close(fd);
     return segment;
@@ -93,14 +95,14 @@ static void copy_edited(const char *from, const char *to, edit_record *edit, voi
         kl_backup_in_free(in);
         assert_int_equal(kl_backup_out_end(out, &err), KL_OK);
     }
-    assert_int_equal(kl_backup_finish(new, kl_backup_about(old), &err), KL_OK);
+    assert_int_equal(kl_backup_finish(new, kl_backup_info(old), &err), KL_OK);
     kl_backup_close(old);
     kl_backup_close(new);
 }
 
 /* Checks that verification does not print control characters from a backup's metadata, because the output goes to a
  * terminal. */
-static void a_backup_steers_no_terminal(void **state) {
+static void verify_prints_no_control_characters(void **state) {
     struct kl_err err;
     struct kl_backup *b;
     struct kl_backup_out *out;
@@ -111,10 +113,10 @@ static void a_backup_steers_no_terminal(void **state) {
     assert_int_equal(kl_backup_create(&anywhere, path, &b, &err), KL_OK);
     assert_int_equal(kl_backup_out_new(b, &out, &number, &err), KL_OK);
     assert_int_equal(kl_backup_out_end(out, &err), KL_OK);
-    const struct kl_backup_about about = {.server_version = "1\n\x1b[2J", .only = "\x1b]0;x\a"};
+    const struct kl_backup_info about = {.server_version = "1\n\x1b[2J", .only_namespace = "\x1b]0;x\a"};
     assert_int_equal(kl_backup_finish(b, &about, &err), KL_OK);
     kl_backup_close(b);
-    assert_int_equal(kl_engine_verify_backup(path, &nobody, &err), KL_OK);
+    assert_int_equal(kl_engine_verify_backup(path, &silent_report, &err), KL_OK);
     kl_dir_remove(path);
 }
 
@@ -132,7 +134,7 @@ static void set_seq(void *ctx, struct kl_slice record, struct kl_backup_out *out
 }
 
 /* Checks that verification and RESTORE reject a row whose _seq is out of range, and that the table remains writable. */
-static void a_seq_beyond_the_range_is_damage(void **state) {
+static void seq_out_of_range_is_corruption(void **state) {
     static const int64_t impossible[] = {INT64_MAX, INT64_MAX - (1ll << 40), 0, -1};
     char good[400], bad[424], sql[600];
     struct kl_err err;
@@ -143,11 +145,11 @@ static void a_seq_beyond_the_range_is_damage(void **state) {
     root("INSERT INTO b.t VALUES (1), (2)");
     snprintf(sql, sizeof(sql), "BACKUP DATABASE b TO '%s'", good);
     assert_memory_equal(outcome(sql), "completed", 9);
-    assert_int_equal(kl_engine_verify_backup(good, &nobody, &err), KL_OK);
+    assert_int_equal(kl_engine_verify_backup(good, &silent_report, &err), KL_OK);
     for (size_t i = 0; i < KL_LEN(impossible); i++) {
         snprintf(bad, sizeof(bad), "%s.%zu", good, i);
         copy_edited(good, bad, set_seq, &(struct seq_edit){KL__BACKUP_ROW, impossible[i]});
-        assert_int_equal(kl_engine_verify_backup(bad, &nobody, &err), KL_E_CORRUPT);
+        assert_int_equal(kl_engine_verify_backup(bad, &silent_report, &err), KL_E_CORRUPT);
         snprintf(sql, sizeof(sql), "RESTORE DATABASE b FROM '%s'", bad);
         if (strstr(outcome(sql), "failed|the backup is corrupt") == NULL) {
             fail_msg("%lld: %s", (long long)impossible[i], a.text);
@@ -166,31 +168,31 @@ static void a_seq_beyond_the_range_is_damage(void **state) {
 /* ---- schedules that CREATE BACKUP SCHEDULE would reject ---- */
 
 struct schedule_edit {
-    size_t name, place; /* lengths of the schedule's name and location */
+    size_t name, location; /* lengths of the schedule's name and location */
 };
 
 /* Copies a record, and after each namespace record adds a backup schedule with the lengths given in `ctx`. */
 static void add_schedule(void *ctx, struct kl_slice record, struct kl_backup_out *out) {
     const struct schedule_edit *e = ctx;
-    struct kl_buf made = {0};
+    struct kl_buf buf = {0};
     put_record(out, record);
     if (record.ptr[0] != KL__BACKUP_NAMESPACE) {
         return;
     }
-    char *name = kl_xprintf("%0*d", (int)e->name, 0), *place = kl_xprintf("/%0*d", (int)e->place, 0);
-    const struct kl_backup_schedule s = {.location = kl_slice_str(place), .every_us = 86400 * 1000000ll};
+    char *name = kl_xprintf("%0*d", (int)e->name, 0), *location = kl_xprintf("/%0*d", (int)e->location, 0);
+    const struct kl_backup_schedule s = {.location = kl_slice_str(location), .every_us = 86400 * 1000000ll};
     name[0] = 's';
-    kl_buf_u8(&made, KL__BACKUP_SCHEDULE);
-    kl_buf_lstr(&made, kl_slice_str(name));
-    kl_backup_schedule_encode(&s, &made);
-    put_record(out, kl_buf_view(&made));
-    kl_buf_deinit(&made);
+    kl_buf_u8(&buf, KL__BACKUP_SCHEDULE);
+    kl_buf_lstr(&buf, kl_slice_str(name));
+    kl_backup_schedule_encode(&s, &buf);
+    put_record(out, kl_buf_view(&buf));
+    kl_buf_deinit(&buf);
     free(name);
-    free(place);
+    free(location);
 }
 
 /* Checks that RESTORE fails if a schedule's name or location is too long. */
-static void a_schedule_that_cannot_be_is_damage(void **state) {
+static void invalid_schedule_is_corruption(void **state) {
     static const struct schedule_edit impossible[] = {{100, 10}, {8, 2 << 20}};
     char good[400], bad[400], sql[600];
     snprintf(good, sizeof(good), "%s.all", h.dir);
@@ -219,28 +221,28 @@ static uint64_t pick(uint64_t *state, uint64_t below) {
 /* the first bytes of a record stay intact, because most records would otherwise be rejected before they are parsed */
 #define HEAD_BYTES 10
 
-static void damage_record(void *ctx, struct kl_slice record, struct kl_buf *made) {
+static void corrupt_record(void *ctx, struct kl_slice record, struct kl_buf *buf) {
     uint64_t *state = ctx;
-    kl_buf_slice(made, record);
+    kl_buf_slice(buf, record);
     for (uint64_t n = 1 + pick(state, 3); n > 0; n--) {
-        size_t from = made->len > HEAD_BYTES ? HEAD_BYTES : 0;
-        made->data[from + pick(state, made->len - from)] = (char)(pick(state, 3) == 0 ? 0xff : pick(state, 256));
+        size_t from = buf->len > HEAD_BYTES ? HEAD_BYTES : 0;
+        buf->data[from + pick(state, buf->len - from)] = (char)(pick(state, 3) == 0 ? 0xff : pick(state, 256));
     }
-    made->len -= pick(state, 8) == 0 && made->len > HEAD_BYTES ? pick(state, made->len - HEAD_BYTES) : 0;
+    buf->len -= pick(state, 8) == 0 && buf->len > HEAD_BYTES ? pick(state, buf->len - HEAD_BYTES) : 0;
 }
 
 /* Copies a record, corrupting it with a probability of 1 in 40. */
-static void damage_some(void *ctx, struct kl_slice record, struct kl_backup_out *out) {
-    struct kl_buf made = {0};
+static void corrupt_some(void *ctx, struct kl_slice record, struct kl_backup_out *out) {
+    struct kl_buf buf = {0};
     if (record.len > 0 && pick(ctx, 40) == 0) {
-        damage_record(ctx, record, &made);
-        record = kl_buf_view(&made);
+        corrupt_record(ctx, record, &buf);
+        record = kl_buf_view(&buf);
     }
     put_record(out, record);
-    kl_buf_deinit(&made);
+    kl_buf_deinit(&buf);
 }
 
-static const char *const crafted_from[] = {"CREATE NAMESPACE f",
+static const char *const fixture_sql[] = {"CREATE NAMESPACE f",
     "CREATE TABLE f.s (id INT PRIMARY KEY, body TEXT, v EMBEDDING(3), n DECIMAL(9, 2), j JSON, at TIMESTAMP, "
     "CHECK (id > 0)) WITH (TYPE = 'SHARED')",
     "CREATE INDEX ON f.s (at DESC)", "CREATE INDEX ON f.s USING text (body)",
@@ -257,11 +259,11 @@ static const char *const reads_after[] = {"SELECT * FROM f.s", "SELECT count(*) 
 
 /* Restores backups with randomly corrupted records, and checks that the server keeps serving statements whether or not
  * the restore succeeds. */
-static void damaged_records_stop_nobody(void **state) {
+static void server_survives_corrupt_records(void **state) {
     char good[400], bad[400], sql[600];
     unsigned restored = 0;
-    for (size_t i = 0; i < KL_LEN(crafted_from); i++) {
-        root(crafted_from[i]);
+    for (size_t i = 0; i < KL_LEN(fixture_sql); i++) {
+        root(fixture_sql[i]);
     }
     assert_memory_equal(outcome("STORAGE FLUSH TABLE f.s"), "completed", 9);
     root("INSERT INTO f.s (id, body) VALUES (100, 'hot')");
@@ -273,7 +275,7 @@ static void damaged_records_stop_nobody(void **state) {
     assert_memory_equal(outcome(sql), "completed", 9);
     for (uint64_t i = 0; i < ROUNDS; i++) {
         uint64_t random = i;
-        copy_edited(good, bad, damage_some, &random);
+        copy_edited(good, bad, corrupt_some, &random);
         snprintf(sql, sizeof(sql), "RESTORE DATABASE f FROM '%s'", bad);
         restored += strncmp(outcome(sql), "completed", 9) == 0;
         for (size_t k = 0; k < KL_LEN(reads_after); k++) {
@@ -296,7 +298,7 @@ static int start(void **state) {
     h_make_dir(&h, "restore");
     snprintf(h.storage_dir, sizeof(h.storage_dir), "%s/storage", h.dir);
     snprintf(h.temp_dir, sizeof(h.temp_dir), "%s/tmp", h.dir);
-    KL_ASSERT(kl_dir_make(h.storage_dir, 0700, &err) == KL_OK && kl_dir_make(h.temp_dir, 0700, &err) == KL_OK);
+    KL_ASSERT(kl_dir_create(h.storage_dir, 0700, &err) == KL_OK && kl_dir_create(h.temp_dir, 0700, &err) == KL_OK);
     return h_open(&h, &err) != KL_OK;
 }
 
@@ -306,8 +308,8 @@ static int stop(void **state) {
 }
 
 int main(void) {
-    const struct CMUnitTest tests[] = {cmocka_unit_test(a_backup_steers_no_terminal),
-        cmocka_unit_test(a_seq_beyond_the_range_is_damage), cmocka_unit_test(a_schedule_that_cannot_be_is_damage),
-        cmocka_unit_test(damaged_records_stop_nobody)};
+    const struct CMUnitTest tests[] = {cmocka_unit_test(verify_prints_no_control_characters),
+        cmocka_unit_test(seq_out_of_range_is_corruption), cmocka_unit_test(invalid_schedule_is_corruption),
+        cmocka_unit_test(server_survives_corrupt_records)};
     return cmocka_run_group_tests(tests, start, stop);
 }

@@ -17,7 +17,7 @@
 
 #define KEYS 300
 #define ROW_MAX 5000
-#define UNDER_WAY (1ull << 40)
+#define IN_PROGRESS (1ull << 40)
 
 struct known {
     uint64_t stamp;  /* current stamp of the key */
@@ -42,11 +42,11 @@ static struct kl_slice key_of(unsigned i, char bytes[16]) {
 static void put(struct kl__row_cache *c, struct known *k, uint64_t hash, struct kl_slice key) {
     static char row[ROW_MAX];
     unsigned len = below(10) == 0 ? below(ROW_MAX) : below(300);
-    bool moving = below(8) == 0;
+    bool committing = below(8) == 0;
     unsigned char fill = (unsigned char)below(256);
     memset(row, fill, len);
-    kl__row_cache_put(c, hash, key, k->stamp + (moving ? UNDER_WAY : 0), (int64_t)k->stamp, kl_slice(row, len));
-    if (!moving && len + key.len <= KL_MIN(budget, 4096)) {
+    kl__row_cache_put(c, hash, key, k->stamp + (committing ? IN_PROGRESS : 0), (int64_t)k->stamp, kl_slice(row, len));
+    if (!committing && len + key.len <= KL_MIN(budget, 4096)) {
         /* a larger row is not cached, and the existing entry stays */
         k->put_at = k->stamp;
         k->len = len;
@@ -58,7 +58,7 @@ static void put(struct kl__row_cache *c, struct known *k, uint64_t hash, struct 
 static bool check(struct kl__row_cache *c, const struct known *k, uint64_t hash, struct kl_slice key) {
     struct kl_slice row;
     int64_t seq;
-    assert_false(kl__row_cache_get(c, hash, key, k->stamp + UNDER_WAY, &seq, &row));
+    assert_false(kl__row_cache_get(c, hash, key, k->stamp + IN_PROGRESS, &seq, &row));
     if (!kl__row_cache_get(c, hash, key, k->stamp, &seq, &row)) {
         return false;
     }

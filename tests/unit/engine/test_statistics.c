@@ -6,7 +6,7 @@
 #include "cold/internal.h"
 #include "engine/scan/tiers.h"
 
-struct asked {
+struct bound_query {
     struct kl_bound bound;
     struct kl_eval ev;
     struct kl_arena arena;
@@ -17,11 +17,11 @@ static const struct kl_session session = {.user = KL_S("u"), .role = KL_ROLE_DBA
 
 /* Binds a query with the WHERE condition and evaluates its filter ranges. Returns false if the condition is invalid or
  * the native executor cannot run the query. */
-static bool ask(struct asked *a, const char *condition) {
+static bool bind_condition(struct bound_query *a, const char *condition) {
     struct kl_err err;
     struct kl_cat *cat = kl_catalog_acquire(world.catalog);
     struct kl_sql_ctx ctx = {.cat = cat, .session = &session};
-    *a = (struct asked){0};
+    *a = (struct bound_query){0};
     kl_arena_init(&a->arena, 0);
     const char *sql = kl_arena_printf(&a->arena, "SELECT id FROM t WHERE %s", condition);
     enum kl_rc rc = kl_sql_bind(&ctx, kl_slice_str(sql), NULL, 0, &a->arena, &a->bound, &err);
@@ -41,14 +41,14 @@ static bool ask(struct asked *a, const char *condition) {
     return true;
 }
 
-static void forget(struct asked *a) {
+static void release_query(struct bound_query *a) {
     kl_bound_release(&a->bound);
     kl_arena_deinit(&a->arena);
 }
 
-static bool matters(const struct asked *a, const struct kl_segment *s) {
+static bool must_scan(const struct bound_query *a, const struct kl_segment *s) {
     struct kl__partition p = {.table = a->bound.plan->table, .filter_ranges = a->filter_ranges};
-    return kl__segment_matters(&p, s);
+    return kl__segment_may_match(&p, s);
 }
 
 /* Returns a segment record for the rows, with only the fields that pruning uses. */
@@ -66,7 +66,7 @@ static struct kl_segment segment_of(struct rows *r) {
     return (struct kl_segment){.schema_version = t->version, .rows = r->n, .cols = cols, .n_cols = t->n_cols};
 }
 
-static bool passes(struct asked *a, const struct rows *r, size_t i, struct kl_buf *bytes) {
+static bool passes(struct bound_query *a, const struct rows *r, size_t i, struct kl_buf *bytes) {
     const struct kl_select *s = a->bound.plan->select;
     struct kl_val slots[32];
     struct kl_row_view view;
@@ -95,13 +95,13 @@ static void set(struct rows *r, const char *name, const char *first, const char 
 }
 
 /* Checks, for a list of conditions, whether a segment with known minimum and maximum values is skipped or scanned. */
-static void statistics_tell(void **state) {
-    static const char *const left_out[] = {"i4 > 20", "i4 >= 21", "i4 < 10", "20 < i4", "i4 = 9",
-        "i4 BETWEEN 21 AND 30", "i4 BETWEEN 15 AND 5 AND i4 < 3", "i4 IN (1, 21, NULL)", "i4 = NULL", "i4 > NULL",
-        "i4 IS NULL", "i4 = 5000000000", "i4 > 20.5", "i2 IS NOT NULL", "i2 = 1", "i2 <> 1 AND i2 < 5", "f8 < -1.5",
-        "d4 > 9.5", "d4 < 1.2", "t < 'b'", "t > 'mmmmmmmmmmn'", "t = 'a'", "ts > '2026-01-02 00:00:00'",
-        "ts < DATE '2026-01-01'", "(i4, t) > (20, 'zz') AND i4 > 20", "j IS NULL"};
-    static const char *const matter[] = {"i4 > 19", "i4 >= 20", "i4 <= 10", "i4 = 15", "i4 <> 15", "i4 IN (1, 12)",
+static void known_segment_is_pruned(void **state) {
+    static const char *const skipped[] = {"i4 > 20", "i4 >= 21", "i4 < 10", "20 < i4", "i4 = 9", "i4 BETWEEN 21 AND 30",
+        "i4 BETWEEN 15 AND 5 AND i4 < 3", "i4 IN (1, 21, NULL)", "i4 = NULL", "i4 > NULL", "i4 IS NULL",
+        "i4 = 5000000000", "i4 > 20.5", "i2 IS NOT NULL", "i2 = 1", "i2 <> 1 AND i2 < 5", "f8 < -1.5", "d4 > 9.5",
+        "d4 < 1.2", "t < 'b'", "t > 'mmmmmmmmmmn'", "t = 'a'", "ts > '2026-01-02 00:00:00'", "ts < DATE '2026-01-01'",
+        "(i4, t) > (20, 'zz') AND i4 > 20", "j IS NULL"};
+    static const char *const scanned[] = {"i4 > 19", "i4 >= 20", "i4 <= 10", "i4 = 15", "i4 <> 15", "i4 IN (1, 12)",
         "i4 IS NOT NULL", "i4 < 5000000000", "i4 > 19.5", "i4 < 10.4", "i4 < 1 OR t = 'b'", "NOT i4 > 20",
         "i4 + 1 > 50", "i2 IS NULL", "i2 IS NULL OR i2 = 1", "i2 IS DISTINCT FROM 5", "f8 > 1e300", "f8 = 'NaN'",
         "d4 >= 9.499", "d4 > 9.49999", "t >= 'b'", "t > 'mmmmmmmmmm'", "ts > DATE '2026-01-01'",
@@ -109,7 +109,7 @@ static void statistics_tell(void **state) {
         "i4 > 10 / (i4 - i4)", "i4 = 15 AND i4 > 20"};
     struct kl_table *t = every_type("t");
     struct rows r;
-    struct asked a;
+    struct bound_query a;
     rows_init(&r, t, 2);
     set(&r, "i4", "10", "20");
     set(&r, "i2", NULL, NULL);
@@ -119,13 +119,13 @@ static void statistics_tell(void **state) {
     set(&r, "ts", "2026-01-01 00:00:00", "2026-01-02 00:00:00");
     set(&r, "j", "1", "2");
     struct kl_segment s = segment_of(&r);
-    for (size_t i = 0; i < KL_LEN(left_out) + KL_LEN(matter); i++) {
-        bool want = i >= KL_LEN(left_out);
-        const char *condition = want ? matter[i - KL_LEN(left_out)] : left_out[i];
-        if (!ask(&a, condition) || matters(&a, &s) != want) {
+    for (size_t i = 0; i < KL_LEN(skipped) + KL_LEN(scanned); i++) {
+        bool want = i >= KL_LEN(skipped);
+        const char *condition = want ? scanned[i - KL_LEN(skipped)] : skipped[i];
+        if (!bind_condition(&a, condition) || must_scan(&a, &s) != want) {
             fail_msg("%s: %s", condition, want ? "skipped" : "scanned");
         }
-        forget(&a);
+        release_query(&a);
     }
     rows_deinit(&r);
     kl_table_unref(t);
@@ -206,12 +206,12 @@ static void alter_something(unsigned round) {
 
 /* Checks with random rows and conditions that no row of a skipped segment passes the filter. */
 static void no_row_is_missed(void **state) {
-    size_t n_conditions = 0, left_out = 0;
+    size_t n_conditions = 0, skipped = 0;
     struct kl_buf bytes = {0}, text = {0};
     struct kl_table *t = every_type("t");
     for (unsigned round = 0; round < 3000; round++) {
         struct rows r;
-        struct asked a;
+        struct bound_query a;
         rows_init(&r, t, 1 + seeded_below(4));
         struct kl_segment s = segment_of(&r);
         kl_buf_clear(&text);
@@ -221,24 +221,24 @@ static void no_row_is_missed(void **state) {
             put_condition(&r, &r.arena, &text);
         }
         kl_buf_putc(&text, 0);
-        if (ask(&a, text.data)) {
-            bool matter = matters(&a, &s);
+        if (bind_condition(&a, text.data)) {
+            bool scanned = must_scan(&a, &s);
             n_conditions++;
-            left_out += !matter;
-            for (size_t i = 0; i < r.n && !matter; i++) {
+            skipped += !scanned;
+            for (size_t i = 0; i < r.n && !scanned; i++) {
                 if (passes(&a, &r, i, &bytes)) {
                     fail_msg("segment was skipped although row %zu passes: %s", i, text.data);
                 }
             }
         }
-        forget(&a);
+        release_query(&a);
         rows_deinit(&r);
         if (round % 500 == 499) {
             alter_something(round / 500);
         }
     }
-    printf("%zu conditions, %zu segments skipped\n", n_conditions, left_out);
-    assert_true(n_conditions > 1500 && left_out > n_conditions / 10);
+    printf("%zu conditions, %zu segments skipped\n", n_conditions, skipped);
+    assert_true(n_conditions > 1500 && skipped > n_conditions / 10);
     kl_table_unref(t);
     kl_buf_deinit(&bytes);
     kl_buf_deinit(&text);
@@ -247,7 +247,7 @@ static void no_row_is_missed(void **state) {
 int main(void) {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, world_setup, world_teardown)
     const struct CMUnitTest tests[] = {
-        TEST(statistics_tell),
+        TEST(known_segment_is_pruned),
         TEST(no_row_is_missed),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

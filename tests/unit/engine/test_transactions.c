@@ -15,8 +15,8 @@
 
 #define KEYS 7
 #define CLIENTS 6
-#define MOST 4       /* maximum number of statements in a transaction */
-#define PARTITIONS 3 /* one for the SHARED table, and one for each of the two users of the USER table */
+#define MAX_STATEMENTS 4 /* maximum number of statements in a transaction */
+#define PARTITIONS 3     /* one for the SHARED table, and one for each of the two users of the USER table */
 
 static const char *const users[] = {"ann", "bob"};
 static struct harness H;
@@ -25,7 +25,7 @@ static uint64_t seed;
 /* ---- the model ---- */
 
 struct row {
-    bool there;
+    bool exists;
     int u; /* value of column u, which is unique in the SHARED table; -1 means NULL */
     long v;
 };
@@ -43,14 +43,14 @@ struct txn {
     struct txn *next;
     int n;
     bool committed;
-    struct statement all[MOST];
-    char answer[1024]; /* results of the statements in `all`, without the lines for BEGIN and COMMIT */
+    struct statement all[MAX_STATEMENTS];
+    char results[1024]; /* results of the statements in `all`, without the lines for BEGIN and COMMIT */
 };
 
 static int count_changed(struct row *rows, int odd) {
     int n = 0;
     for (int k = 0; k < KEYS; k++) {
-        if (rows[k].there && rows[k].v % 2 == odd) {
+        if (rows[k].exists && rows[k].v % 2 == odd) {
             rows[k].v++;
             n++;
         }
@@ -60,7 +60,7 @@ static int count_changed(struct row *rows, int odd) {
 
 static bool is_taken(const struct state *s, int part, int u) {
     for (int k = 0; part == 0 && u >= 0 && k < KEYS; k++) {
-        if (s->rows[0][k].there && s->rows[0][k].u == u) {
+        if (s->rows[0][k].exists && s->rows[0][k].u == u) {
             return true;
         }
     }
@@ -69,7 +69,7 @@ static bool is_taken(const struct state *s, int part, int u) {
 
 static int put(struct state *s, const struct statement *x, struct row as) {
     /* a duplicate would have failed the real transaction */
-    assert_false(s->rows[x->part][x->key].there || is_taken(s, x->part, as.u));
+    assert_false(s->rows[x->part][x->key].exists || is_taken(s, x->part, as.u));
     s->rows[x->part][x->key] = as;
     return 1;
 }
@@ -92,22 +92,22 @@ static void run_in_model(struct state *s, const struct statement *x, struct kl_b
         n = put(s, x, (struct row){true, x->u, x->v});
         break;
     case NOTHING:
-        n = r->there || is_taken(s, x->part, x->u) ? 0 : put(s, x, (struct row){true, x->u, x->v});
+        n = r->exists || is_taken(s, x->part, x->u) ? 0 : put(s, x, (struct row){true, x->u, x->v});
         break;
     case UPSERT:
-        r->v += r->there;
-        n = r->there ? 1 : put(s, x, (struct row){true, -1, x->v});
+        r->v += r->exists;
+        n = r->exists ? 1 : put(s, x, (struct row){true, -1, x->v});
         break;
     case UPDATE:
-        r->there = false;
-        n = old.there ? put(s, x, (struct row){true, x->u, old.v + 1}) : 0;
+        r->exists = false;
+        n = old.exists ? put(s, x, (struct row){true, x->u, old.v + 1}) : 0;
         break;
     case DELETE:
-        n = r->there;
-        r->there = false;
+        n = r->exists;
+        r->exists = false;
         break;
     case GET:
-        if (r->there) {
+        if (r->exists) {
             put_unique(r->u, out);
             kl_buf_printf(out, "|%ld\n", r->v);
         }
@@ -117,14 +117,14 @@ static void run_in_model(struct state *s, const struct statement *x, struct kl_b
         break;
     case SUM:
         for (int k = 0; k < KEYS; k++) {
-            n += rows[k].there;
-            sum += rows[k].there ? rows[k].v : 0;
+            n += rows[k].exists;
+            sum += rows[k].exists ? rows[k].v : 0;
         }
         kl_buf_printf(out, "%d|%ld\n", n, sum);
         return;
     default:
         r = &s->rows[x->from][x->u];
-        n = r->there ? put(s, x, (struct row){true, -1, r->v + 1}) : 0;
+        n = r->exists ? put(s, x, (struct row){true, -1, r->v + 1}) : 0;
     }
     const char *verb = "Inserted";
     if (x->kind == UPDATE || x->kind == ALL) {
@@ -184,7 +184,7 @@ struct client {
     int n;
     uint64_t random;
     struct txn *txns;
-    size_t lost; /* number of transactions that failed with a conflict (SQLSTATE 40001) */
+    size_t conflicts; /* number of transactions that failed with a conflict (SQLSTATE 40001) */
 };
 
 static int below(struct client *c, int n) {
@@ -213,13 +213,13 @@ static struct statement random_statement(struct client *c) {
 }
 
 /* Saves the results of a transaction, without the lines for BEGIN, the insert into the log table and COMMIT. */
-static void keep_answer(struct txn *t, const char *text) {
+static void save_results(struct txn *t, const char *text) {
     const char *from = strchr(text, '\n') + 1, *end = strstr(text, "Transaction committed");
     assert_non_null(end);
     do { /* move back to the start of the previous line */
         end--;
     } while (end > from && end[-1] != '\n');
-    snprintf(t->answer, sizeof(t->answer), "%.*s", (int)(end - from), from);
+    snprintf(t->results, sizeof(t->results), "%.*s", (int)(end - from), from);
 }
 
 /* Runs a random transaction and records it in the client's list. Only conflicts and constraint violations may fail
@@ -229,7 +229,7 @@ static void run_transaction(struct client *c, struct answer *a, int number) {
     struct kl_buf sql = {0};
     t->next = c->txns;
     c->txns = t;
-    t->n = 1 + below(c, MOST);
+    t->n = 1 + below(c, MAX_STATEMENTS);
     kl_buf_puts(&sql, "BEGIN; ");
     for (int i = 0; i < t->n; i++) {
         t->all[i] = random_statement(c);
@@ -240,9 +240,9 @@ static void run_transaction(struct client *c, struct answer *a, int number) {
     kl_buf_putc(&sql, '\0');
     h_exec(&H, users[c->number % 2], KL_ROLE_SERVICE, sql.data, a);
     t->committed = a->rc == KL_OK;
-    c->lost += a->rc == KL_E_CONFLICT;
+    c->conflicts += a->rc == KL_E_CONFLICT;
     if (t->committed) {
-        keep_answer(t, a->text);
+        save_results(t, a->text);
     } else if (a->rc != KL_E_CONFLICT && a->rc != KL_E_CONSTRAINT) {
         fail_msg("%s\n  failed: %s", sql.data, a->err);
     }
@@ -265,21 +265,21 @@ static void *run_client(void *arg) {
 
 /* ---- comparison with the model ---- */
 
-static void must(const char *user, const char *sql, struct answer *a) {
+static void run_ok(const char *user, const char *sql, struct answer *a) {
     h_exec(&H, user, KL_ROLE_SYSTEM, sql, a);
     if (a->rc != KL_OK) {
         fail_msg("%s: %s", sql, a->err);
     }
 }
 
-static void check_answers(struct state *s, const struct txn *t, int number) {
+static void check_results(struct state *s, const struct txn *t, int number) {
     struct kl_buf want = {0};
     for (int i = 0; i < t->n; i++) {
         run_in_model(s, &t->all[i], &want);
     }
     kl_buf_putc(&want, '\0');
-    if (strcmp(want.data, t->answer) != 0) {
-        fail_msg("transaction %d returned\n%sbut serial execution returns\n%s", number, t->answer, want.data);
+    if (strcmp(want.data, t->results) != 0) {
+        fail_msg("transaction %d returned\n%sbut serial execution returns\n%s", number, t->results, want.data);
     }
     kl_buf_deinit(&want);
 }
@@ -291,18 +291,18 @@ static void check_rows(const struct state *s, int part, struct answer *a) {
     struct kl_buf want = {0};
     for (int k = 0; k < KEYS; k++) {
         const struct row *r = &s->rows[part][k];
-        if (r->there) {
+        if (r->exists) {
             kl_buf_printf(&want, "%d|", k);
             put_unique(r->u, &want);
             kl_buf_printf(&want, "|%ld\n", r->v);
         }
         snprintf(sql, sizeof(sql), "SELECT count(*) FROM m.pool WHERE u = %d", k); /* reads through the unique index */
-        must(user, sql, a);
+        run_ok(user, sql, a);
         assert_int_equal(a->text[0] - '0', is_taken(s, 0, k));
     }
     kl_buf_putc(&want, '\0');
     snprintf(sql, sizeof(sql), "SELECT id, u, v FROM %s ORDER BY id", table_of(part));
-    must(user, sql, a);
+    run_ok(user, sql, a);
     assert_string_equal(a->text, want.data);
     kl_buf_deinit(&want);
 }
@@ -324,14 +324,14 @@ static size_t check_all(struct client *clients, int n, struct answer *a) {
     for (int64_t last = 0; found < committed;) { /* read the log table in pages that fit in the result buffer */
         snprintf(
             sql, sizeof(sql), "SELECT id, _seq FROM m.log WHERE _seq > %lld ORDER BY _seq LIMIT 1000", (long long)last);
-        must("root", sql, a);
+        run_ok("root", sql, a);
         assert_true(a->text[0] != '\0');
         for (char *at = a->text; *at != '\0'; found++) {
             int number = (int)strtol(at, &at, 10);
             last = strtoll(at + 1, &at, 10);
             at++;
             assert_true(by_number[number]->committed);
-            check_answers(&s, by_number[number], number);
+            check_results(&s, by_number[number], number);
         }
     }
     for (int part = 0; part < PARTITIONS; part++) {
@@ -343,20 +343,20 @@ static size_t check_all(struct client *clients, int n, struct answer *a) {
 
 /* Starts an engine, runs about `n_txns` transactions (before scaling) from concurrent clients, and checks them against
  * the model. */
-static void run_with(unsigned writers, size_t bulk_ops, int most) {
+static void run_with(unsigned writers, size_t bulk_ops, int n_txns) {
     struct kl_err err;
     struct client clients[CLIENTS];
     struct answer *a = kl_xmalloc(sizeof(*a));
-    int n = (int)unit_scaled((unsigned)most) / CLIENTS;
-    size_t lost = 0;
+    int n = (int)unit_scaled((unsigned)n_txns) / CLIENTS;
+    size_t conflicts = 0;
     H = (struct harness){.writers = writers, .bulk_ops = bulk_ops};
     h_make_dir(&H, "transactions");
     snprintf(H.storage_dir, sizeof(H.storage_dir), "%s/storage", H.dir);
     snprintf(H.temp_dir, sizeof(H.temp_dir), "%s/temp", H.dir);
-    assert_int_equal(kl_dir_make(H.storage_dir, 0700, &err), KL_OK);
-    assert_int_equal(kl_dir_make(H.temp_dir, 0700, &err), KL_OK);
+    assert_int_equal(kl_dir_create(H.storage_dir, 0700, &err), KL_OK);
+    assert_int_equal(kl_dir_create(H.temp_dir, 0700, &err), KL_OK);
     assert_int_equal(h_open(&H, &err), KL_OK);
-    must("root",
+    run_ok("root",
         "CREATE NAMESPACE m; CREATE SHARED TABLE m.log (id INT PRIMARY KEY);"
         "CREATE SHARED TABLE m.pool (id INT PRIMARY KEY, u INT, v BIGINT); CREATE UNIQUE INDEX pool_u ON m.pool (u);"
         "CREATE USER TABLE m.own (id INT PRIMARY KEY, u INT, v BIGINT)",
@@ -367,10 +367,10 @@ static void run_with(unsigned writers, size_t bulk_ops, int most) {
     }
     for (int i = 0; i < CLIENTS; i++) {
         pthread_join(clients[i].thread, NULL);
-        lost += clients[i].lost;
+        conflicts += clients[i].conflicts;
     }
     size_t committed = check_all(clients, n, a);
-    printf("%u writers: %zu committed, %zu conflicts\n", writers, committed, lost);
+    printf("%u writers: %zu committed, %zu conflicts\n", writers, committed, conflicts);
     assert_true(committed > (size_t)n);
     for (int i = 0; i < CLIENTS; i++) {
         for (struct txn *t = clients[i].txns, *next; t != NULL; t = next) {
@@ -386,11 +386,11 @@ static void run_with(unsigned writers, size_t bulk_ops, int most) {
 static void one_writer(void **state) { run_with(1, 0, 600); }
 static void four_writers(void **state) { run_with(4, 0, 600); }
 /* Lowers the bulk threshold so that even small optimistic transactions are committed through files. */
-static void by_files(void **state) { run_with(4, 2, 300); }
+static void bulk_commits(void **state) { run_with(4, 2, 300); }
 
 int main(void) {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(one_writer), cmocka_unit_test(four_writers), cmocka_unit_test(by_files)};
+        cmocka_unit_test(one_writer), cmocka_unit_test(four_writers), cmocka_unit_test(bulk_commits)};
     seed = unit_seed();
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -43,11 +43,11 @@ static const char *sql(const char *text) {
 }
 
 static void flush(void) {
-    char look[200];
+    char status_sql[200];
     const char *id = strstr(sql("STORAGE FLUSH TABLE w.t"), "Job ID: ");
     assert_non_null(id);
-    snprintf(look, sizeof(look), "SELECT status FROM system.jobs WHERE job_id = '%.15s'", id + 8);
-    WAIT_FOR(strcmp(sql(look), "completed\n") == 0);
+    snprintf(status_sql, sizeof(status_sql), "SELECT status FROM system.jobs WHERE job_id = '%.15s'", id + 8);
+    WAIT_FOR(strcmp(sql(status_sql), "completed\n") == 0);
 }
 
 /* ---- the transaction under test ---- */
@@ -112,7 +112,7 @@ static enum kl_rc commit(bool pool) {
 /* Runs `text` in the transaction, then `others` as another client, optionally flushes the table, and commits. Checks
  * that the commit returns `expect`, both when the query pool validates the concurrent write and when only the writer
  * thread does. */
-static void meet(const char *text, const char *others, bool flushes, enum kl_rc expect) {
+static void check_conflict(const char *text, const char *others, bool flushes, enum kl_rc expect) {
     for (int pool = 0; pool < 2; pool++) {
         sql("DELETE FROM w.t WHERE TRUE; INSERT INTO w.t VALUES (1, 10, 0), (2, 20, 0), (3, 30, 0)");
         flush();
@@ -135,38 +135,39 @@ static void meet(const char *text, const char *others, bool flushes, enum kl_rc 
     }
 }
 
-static void what_conflicts(void **state) {
-    meet("UPDATE t SET v = v + 1 WHERE id = 1", "UPDATE w.t SET v = v + 1 WHERE id = 2", false, KL_OK);
+static void row_conflicts(void **state) {
+    check_conflict("UPDATE t SET v = v + 1 WHERE id = 1", "UPDATE w.t SET v = v + 1 WHERE id = 2", false, KL_OK);
     assert_string_equal(sql("SELECT id, v FROM w.t ORDER BY id"), "1|1\n2|1\n3|0\n");
-    meet("UPDATE t SET v = v + 1 WHERE id = 1", "UPDATE w.t SET v = v + 1 WHERE id = 1", false, KL_E_CONFLICT);
-    meet("UPDATE t SET v = v + 1 WHERE id = 1", "UPDATE w.t SET v = 1 WHERE id = 1; UPDATE w.t SET v = 2 WHERE id = 1",
-        false, KL_E_CONFLICT);
+    check_conflict(
+        "UPDATE t SET v = v + 1 WHERE id = 1", "UPDATE w.t SET v = v + 1 WHERE id = 1", false, KL_E_CONFLICT);
+    check_conflict("UPDATE t SET v = v + 1 WHERE id = 1",
+        "UPDATE w.t SET v = 1 WHERE id = 1; UPDATE w.t SET v = 2 WHERE id = 1", false, KL_E_CONFLICT);
     /* the row is gone, so no newer version reveals the write */
-    meet("UPDATE t SET v = v + 1 WHERE id = 1", "DELETE FROM w.t WHERE id = 1", false, KL_E_CONFLICT);
-    meet("DELETE FROM t WHERE id = 1", "UPDATE w.t SET v = v + 1 WHERE id = 1", false, KL_E_CONFLICT);
-    meet("INSERT INTO t VALUES (4, 40, 0)", "INSERT INTO w.t VALUES (4, 40, 0)", false, KL_E_CONFLICT);
-    meet("INSERT INTO t VALUES (4, 40, 0)", "INSERT INTO w.t VALUES (5, 50, 0)", false, KL_OK);
-    meet("INSERT INTO t VALUES (4, 40, 0)", "INSERT INTO w.t VALUES (4, 40, 0); DELETE FROM w.t WHERE id = 4", false,
-        KL_OK);
+    check_conflict("UPDATE t SET v = v + 1 WHERE id = 1", "DELETE FROM w.t WHERE id = 1", false, KL_E_CONFLICT);
+    check_conflict("DELETE FROM t WHERE id = 1", "UPDATE w.t SET v = v + 1 WHERE id = 1", false, KL_E_CONFLICT);
+    check_conflict("INSERT INTO t VALUES (4, 40, 0)", "INSERT INTO w.t VALUES (4, 40, 0)", false, KL_E_CONFLICT);
+    check_conflict("INSERT INTO t VALUES (4, 40, 0)", "INSERT INTO w.t VALUES (5, 50, 0)", false, KL_OK);
+    check_conflict("INSERT INTO t VALUES (4, 40, 0)", "INSERT INTO w.t VALUES (4, 40, 0); DELETE FROM w.t WHERE id = 4",
+        false, KL_OK);
 }
 
 static void unique_values_conflict(void **state) {
     sql("CREATE UNIQUE INDEX u ON w.t (u)");
-    meet("INSERT INTO t VALUES (4, 40, 0)", "INSERT INTO w.t VALUES (5, 40, 0)", false, KL_E_CONFLICT);
-    meet("INSERT INTO t VALUES (4, NULL, 0)", "INSERT INTO w.t VALUES (5, NULL, 0)", false, KL_OK);
-    meet("UPDATE t SET u = 40 WHERE id = 1", "UPDATE w.t SET u = 40 WHERE id = 2", false, KL_E_CONFLICT);
+    check_conflict("INSERT INTO t VALUES (4, 40, 0)", "INSERT INTO w.t VALUES (5, 40, 0)", false, KL_E_CONFLICT);
+    check_conflict("INSERT INTO t VALUES (4, NULL, 0)", "INSERT INTO w.t VALUES (5, NULL, 0)", false, KL_OK);
+    check_conflict("UPDATE t SET u = 40 WHERE id = 1", "UPDATE w.t SET u = 40 WHERE id = 2", false, KL_E_CONFLICT);
     assert_string_equal(sql("SELECT id FROM w.t WHERE u = 40"), "2\n");
 }
 
 /* Checks that a conflicting row is detected even if it was archived before validation. */
-static void flushes_meanwhile(void **state) {
-    meet("UPDATE t SET v = v + 1 WHERE id = 1", "UPDATE w.t SET v = v + 5 WHERE id = 1", true, KL_E_CONFLICT);
-    meet("INSERT INTO t VALUES (4, 40, 0)", "INSERT INTO w.t VALUES (4, 40, 0)", true, KL_E_CONFLICT);
+static void conflict_with_archived_row(void **state) {
+    check_conflict("UPDATE t SET v = v + 1 WHERE id = 1", "UPDATE w.t SET v = v + 5 WHERE id = 1", true, KL_E_CONFLICT);
+    check_conflict("INSERT INTO t VALUES (4, 40, 0)", "INSERT INTO w.t VALUES (4, 40, 0)", true, KL_E_CONFLICT);
     assert_string_equal(sql("SELECT id, v FROM w.t ORDER BY id"), "1|0\n2|0\n3|0\n4|0\n");
 }
 
 /* Checks that a row version that the transaction replaced does not reappear if it is archived before the commit. */
-static void archived_meanwhile(void **state) {
+static void replaced_version_archived_before_commit(void **state) {
     sql("INSERT INTO w.t VALUES (1, 10, 0), (2, 20, 0)");
     ws = kl__workspace_new(H.engine, NULL);
     begin();
@@ -182,7 +183,7 @@ static void archived_meanwhile(void **state) {
 }
 
 /* Checks that a concurrent deletion causes a conflict even after its tombstone has been swept. */
-static void swept_meanwhile(void **state) {
+static void tombstone_swept_before_commit(void **state) {
     static const struct kl_clock_ops ops = {wall_us, mono_ns, NULL};
     kl_clock_set_ops(&ops);
     sql("INSERT INTO w.t VALUES (1, 10, 0)");
@@ -202,14 +203,14 @@ static void swept_meanwhile(void **state) {
 
 /* Checks that a transaction holds no snapshot between statements, and that each statement sees the commits made before
  * it. */
-static void goes_on_over_newer_snapshots(void **state) {
+static void statements_use_newer_snapshots(void **state) {
     sql("INSERT INTO w.t VALUES (1, 10, 0), (2, 20, 0), (3, 30, 0)");
     ws = kl__workspace_new(H.engine, NULL);
     begin();
     assert_int_equal(run("UPDATE t SET v = 1 WHERE id = 1"), 1);
     kl__workspace_pause(ws);
-    uint64_t paused = kl_store_moment(H.store);
-    assert_true(kl_store_seen_from(H.store) >= paused);
+    uint64_t paused = kl_store_last_position(H.store);
+    assert_true(kl_store_oldest_snapshot(H.store) >= paused);
     sql("UPDATE w.t SET v = 7 WHERE id = 2; INSERT INTO w.t VALUES (4, 40, 7)");
     begin();
     assert_int_equal(run("UPDATE t SET v = v + 1 WHERE v = 7"), 2);
@@ -231,7 +232,7 @@ static void goes_on_over_newer_snapshots(void **state) {
     kl__workspace_free(ws);
 }
 
-static void a_table_that_changes(void **state) {
+static void schema_change_fails_the_commit(void **state) {
     sql("INSERT INTO w.t VALUES (1, 10, 0)");
     ws = kl__workspace_new(H.engine, NULL);
     begin();
@@ -242,7 +243,7 @@ static void a_table_that_changes(void **state) {
 }
 
 /* Checks that the memory of transactions that their clients have abandoned is freed after a timeout. */
-static void forgotten_ones_give_their_memory_back(void **state) {
+static void abandoned_transactions_are_freed(void **state) {
     enum { CLIENTS = 5000 };
     static const struct kl_clock_ops ops = {wall_us, mono_ns, NULL};
     struct kl__open_txn *t;
@@ -258,30 +259,30 @@ static void forgotten_ones_give_their_memory_back(void **state) {
         run(text);
         kl__workspace_pause(ws);
         assert_int_equal(kl__open_charge(t, &err), KL_OK);
-        kl__open_give_back(t);
+        kl__open_detach(t);
     }
     size_t held = mallinfo2().uordblks - before;
-    bool counts = held > 0; /* under a sanitizer, malloc reports no statistics */
-    assert_true(!counts || held > CLIENTS * (size_t)4000);
+    bool has_malloc_stats = held > 0; /* under a sanitizer, malloc reports no statistics */
+    assert_true(!has_malloc_stats || held > CLIENTS * (size_t)4000);
     kl__open_sweep(H.engine);
     /* the transaction has not timed out yet */
-    assert_int_equal(kl__open_take(H.engine, kl_slice_str(t->id), kl_slice_str(user), &t, &err), KL_OK);
-    kl__open_give_back(t);
+    assert_int_equal(kl__open_acquire(H.engine, kl_slice_str(t->id), kl_slice_str(user), &t, &err), KL_OK);
+    kl__open_detach(t);
     ahead_ns += (int64_t)301 * 1000000000;
     kl__open_sweep(H.engine);
     char id[40];
     memcpy(id, t->id, sizeof(id));
-    assert_int_equal(kl__open_take(H.engine, kl_slice_str(id), kl_slice_str(user), &t, &err), KL_E_EXEC);
-    assert_true(!counts || mallinfo2().uordblks - before < held / 4);
+    assert_int_equal(kl__open_acquire(H.engine, kl_slice_str(id), kl_slice_str(user), &t, &err), KL_E_EXEC);
+    assert_true(!has_malloc_stats || mallinfo2().uordblks - before < held / 4);
     ahead_ns += (int64_t)3601 * 1000000000;
     kl__open_sweep(H.engine);
-    assert_int_equal(kl__open_take(H.engine, kl_slice_str(id), kl_slice_str(user), &t, &err), KL_E_NOT_FOUND);
-    assert_true(!counts || mallinfo2().uordblks < before + held / 20);
+    assert_int_equal(kl__open_acquire(H.engine, kl_slice_str(id), kl_slice_str(user), &t, &err), KL_E_NOT_FOUND);
+    assert_true(!has_malloc_stats || mallinfo2().uordblks < before + held / 20);
     kl_clock_set_ops(NULL);
     ahead_ns = 0;
 }
 
-static void says_that_memory_is_short(void **state) {
+static void reports_memory_limit(void **state) {
     kl_budget_free(H.engine->long_writes);
     H.engine->long_writes = kl_budget_new((size_t)4 << 20, (size_t)4 << 20);
     H.keep_transaction = true;
@@ -293,14 +294,14 @@ static void says_that_memory_is_short(void **state) {
 
 /* Checks that a transaction with DDL fails after a leadership change, because another leader may have assigned its new
  * object IDs in the meantime. */
-static void definitions_end_with_the_lead(void **state) {
+static void ddl_fails_after_leadership_change(void **state) {
     struct kl_catalog *own;
     struct kl_batch *batch;
     ws = kl__workspace_new(H.engine, NULL);
     begin();
-    assert_int_equal(kl__workspace_define(ws, &own, &batch, &err), KL_OK);
+    assert_int_equal(kl__workspace_begin_ddl(ws, &own, &batch, &err), KL_OK);
     assert_int_equal(kl_cat_create_namespace(own, KL_S("x"), 5, &err), KL_OK);
-    kl__workspace_defined(ws, true);
+    kl__workspace_end_ddl(ws, true);
     H.engine->first_id++; /* simulates regaining leadership */
     assert_int_equal(commit(true), KL_E_CONFLICT);
     kl__workspace_free(ws);
@@ -308,7 +309,7 @@ static void definitions_end_with_the_lead(void **state) {
 
 /* Checks that an index whose build fails with a transient error is built later instead of being dropped, because its
  * COMMIT has already succeeded. */
-static void an_index_is_filled_later(void **state) {
+static void failed_index_build_is_retried(void **state) {
     sql("INSERT INTO w.t VALUES (1, 1, 1), (2, 2, 2)");
     H.keep_transaction = true;
     kl_fault_set("index.fill:1");
@@ -317,14 +318,14 @@ static void an_index_is_filled_later(void **state) {
     H.keep_transaction = false;
     assert_string_equal(sql("SELECT state FROM system.indexes WHERE table_name = 't' AND index_name IN ('one', 'two')"),
         "building\nbuilding\n");
-    kl__timer_hurry(H.engine, kl__index_look);
+    kl__timer_run_now(H.engine, kl__index_retry_builds);
     WAIT_FOR(strcmp(sql("SELECT state FROM system.indexes WHERE table_name = 't' AND index_name IN ('one', 'two')"),
                  "ready\nready\n") == 0);
 }
 
 /* Checks that a follower deletes no garbage files. A server that has lost leadership does not know yet whether its last
  * commit references them. */
-static void who_follows_removes_no_file(void **state) {
+static void follower_deletes_no_files(void **state) {
     kl_autofree char *path = kl_xprintf("%s/unnamed", H.storage_dir);
     struct kl_batch *b = kl_batch_new(H.store);
     FILE *f = fopen(path, "we");
@@ -346,7 +347,7 @@ static int setup(void **state) {
     h_make_dir(&H, "workspace");
     snprintf(H.storage_dir, sizeof(H.storage_dir), "%s/storage", H.dir);
     snprintf(H.temp_dir, sizeof(H.temp_dir), "%s/temp", H.dir);
-    KL_ASSERT(kl_dir_make(H.storage_dir, 0700, &err) == KL_OK && kl_dir_make(H.temp_dir, 0700, &err) == KL_OK);
+    KL_ASSERT(kl_dir_create(H.storage_dir, 0700, &err) == KL_OK && kl_dir_create(H.temp_dir, 0700, &err) == KL_OK);
     KL_ASSERT(h_open(&H, &err) == KL_OK);
     sql("CREATE NAMESPACE w; CREATE SHARED TABLE w.t (id INT PRIMARY KEY, u INT, v INT)");
     return 0;
@@ -360,18 +361,18 @@ static int teardown(void **state) {
 #define CASE(f) cmocka_unit_test_setup_teardown(f, setup, teardown)
 int main(void) {
     const struct CMUnitTest tests[] = {
-        CASE(what_conflicts),
+        CASE(row_conflicts),
         CASE(unique_values_conflict),
-        CASE(flushes_meanwhile),
-        CASE(archived_meanwhile),
-        CASE(swept_meanwhile),
-        CASE(goes_on_over_newer_snapshots),
-        CASE(a_table_that_changes),
-        CASE(forgotten_ones_give_their_memory_back),
-        CASE(says_that_memory_is_short),
-        CASE(who_follows_removes_no_file),
-        CASE(definitions_end_with_the_lead),
-        CASE(an_index_is_filled_later),
+        CASE(conflict_with_archived_row),
+        CASE(replaced_version_archived_before_commit),
+        CASE(tombstone_swept_before_commit),
+        CASE(statements_use_newer_snapshots),
+        CASE(schema_change_fails_the_commit),
+        CASE(abandoned_transactions_are_freed),
+        CASE(reports_memory_limit),
+        CASE(follower_deletes_no_files),
+        CASE(ddl_fails_after_leadership_change),
+        CASE(failed_index_build_is_retried),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -8,7 +8,7 @@
 
 #include "file/file.h"
 
-static void is(struct kl_slice got, const char *want) {
+static void assert_slice_eq(struct kl_slice got, const char *want) {
     if (!kl_slice_eq_str(got, want)) {
         fail_msg("got \"%.*s\", not \"%s\"", KL_FMT(got), want);
     }
@@ -49,7 +49,7 @@ static void stored_names(void **state) {
         const struct kl_file f = {.id = 7, .name = kl_slice_str(cases[i][0])};
         kl_buf_clear(&out);
         kl_file_put_stored_name(&f, &out);
-        is(kl_buf_view(&out), cases[i][1]);
+        assert_slice_eq(kl_buf_view(&out), cases[i][1]);
         assert_true(kl_file_stored_id(kl_buf_view(&out), &id));
         assert_int_equal(id, 7);
     }
@@ -89,7 +89,8 @@ static void types(void **state) {
         {KL_S(""), "", "a.csv", "text/csv"},
     };
     for (size_t i = 0; i < KL_LEN(cases); i++) {
-        is(kl_file_type(cases[i].head, kl_slice_str(cases[i].claimed), kl_slice_str(cases[i].name)), cases[i].want);
+        assert_slice_eq(
+            kl_file_type(cases[i].head, kl_slice_str(cases[i].claimed), kl_slice_str(cases[i].name)), cases[i].want);
     }
 }
 
@@ -116,7 +117,7 @@ static void records(void **state) {
     kl_file_encode(&f, &record);
     assert_int_equal(kl_file_decode(kl_buf_view(&record), 42, &back, &err), KL_OK);
     assert_true(back.is_new && back.size == f.size && back.checksum == 5 && memcmp(back.sha256, f.sha256, 32) == 0);
-    is(back.path, "a/b");
+    assert_slice_eq(back.path, "a/b");
     for (size_t n = 0; n < record.len; n++) {
         assert_int_equal(kl_file_decode(kl_slice(record.data, n), 42, &back, &err), KL_E_CORRUPT);
     }
@@ -163,7 +164,7 @@ static void staged(void **state) {
     assert_int_equal(kl_staged_write(s, KL_S("01234"), &err), KL_OK);
     assert_int_equal(kl_staged_write(s, KL_S("56789"), &err), KL_OK);
     assert_int_equal(kl_staged_end(s, &err), KL_OK);
-    is(kl_staged_file(s)->name, "ab");
+    assert_slice_eq(kl_staged_file(s)->name, "ab");
     assert_int_equal(kl_staged_file(s)->size, 10);
     kl_staged_free(s);
     assert_int_equal(kl_staged_new(&rules, KL_S("a"), KL_S(""), &s, &err), KL_OK);

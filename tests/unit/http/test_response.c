@@ -13,9 +13,9 @@
 static enum kl_rc feed_in(struct kl_http *h, struct kl_slice text, size_t piece, size_t *ret_used, struct kl_err *err) {
     size_t used = 0;
     while (used < text.len && h->state != KL_HTTP_DONE) {
-        size_t n = KL_MIN(piece, text.len - used), took = 0;
-        KL_TRY(kl_http_feed(h, kl_slice(text.ptr + used, n), &took, err));
-        used += took;
+        size_t n = KL_MIN(piece, text.len - used), consumed = 0;
+        KL_TRY(kl_http_feed(h, kl_slice(text.ptr + used, n), &consumed, err));
+        used += consumed;
     }
     *ret_used = used;
     return KL_OK;
@@ -74,7 +74,7 @@ static void framings(void **state) {
 }
 
 /* Checks that parsing `text` fails with `rc` and an error message, for several piece sizes. */
-static void refuse(const char *text, enum kl_rc rc) {
+static void expect_rejected(const char *text, enum kl_rc rc) {
     struct kl_slice whole = kl_slice_str(text);
     for (size_t piece = 1; piece <= whole.len; piece += piece < 8 ? 1 : 40) {
         struct kl_http h;
@@ -94,31 +94,32 @@ static void refuse(const char *text, enum kl_rc rc) {
 }
 
 /* Checks that malformed, oversized and truncated responses are rejected. */
-static void refusals(void **state) {
-    refuse("SSH-2.0-OpenSSH_9.2\r\n\r\n", KL_E_CORRUPT);
-    refuse("HTTP/2.0 200 OK\r\n\r\n", KL_E_CORRUPT);
-    refuse("HTTP/1.1 20 OK\r\n\r\n", KL_E_CORRUPT);
-    refuse("HTTP/1.1 2000 OK\r\n\r\n", KL_E_CORRUPT);
-    refuse("HTTP/1.1 099 OK\r\n\r\n", KL_E_CORRUPT);
-    refuse("HTTP/1.1 200 OK\r\nContent-Length: -1\r\n\r\n", KL_E_CORRUPT);
-    refuse("HTTP/1.1 200 OK\r\nContent-Length: +1\r\n\r\nx", KL_E_CORRUPT);
-    refuse("HTTP/1.1 200 OK\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\nxy", KL_E_CORRUPT);
-    refuse("HTTP/1.1 200 OK\r\nContent-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n", KL_E_CORRUPT);
-    refuse("HTTP/1.1 200 OK\r\nTransfer-Encoding: gzip, chunked\r\n\r\n0\r\n\r\n", KL_E_CORRUPT);
-    refuse("HTTP/1.1 200 OK\r\nContent-Encoding: br\r\nContent-Length: 1\r\n\r\nx", KL_E_CORRUPT);
-    refuse("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n", KL_E_CORRUPT);
-    refuse("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n\r\n", KL_E_CORRUPT);
-    refuse("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nxy\r\n0\r\n\r\n", KL_E_CORRUPT);
-    refuse("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n11111111111111111\r\n", KL_E_CORRUPT);
-    refuse("HTTP/1.1 200 OK\r\nContent-Length: 101\r\n\r\n", KL_E_TOO_LARGE);
-    refuse("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n65\r\n", KL_E_TOO_LARGE);
-    refuse("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nffffffffffffffff\r\n", KL_E_TOO_LARGE);
-    refuse("HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhell", KL_E_IO);
-    refuse("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n", KL_E_IO);
-    refuse("HTTP/1.1 200 OK\r\nContent-Len", KL_E_IO);
+static void invalid_responses(void **state) {
+    expect_rejected("SSH-2.0-OpenSSH_9.2\r\n\r\n", KL_E_CORRUPT);
+    expect_rejected("HTTP/2.0 200 OK\r\n\r\n", KL_E_CORRUPT);
+    expect_rejected("HTTP/1.1 20 OK\r\n\r\n", KL_E_CORRUPT);
+    expect_rejected("HTTP/1.1 2000 OK\r\n\r\n", KL_E_CORRUPT);
+    expect_rejected("HTTP/1.1 099 OK\r\n\r\n", KL_E_CORRUPT);
+    expect_rejected("HTTP/1.1 200 OK\r\nContent-Length: -1\r\n\r\n", KL_E_CORRUPT);
+    expect_rejected("HTTP/1.1 200 OK\r\nContent-Length: +1\r\n\r\nx", KL_E_CORRUPT);
+    expect_rejected("HTTP/1.1 200 OK\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\nxy", KL_E_CORRUPT);
+    expect_rejected(
+        "HTTP/1.1 200 OK\r\nContent-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n", KL_E_CORRUPT);
+    expect_rejected("HTTP/1.1 200 OK\r\nTransfer-Encoding: gzip, chunked\r\n\r\n0\r\n\r\n", KL_E_CORRUPT);
+    expect_rejected("HTTP/1.1 200 OK\r\nContent-Encoding: br\r\nContent-Length: 1\r\n\r\nx", KL_E_CORRUPT);
+    expect_rejected("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n", KL_E_CORRUPT);
+    expect_rejected("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n\r\n", KL_E_CORRUPT);
+    expect_rejected("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nxy\r\n0\r\n\r\n", KL_E_CORRUPT);
+    expect_rejected("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n11111111111111111\r\n", KL_E_CORRUPT);
+    expect_rejected("HTTP/1.1 200 OK\r\nContent-Length: 101\r\n\r\n", KL_E_TOO_LARGE);
+    expect_rejected("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n65\r\n", KL_E_TOO_LARGE);
+    expect_rejected("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nffffffffffffffff\r\n", KL_E_TOO_LARGE);
+    expect_rejected("HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhell", KL_E_IO);
+    expect_rejected("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n", KL_E_IO);
+    expect_rejected("HTTP/1.1 200 OK\r\nContent-Len", KL_E_IO);
 }
 
-static void endless(const char *start, char fill, size_t n, enum kl_rc rc) {
+static void feed_long_input(const char *start, char fill, size_t n, enum kl_rc rc) {
     struct kl_http h;
     struct kl_err err = {0};
     struct kl_buf text = {0};
@@ -134,17 +135,17 @@ static void endless(const char *start, char fill, size_t n, enum kl_rc rc) {
 }
 
 static void limits(void **state) {
-    endless("HTTP/1.1 200 OK\r\nX: ", 'a', KL_HTTP_MAX_HEAD, KL_E_TOO_LARGE);
-    endless("HTTP/1.1 200 OK\r\n\r\n", 'a', 1001, KL_E_TOO_LARGE);
-    endless("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1;", 'a', 2000, KL_E_CORRUPT);
-    endless("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n", 'a', 2000, KL_E_CORRUPT);
+    feed_long_input("HTTP/1.1 200 OK\r\nX: ", 'a', KL_HTTP_MAX_HEAD, KL_E_TOO_LARGE);
+    feed_long_input("HTTP/1.1 200 OK\r\n\r\n", 'a', 1001, KL_E_TOO_LARGE);
+    feed_long_input("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1;", 'a', 2000, KL_E_CORRUPT);
+    feed_long_input("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n", 'a', 2000, KL_E_CORRUPT);
     struct kl_http h;
     kl_http_init(&h, 10);
     assert_int_equal(kl_http_end(&h, NULL), KL_E_IO);
     kl_http_deinit(&h);
 }
 
-static void a_long_trailer_is_refused(void **state) {
+static void long_trailer_is_rejected(void **state) {
     struct kl_http h;
     struct kl_err err = {0};
     size_t used = 0;
@@ -196,9 +197,9 @@ static void headers_are_found(void **state) {
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(framings),
-        cmocka_unit_test(refusals),
+        cmocka_unit_test(invalid_responses),
         cmocka_unit_test(limits),
-        cmocka_unit_test(a_long_trailer_is_refused),
+        cmocka_unit_test(long_trailer_is_rejected),
         cmocka_unit_test(random_bytes_never_crash),
         cmocka_unit_test(headers_are_found),
     };

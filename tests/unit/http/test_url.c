@@ -34,7 +34,7 @@ static void accepted(void **state) {
 }
 
 /* Checks that malformed URLs and overlong host names are rejected. */
-static void refused(void **state) {
+static void rejected(void **state) {
     static const char *const bad[] = {"", "http://", "ftp://host", "http://host:0", "http://host:65536",
         "http://host:x", "http://host:", "http://host/path", "http://user:pw@host", "http://host?x=1", "http://ho st",
         "http://[::1", "http://host\r\nX-Evil: 1", "http://[]", "http://host:80:80"};
@@ -64,7 +64,7 @@ static void from_host(void **state) {
     assert_int_not_equal(kl_url_from_host(KL_S(""), 1, &url, NULL), KL_OK);
 }
 
-static void several(void **state) {
+static void url_list(void **state) {
     struct kl_url urls[KL_URLS_MAX];
     size_t n = 0;
     assert_int_equal(kl_url_parse_list(KL_S("http://a, b:7,[::1]"), urls, &n, NULL), KL_OK);
@@ -82,9 +82,9 @@ static void several(void **state) {
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(accepted),
-        cmocka_unit_test(refused),
+        cmocka_unit_test(rejected),
         cmocka_unit_test(from_host),
-        cmocka_unit_test(several),
+        cmocka_unit_test(url_list),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -315,7 +315,7 @@ static void limits(void **state) {
 }
 
 /* Checks how subscriptions react to schema changes, DROP TABLE, KILL LIVE QUERY and a change to their user. */
-static void ends(void **state) {
+static void subscription_ends(void **state) {
     (void)state;
     struct conn c;
     char sql[300];
@@ -585,7 +585,7 @@ static void rerun_queries_and_schema(void **state) {
 
 /* Checks the memory per client with thousands of idle clients, and that a change is delivered only to the one matching
  * subscriber. */
-static void many(void **state) {
+static void many_idle_clients(void **state) {
     (void)state;
     enum { N = 2000 };
     static struct conn conns[N];
@@ -643,14 +643,14 @@ int main(void) {
         cmocka_unit_test(resume_without_key),
         cmocka_unit_test(errors),
         cmocka_unit_test(limits),
-        cmocka_unit_test(ends),
+        cmocka_unit_test(subscription_ends),
         cmocka_unit_test(shared_and_stream),
         cmocka_unit_test(filter_that_fails),
         cmocka_unit_test(gzip),
         cmocka_unit_test(overrun),
         cmocka_unit_test(rerun_queries),
         cmocka_unit_test(rerun_queries_and_schema),
-        cmocka_unit_test(many),
+        cmocka_unit_test(many_idle_clients),
         cmocka_unit_test(shared_plan),
     };
     return cmocka_run_group_tests(tests, setup, teardown);

@@ -122,7 +122,7 @@ static struct kl_slice cell(const struct cells *c, const char *name) {
     }
     return KL_SLICE_NONE;
 }
-static struct kl_slice must(const struct cells *c, const char *name) {
+static struct kl_slice required_cell(const struct cells *c, const char *name) {
     struct kl_slice v = cell(c, name);
     assert_non_null(v.ptr);
     return v;
@@ -133,13 +133,13 @@ static void to_row(const struct sub *s, const struct cells *c, struct row *r) {
     size_t n = 0;
     r->text[0] = '\0';
     for (size_t i = 0; i < 4 && names[s->projection][i] != NULL; i++) {
-        struct kl_slice v = must(c, names[s->projection][i]);
+        struct kl_slice v = required_cell(c, names[s->projection][i]);
         n += (size_t)snprintf(r->text + n, sizeof(r->text) - n, "%.*s|", KL_FMT(v));
     }
-    struct kl_slice seq = must(c, "_seq");
+    struct kl_slice seq = required_cell(c, "_seq");
     r->seq = strtoll(seq.ptr, NULL, 10);
     snprintf(r->text + n, sizeof(r->text) - n, "%.*s", KL_FMT(seq));
-    snprintf(r->key, sizeof(r->key), "%.*s", KL_FMT(s->keyed ? must(c, "id") : seq));
+    snprintf(r->key, sizeof(r->key), "%.*s", KL_FMT(s->keyed ? required_cell(c, "id") : seq));
 }
 
 static void advance(struct sub *s, int64_t seq) { s->cursor = KL_MAX(s->cursor, seq); }
@@ -174,10 +174,10 @@ static void on_change(struct sub *s, const char *json) {
     }
     read_object(old + 14, &c);
     char key[24];
-    snprintf(key, sizeof(key), "%.*s", KL_FMT(must(&c, s->keyed ? "id" : "_prev_seq")));
+    snprintf(key, sizeof(key), "%.*s", KL_FMT(required_cell(&c, s->keyed ? "id" : "_prev_seq")));
     if (rows == NULL) {
         copy_remove(s, key);
-        advance(s, strtoll(must(&c, "_seq").ptr, NULL, 10));
+        advance(s, strtoll(required_cell(&c, "_seq").ptr, NULL, 10));
         return;
     }
     if (!s->keyed) {
@@ -221,8 +221,8 @@ static void on_message(struct peer *p, const char *json) {
     }
 }
 
-static bool drain(struct peer *p, unsigned most) {
-    for (unsigned i = 0; i < most; i++) {
+static bool drain(struct peer *p, unsigned limit) {
+    for (unsigned i = 0; i < limit; i++) {
         struct kl_frame *f = take(&p->c, 0);
         if (f == NULL) {
             return i > 0;
@@ -238,10 +238,10 @@ static bool drain(struct peer *p, unsigned most) {
 static int by_text(const void *a, const void *b) { return strcmp(*(const char *const *)a, *(const char *const *)b); }
 
 /* Returns whether the subscription's copy equals the result of a SELECT. Describes any difference in `mismatch`. */
-static bool equal_to_select(struct peer *p, struct sub *s, char *why, size_t cap) {
+static bool equal_to_select(struct peer *p, struct sub *s, char *mismatch, size_t cap) {
     static const char *const cols[] = {"id, a, b", "id, a, b", "b, id", "b", "a, b"};
     char sql[300];
-    const char *lines[2000], *mine[2000];
+    const char *lines[2000], *copied[2000];
     size_t n = 0;
     snprintf(
         sql, sizeof(sql), "SELECT %s, _seq FROM app.%s%s", cols[s->projection], tables[s->table], filters[s->filter]);
@@ -254,14 +254,15 @@ static bool equal_to_select(struct peer *p, struct sub *s, char *why, size_t cap
         lines[n++] = at;
     }
     for (size_t i = 0; i < s->n; i++) {
-        mine[i] = s->rows[i].text;
+        copied[i] = s->rows[i].text;
     }
     qsort(lines, n, sizeof(*lines), by_text);
-    qsort(mine, s->n, sizeof(*mine), by_text);
-    snprintf(why, cap, "%s: %zu rows, the client has %zu", sql, n, s->n);
+    qsort(copied, s->n, sizeof(*copied), by_text);
+    snprintf(mismatch, cap, "%s: %zu rows, the client has %zu", sql, n, s->n);
     for (size_t i = 0; i < n && i < s->n; i++) {
-        if (strcmp(lines[i], mine[i]) != 0) {
-            snprintf(why, cap, "%s: row %s, the client has %s (%zu and %zu rows)", sql, lines[i], mine[i], n, s->n);
+        if (strcmp(lines[i], copied[i]) != 0) {
+            snprintf(
+                mismatch, cap, "%s: row %s, the client has %s (%zu and %zu rows)", sql, lines[i], copied[i], n, s->n);
             return false;
         }
     }
@@ -269,8 +270,8 @@ static bool equal_to_select(struct peer *p, struct sub *s, char *why, size_t cap
 }
 
 /* Reads all pending messages until every copy equals its SELECT. Fails the test after 20 seconds. */
-static void quiet_point(uint64_t seed, unsigned step) {
-    char why[600] = "";
+static void check_copies(uint64_t seed, unsigned step) {
+    char mismatch[600] = "";
     for (int64_t end = kl_clock_mono_ms() + 20000;;) {
         bool equal = true;
         for (unsigned i = 0; i < N_CONNS && equal; i++) {
@@ -278,8 +279,8 @@ static void quiet_point(uint64_t seed, unsigned step) {
             }
             for (unsigned k = 0; k < N_SUBS; k++) {
                 struct sub *s = &peers[i].subs[k];
-                snprintf(why, sizeof(why), "peer %u s%u is not ready", i, k);
-                if (s->on && (!s->ready || !equal_to_select(&peers[i], s, why, sizeof(why)))) {
+                snprintf(mismatch, sizeof(mismatch), "peer %u s%u is not ready", i, k);
+                if (s->on && (!s->ready || !equal_to_select(&peers[i], s, mismatch, sizeof(mismatch)))) {
                     equal = false;
                     break;
                 }
@@ -289,7 +290,7 @@ static void quiet_point(uint64_t seed, unsigned step) {
             break;
         }
         if (kl_clock_mono_ms() > end) {
-            fail_msg("seed %llu, step %u: %s", (unsigned long long)seed, step, why);
+            fail_msg("seed %llu, step %u: %s", (unsigned long long)seed, step, mismatch);
         }
         usleep(2000);
     }
@@ -309,7 +310,7 @@ static void values(char *out, size_t cap, uint32_t id) {
 }
 
 /* Runs a random INSERT, UPDATE or DELETE as a random user. Duplicate key errors are expected and ignored. */
-static void write_something(void) {
+static void random_write(void) {
     static const char *const conditions[] = {"id = %u", "id < %u", "a = 1 AND id > %u", "b = 'x' AND id <> %u"};
     static const char *const sets[] = {"a = 2", "a = NULL", "b = 'x'", "a = 1, b = 'y'", "b = NULL"};
     char sql[800], v[60], cond[60];
@@ -317,14 +318,14 @@ static void write_something(void) {
     const char *table = tables[t];
     size_t n = (size_t)snprintf(sql, sizeof(sql), "INSERT INTO app.%s (id, a, b) VALUES ", table);
     snprintf(cond, sizeof(cond), conditions[below(3) == 0 ? 1 + below(3) : 0], below(12));
-    unsigned what = below(10);
-    if (what < 4) {
+    unsigned choice = below(10);
+    if (choice < 4) {
         unsigned rows = 1 + below(3), first = below(12);
         for (unsigned i = 0; i < rows; i++) {
             values(v, sizeof(v), first + i);
             n += (size_t)snprintf(sql + n, sizeof(sql) - n, "%s%s", i > 0 ? ", " : "", v);
         }
-    } else if (what < 8 && t != 3) {
+    } else if (choice < 8 && t != 3) {
         snprintf(sql, sizeof(sql), "UPDATE app.%s SET %s WHERE %s", table, sets[below(5)], cond);
     } else {
         snprintf(sql, sizeof(sql), "DELETE FROM app.%s WHERE %s", table, cond);
@@ -353,7 +354,7 @@ static void send_subscribe(struct peer *p, unsigned k, int64_t from) {
 }
 
 /* Starts a random subscription in a random slot of the peer, replacing the one that is there. */
-static void subscribe_something(struct peer *p) {
+static void random_subscribe(struct peer *p) {
     unsigned k = below(N_SUBS);
     struct sub *s = &p->subs[k];
     char id[8];
@@ -377,7 +378,7 @@ static void reconnect(struct peer *p) {
     const char *user = p->c.user;
     conn_close(&p->c);
     if (below(2)) {
-        write_something();
+        random_write();
     }
     conn_open(&p->c, user, KL_ROLE_DBA);
     for (unsigned k = 0; k < N_SUBS; k++) {
@@ -391,7 +392,7 @@ static void reconnect(struct peer *p) {
 /* Whether each table currently has the column `extra`. Adding or dropping it rebinds the table's subscriptions, which
  * must continue. */
 static bool has_extra[3];
-static void alter_something(void) {
+static void random_alter(void) {
     char sql[100];
     unsigned t = below(KL_LEN(has_extra));
     snprintf(sql, sizeof(sql), "ALTER TABLE app.%s %s COLUMN extra%s", tables[t], has_extra[t] ? "DROP" : "ADD",
@@ -401,26 +402,26 @@ static void alter_something(void) {
 }
 
 /* Performs `steps` random actions, and checks all copies from time to time and at the end. */
-static void play(uint64_t seed, unsigned steps) {
+static void run_steps(uint64_t seed, unsigned steps) {
     rng = seed | 1;
     for (unsigned step = 0; step < steps; step++) {
         struct peer *p = &peers[below(N_CONNS)];
-        unsigned what = below(100);
-        if (what < 70) {
-            write_something();
-        } else if (what < 76) {
-            subscribe_something(p);
-        } else if (what < 80) {
+        unsigned choice = below(100);
+        if (choice < 70) {
+            random_write();
+        } else if (choice < 76) {
+            random_subscribe(p);
+        } else if (choice < 80) {
             reconnect(p);
-        } else if (what < 81) {
-            alter_something();
-        } else if (what < 98) {
+        } else if (choice < 81) {
+            random_alter();
+        } else if (choice < 98) {
             drain(p, p->slow ? 1 + below(3) : 1000);
         } else {
-            quiet_point(seed, step);
+            check_copies(seed, step);
         }
     }
-    quiet_point(seed, steps);
+    check_copies(seed, steps);
 }
 
 static void open_world(const struct kl_live_options *o) {
@@ -448,16 +449,16 @@ static void close_world(void) {
 }
 
 /* Runs the random test with the given limits on output bytes and on retained change bytes. Zero selects the default. */
-static void run_world(size_t output, size_t kept, unsigned steps) {
+static void run_world(size_t output, size_t retained, unsigned steps) {
     struct kl_live_options o = {.max_output_bytes = output,
-        .max_kept_bytes = kept,
-        .max_backlog_bytes = 4 * kept,
+        .max_buffered_bytes = retained,
+        .max_backlog_bytes = 4 * retained,
         /* with an output limit, also interrupt every load that takes more than one page */
         .max_snapshot_ms = output > 0 ? 1 : 0};
     struct kl_live_stats st;
     n_messages = n_resyncs = n_resumes = n_in_batches = 0;
     open_world(&o);
-    play(unit_seed(), steps);
+    run_steps(unit_seed(), steps);
     kl_live_stats(W.live, &st);
     print_message("%llu messages, %llu rows, %llu resumes, %llu resyncs, %llu fallbacks to catch-up\n",
         (unsigned long long)n_messages, (unsigned long long)n_in_batches, (unsigned long long)n_resumes,
@@ -468,15 +469,15 @@ static void run_world(size_t output, size_t kept, unsigned steps) {
     close_world();
 }
 
-static void roomy(void **state) {
+static void default_limits(void **state) {
     (void)state;
     run_world(0, 0, unit_scaled(1500));
 }
-static void tight(void **state) {
+static void small_limits(void **state) {
     (void)state;
     run_world(900, 400, unit_scaled(2500));
 }
-static void very_tight(void **state) {
+static void minimal_limits(void **state) {
     (void)state;
     run_world(1, 1, unit_scaled(1500));
 }
@@ -485,7 +486,7 @@ static void very_tight(void **state) {
 
 static _Atomic bool stop;
 /* Thread that runs random deletes, inserts and updates until `stop` is set. `arg` is the random seed. */
-static void *hammer(void *arg) {
+static void *writer_thread(void *arg) {
     struct answer *a = kl_xcalloc(1, sizeof(*a));
     char sql[200];
     unsigned n = (unsigned)(uintptr_t)arg;
@@ -512,21 +513,21 @@ static void *hammer(void *arg) {
 /* Subscribes, reconnects and reads while three threads write, and checks all copies after each round. */
 static void concurrent(void **state) {
     (void)state;
-    struct kl_live_options o = {.max_output_bytes = 2000, .max_kept_bytes = 1000, .max_backlog_bytes = 500};
+    struct kl_live_options o = {.max_output_bytes = 2000, .max_buffered_bytes = 1000, .max_backlog_bytes = 500};
     pthread_t threads[3];
     open_world(&o);
     rng = unit_seed() | 1;
     for (unsigned round = 0; round < 8; round++) {
         stop = false;
         for (unsigned i = 0; i < KL_LEN(threads); i++) {
-            pthread_create(&threads[i], NULL, hammer, (void *)(uintptr_t)(round * 7 + i + 1));
+            pthread_create(&threads[i], NULL, writer_thread, (void *)(uintptr_t)(round * 7 + i + 1));
         }
         for (unsigned i = 0; i < 150; i++) {
             struct peer *p = &peers[below(N_CONNS)];
-            unsigned what = below(10);
-            if (what == 0) {
-                subscribe_something(p);
-            } else if (what == 1) {
+            unsigned choice = below(10);
+            if (choice == 0) {
+                random_subscribe(p);
+            } else if (choice == 1) {
                 reconnect(p);
             } else {
                 drain(p, p->slow ? 2 : 1000);
@@ -536,14 +537,14 @@ static void concurrent(void **state) {
         for (unsigned i = 0; i < KL_LEN(threads); i++) {
             pthread_join(threads[i], NULL);
         }
-        quiet_point(0, round);
+        check_copies(0, round);
     }
     close_world();
 }
 
 /* Checks that shutdown does not wait for clients. The connections stay open, and the initial load of one is waiting for
  * space in its output queue. */
-static void left_open(void **state) {
+static void shutdown_with_open_connections(void **state) {
     (void)state;
     struct kl_live_options o = {.max_output_bytes = 1};
     open_world(&o);
@@ -561,11 +562,11 @@ static void left_open(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(roomy),
-        cmocka_unit_test(tight),
-        cmocka_unit_test(very_tight),
+        cmocka_unit_test(default_limits),
+        cmocka_unit_test(small_limits),
+        cmocka_unit_test(minimal_limits),
         cmocka_unit_test(concurrent),
-        cmocka_unit_test(left_open),
+        cmocka_unit_test(shutdown_with_open_connections),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

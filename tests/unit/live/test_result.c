@@ -51,7 +51,7 @@ static enum kl_rc feed(struct kl_live__result *r, const struct table *t, struct 
     return rc;
 }
 
-static void take(struct kl_live__result *r, const struct table *t) {
+static void store_run(struct kl_live__result *r, const struct table *t) {
     struct kl_err err;
     if (feed(r, t, &err) != KL_OK) {
         fail_msg("%s", err.msg);
@@ -62,11 +62,11 @@ static void take(struct kl_live__result *r, const struct table *t) {
  * result is static and is overwritten by the fourth call after this one. */
 static struct table *table(const char *text) {
     static struct table tables[4];
-    static char rooms[4][1000];
+    static char buffers[4][1000];
     static size_t at;
     struct table *t = &tables[at % 4];
-    char *room = rooms[at++ % 4], *row, *rows = room, *cell;
-    snprintf(room, sizeof(rooms[0]), "%s", text);
+    char *buffer = buffers[at++ % 4], *row, *rows = buffer, *cell;
+    snprintf(buffer, sizeof(buffers[0]), "%s", text);
     t->n = t->n_cols = 0;
     while ((row = strsep(&rows, ";")) != NULL && row[0]) {
         t->n_cols = 0;
@@ -85,15 +85,15 @@ static void to_text(void *ctx, struct kl_slice body) {
     kl_buf_putc(ctx, '\n');
 }
 
-static void changes(const uint16_t *key, size_t n_key, const char *was, const char *is, const char *want) {
+static void check_diff(const uint16_t *key, size_t n_key, const char *was, const char *is, const char *want) {
     struct kl_live__result *r = kl_live__result_new(key, n_key, BYTES);
     struct kl_buf out = {0};
     struct kl_err err;
     struct table *old = table(was), *new_ = table(is);
     old->n_cols = new_->n_cols = KL_MAX(old->n_cols, new_->n_cols);
-    take(r, old);
+    store_run(r, old);
     kl_live__result_adopt(r);
-    take(r, new_);
+    store_run(r, new_);
     assert_int_equal(kl_live__result_diff(r, to_text, &out, &err), KL_OK);
     kl_buf_u8(&out, 0);
     assert_string_equal(out.data, want);
@@ -105,43 +105,43 @@ static void changes(const uint16_t *key, size_t n_key, const char *was, const ch
 static void messages(void **state) {
     static const uint16_t first[] = {0}, both[] = {2, 0};
     (void)state;
-    changes(NULL, 0, "1 x;2 -", "1 x;2 -", "");
-    changes(first, 1, "1 x;2 y;3 z", "1 x;2 Y;4 z",
+    check_diff(NULL, 0, "1 x;2 -", "1 x;2 -", "");
+    check_diff(first, 1, "1 x;2 y;3 z", "1 x;2 Y;4 z",
         "{\"change_type\":\"delete\",\"old_values\":[{\"a\":3,\"b\":\"z\"}]}\n"
         "{\"change_type\":\"update\",\"rows\":[{\"a\":2,\"b\":\"Y\"}],\"old_values\":[{\"a\":2,"
         "\"b\":\"y\"}]}\n"
         "{\"change_type\":\"insert\",\"rows\":[{\"a\":4,\"b\":\"z\"}]}\n");
-    changes(first, 1, "1 x", "2 x",
+    check_diff(first, 1, "1 x", "2 x",
         "{\"change_type\":\"delete\",\"old_values\":[{\"a\":1,\"b\":\"x\"}]}\n"
         "{\"change_type\":\"insert\",\"rows\":[{\"a\":2,\"b\":\"x\"}]}\n");
-    changes(both, 2, "1 x 1;1 y 2", "1 y 3;1 z 1",
+    check_diff(both, 2, "1 x 1;1 y 2", "1 y 3;1 z 1",
         "{\"change_type\":\"delete\",\"old_values\":[{\"a\":1,\"b\":\"y\",\"c\":2}]}\n"
         "{\"change_type\":\"update\",\"rows\":[{\"a\":1,\"b\":\"z\",\"c\":1}],\"old_values\":[{"
         "\"a\":1,\"b\":\"x\",\"c\":1}]}\n"
         "{\"change_type\":\"insert\",\"rows\":[{\"a\":1,\"b\":\"y\",\"c\":3}]}\n");
     /* the result of SELECT count(*) changes */
-    changes(NULL, 0, "5", "6", "{\"change_type\":\"update\",\"rows\":[{\"a\":6}],\"old_values\":[{\"a\":5}]}\n");
+    check_diff(NULL, 0, "5", "6", "{\"change_type\":\"update\",\"rows\":[{\"a\":6}],\"old_values\":[{\"a\":5}]}\n");
     /* GROUP BY on one column, then on two: each changed group is sent as one update */
-    changes(NULL, 0, "x 1;y 2;z 3", "z 4;y 2;x 2",
+    check_diff(NULL, 0, "x 1;y 2;z 3", "z 4;y 2;x 2",
         "{\"change_type\":\"update\",\"rows\":[{\"a\":\"z\",\"b\":4}],\"old_values\":[{\"a\":\"z\","
         "\"b\":3}]}\n"
         "{\"change_type\":\"update\",\"rows\":[{\"a\":\"x\",\"b\":2}],\"old_values\":[{\"a\":\"x\","
         "\"b\":1}]}\n");
-    changes(NULL, 0, "x p 1;x q 2", "x p 2;x q 3",
+    check_diff(NULL, 0, "x p 1;x q 2", "x p 2;x q 3",
         "{\"change_type\":\"update\",\"rows\":[{\"a\":\"x\",\"b\":\"p\",\"c\":2}],\"old_values\":[{"
         "\"a\":\"x\",\"b\":\"p\",\"c\":1}]}\n"
         "{\"change_type\":\"update\",\"rows\":[{\"a\":\"x\",\"b\":\"q\",\"c\":3}],\"old_values\":[{"
         "\"a\":\"x\",\"b\":\"q\",\"c\":2}]}\n");
     /* SELECT DISTINCT: rows are deleted and inserted, not updated */
-    changes(NULL, 0, "x;y;z", "v;w;z",
+    check_diff(NULL, 0, "x;y;z", "v;w;z",
         "{\"change_type\":\"delete\",\"old_values\":[{\"a\":\"x\"}]}\n"
         "{\"change_type\":\"delete\",\"old_values\":[{\"a\":\"y\"}]}\n"
         "{\"change_type\":\"insert\",\"rows\":[{\"a\":\"v\"}]}\n"
         "{\"change_type\":\"insert\",\"rows\":[{\"a\":\"w\"}]}\n");
     /* UNION ALL: one of three equal rows is removed */
-    changes(NULL, 0, "x;y;x;x", "x;x;y", "{\"change_type\":\"delete\",\"old_values\":[{\"a\":\"x\"}]}\n");
-    changes(NULL, 0, "", "x", "{\"change_type\":\"insert\",\"rows\":[{\"a\":\"x\"}]}\n");
-    changes(NULL, 0, "-", "", "{\"change_type\":\"delete\",\"old_values\":[{\"a\":null}]}\n");
+    check_diff(NULL, 0, "x;y;x;x", "x;x;y", "{\"change_type\":\"delete\",\"old_values\":[{\"a\":\"x\"}]}\n");
+    check_diff(NULL, 0, "", "x", "{\"change_type\":\"insert\",\"rows\":[{\"a\":\"x\"}]}\n");
+    check_diff(NULL, 0, "-", "", "{\"change_type\":\"delete\",\"old_values\":[{\"a\":null}]}\n");
 }
 
 static void ignore(void *ctx, struct kl_slice body) {
@@ -151,7 +151,7 @@ static void ignore(void *ctx, struct kl_slice body) {
 
 /* Checks that duplicate column names get a numeric suffix, and that types and flags are preserved. */
 static void columns(void **state) {
-    static const char *const given[] = {"id", "id", "id_2", "x", "id"};
+    static const char *const input[] = {"id", "id", "id_2", "x", "id"};
     static const char *const want[] = {"id", "id_2", "id_2_2", "x", "id_3"};
     struct kl_live__result *r = kl_live__result_new(NULL, 0, BYTES);
     struct kl_sink *s = kl_live__result_sink(r);
@@ -160,15 +160,15 @@ static void columns(void **state) {
     size_t n;
     (void)state;
     for (size_t i = 0; i < 5; i++) {
-        cols[i] = (struct kl_sink_col){kl_slice_str(given[i]), KL_TYPE(INT), KL_COL_NOT_NULL};
+        cols[i] = (struct kl_sink_col){kl_slice_str(input[i]), KL_TYPE(INT), KL_COL_NOT_NULL};
     }
     assert_int_equal(s->begin(s, cols, 5, &err), KL_OK);
-    const struct kl_sink_col *kept = kl_live__result_cols(r, &n);
+    const struct kl_sink_col *stored = kl_live__result_cols(r, &n);
     assert_int_equal(n, 5);
     for (size_t i = 0; i < 5; i++) {
-        assert_true(kl_slice_eq_str(kept[i].name, want[i]));
-        assert_int_equal(kept[i].type.id, KL_T_INT);
-        assert_int_equal(kept[i].flags, KL_COL_NOT_NULL);
+        assert_true(kl_slice_eq_str(stored[i].name, want[i]));
+        assert_int_equal(stored[i].type.id, KL_T_INT);
+        assert_int_equal(stored[i].flags, KL_COL_NOT_NULL);
     }
     kl_live__result_free(r);
     kl_live__result_free(NULL);
@@ -176,22 +176,22 @@ static void columns(void **state) {
 
 /* Checks that the old result is discarded when the columns change, as after ALTER TABLE, so that clients need all rows
  * again. */
-static void other_columns(void **state) {
+static void columns_change(void **state) {
     struct kl_live__result *r = kl_live__result_new(NULL, 0, BYTES);
     struct kl_err err;
-    size_t told = 0;
+    size_t n_changes = 0;
     (void)state;
-    take(r, table("x 1;y 2"));
+    store_run(r, table("x 1;y 2"));
     assert_true(kl_live__result_renewed(r));
     kl_live__result_adopt(r);
-    take(r, table("x 1;y 3"));
+    store_run(r, table("x 1;y 3"));
     assert_false(kl_live__result_renewed(r));
-    assert_int_equal(kl_live__result_diff(r, ignore, &told, &err), KL_OK);
-    assert_int_equal(told, 1);
-    take(r, table("x 1 -;y 3 -"));
+    assert_int_equal(kl_live__result_diff(r, ignore, &n_changes, &err), KL_OK);
+    assert_int_equal(n_changes, 1);
+    store_run(r, table("x 1 -;y 3 -"));
     assert_true(kl_live__result_renewed(r));
     assert_int_equal(kl_live__result_count(r), 0);
-    take(r, table("x 1 -")); /* the previous run was never adopted */
+    store_run(r, table("x 1 -")); /* the previous run was never adopted */
     assert_true(kl_live__result_renewed(r));
     kl_live__result_adopt(r);
     assert_int_equal(kl_live__result_count(r), 1);
@@ -203,17 +203,17 @@ static void limits(void **state) {
     struct kl_live__result *r = kl_live__result_new(NULL, 0, 200);
     struct kl_buf out = {0};
     struct kl_err err;
-    size_t told = 0;
+    size_t n_changes = 0;
     (void)state;
-    take(r, table("x 1;y 2"));
+    store_run(r, table("x 1;y 2"));
     kl_live__result_adopt(r);
     assert_int_equal(feed(r, table("a b;c d;e f;g h;i j;k l;m n;o p;q r;s t;u v;w x"), &err), KL_E_TOO_LARGE);
     assert_non_null(strstr(err.msg, "exceeds the limit of 200 bytes; add a condition or a LIMIT"));
     /* the previous result is intact, and the next run is compared with it */
     assert_int_equal(kl_live__result_count(r), 2);
-    take(r, table("x 1;y 3"));
-    assert_int_equal(kl_live__result_diff(r, ignore, &told, &err), KL_OK);
-    assert_int_equal(told, 1);
+    store_run(r, table("x 1;y 3"));
+    assert_int_equal(kl_live__result_diff(r, ignore, &n_changes, &err), KL_OK);
+    assert_int_equal(n_changes, 1);
     kl_live__result_row(r, 1, &out);
     assert_true(kl_slice_eq_str(kl_buf_view(&out), "{\"a\":\"y\",\"b\":3}"));
     assert_true(kl_live__result_bytes(r) < 1000);
@@ -228,7 +228,7 @@ struct copy {
     size_t n;
     const struct table *is;
     size_t key; /* number of columns in the row key, or 0 if there is no key */
-    size_t n_told;
+    size_t n_messages;
     int phase; /* kind of the latest message: 0 for delete, 1 for update, 2 for insert */
 };
 
@@ -282,7 +282,7 @@ static void apply(void *ctx, struct kl_slice body) {
     assert_non_null(strstr(message, change_types[phase]));
     assert_true(phase >= c->phase);
     c->phase = phase;
-    c->n_told++;
+    c->n_messages++;
     if (old.ptr) {
         copy_remove(c, old);
     }
@@ -296,19 +296,19 @@ static int by_text(const void *a, const void *b) { return strcmp(*(char *const *
 
 /* Checks that the copy has the same rows as the result, in any order. */
 static void check_copy(struct copy *c, const struct kl_live__result *r) {
-    struct copy fresh = {0};
+    struct copy expected = {0};
     struct kl_buf out = {0};
     assert_int_equal(c->n, kl_live__result_count(r));
     for (size_t i = 0; i < c->n; i++) {
         kl_buf_clear(&out);
         kl_live__result_row(r, i, &out);
-        copy_add(&fresh, kl_buf_view(&out));
+        copy_add(&expected, kl_buf_view(&out));
     }
     qsort(c->rows, c->n, sizeof(*c->rows), by_text);
-    qsort(fresh.rows, c->n, sizeof(*c->rows), by_text);
+    qsort(expected.rows, c->n, sizeof(*c->rows), by_text);
     for (size_t i = 0; i < c->n; i++) {
-        assert_string_equal(c->rows[i], fresh.rows[i]);
-        free(fresh.rows[i]);
+        assert_string_equal(c->rows[i], expected.rows[i]);
+        free(expected.rows[i]);
     }
     kl_buf_deinit(&out);
 }
@@ -322,7 +322,7 @@ static uint32_t below(uint32_t n) {
 }
 
 /* Randomly inserts, deletes, changes and reorders rows. Keys come from a small set, so deleted keys are reused. */
-static void mutate(struct table *t, size_t n_key, size_t most) {
+static void mutate(struct table *t, size_t n_key, size_t max_rows) {
     static const char *const words[] = {"x", "y", "z", "", "1", "2", "3", "a\"b", "\\", "\n", "x,y", NULL};
     static char keys[64][4];
     uint32_t n = below(4) == 0 ? below(30) : below(4);
@@ -348,7 +348,7 @@ static void mutate(struct table *t, size_t n_key, size_t most) {
             memcpy(t->cells[at], t->cells[--t->n], sizeof(cells));
         } else if (at < t->n && (n_key > 0 || dice < 6)) {
             memcpy(t->cells[at], cells, sizeof(cells));
-        } else if (t->n < most) {
+        } else if (t->n < max_rows) {
             memcpy(t->cells[t->n++], cells, sizeof(cells));
         }
     }
@@ -368,7 +368,7 @@ static void copies_stay_equal(void **state) {
     static struct table t;
     static struct copy c;
     struct kl_err err;
-    size_t n_told = 0;
+    size_t n_messages = 0;
     (void)state;
     for (int round = 0; round < 400; round++) {
         size_t n_key = round % 2 ? 2 : 0;
@@ -376,22 +376,22 @@ static void copies_stay_equal(void **state) {
         c = (struct copy){.key = n_key};
         t.n = 0;
         t.n_cols = n_key + 1 + below(MAX_COLS - (uint32_t)n_key);
-        take(r, &t);
+        store_run(r, &t);
         kl_live__result_adopt(r);
         for (int step = 0; step < 50; step++) {
             mutate(&t, n_key, 5 + (size_t)round % 100);
-            take(r, &t);
+            store_run(r, &t);
             c.phase = 0;
             assert_int_equal(kl_live__result_diff(r, apply, &c, &err), KL_OK);
             check_copy(&c, r);
         }
-        n_told += c.n_told;
+        n_messages += c.n_messages;
         for (size_t i = 0; i < c.n; i++) {
             free(c.rows[i]);
         }
         kl_live__result_free(r);
     }
-    assert_true(n_told > 20000);
+    assert_true(n_messages > 20000);
 }
 
 /* ---- performance ---- */
@@ -424,7 +424,7 @@ static void change_both_ends(void) {
     big.cells[0][3] = big.cells[0][3][0] == 's' ? "other" : "some";
     big.cells[BIG - 1][3] = big.cells[0][3];
 }
-static void turn_round(void) {
+static void reverse_rows(void) {
     for (size_t i = 0; i < BIG / 2; i++) {
         const char *cells[MAX_COLS];
         memcpy(cells, big.cells[i], sizeof(cells));
@@ -449,28 +449,28 @@ static void cost(void **state) {
         void (*change)(void);
         size_t expected_changes;
     } cases[] = {{"nothing", NULL, 0}, {"one row", change_one, 1}, {"both ends", change_both_ends, 2},
-        {"the order", turn_round, 0}, {"every row", change_all, BIG}};
+        {"the order", reverse_rows, 0}, {"every row", change_all, BIG}};
     (void)state;
     fill_big();
     for (size_t k = 0; k < 2; k++) {
         struct kl_live__result *r = kl_live__result_new(k ? NULL : key, k ? 0 : 1, BYTES);
-        take(r, &big);
+        store_run(r, &big);
         kl_live__result_adopt(r);
         for (size_t i = 0; i < KL_LEN(cases); i++) {
             int64_t best = INT64_MAX, best_take = INT64_MAX;
-            for (int again = 0; again < 15; again++) {
+            for (int repeat = 0; repeat < 15; repeat++) {
                 struct kl_err err;
-                size_t told = 0;
+                size_t n_changes = 0;
                 if (cases[i].change) {
                     cases[i].change();
                 }
                 int64_t start = cpu_ns();
-                take(r, &big);
+                store_run(r, &big);
                 int64_t taken = cpu_ns();
-                assert_int_equal(kl_live__result_diff(r, ignore, &told, &err), KL_OK);
+                assert_int_equal(kl_live__result_diff(r, ignore, &n_changes, &err), KL_OK);
                 best = KL_MIN(best, cpu_ns() - taken);
                 best_take = KL_MIN(best_take, taken - start);
-                assert_int_equal(told, cases[i].expected_changes);
+                assert_int_equal(n_changes, cases[i].expected_changes);
             }
             assert_true(best < 50 * best_take); /* guards against quadratic behavior */
             print_message("%s, %s changes: %lld us to compare %d rows, %lld us to store them\n",
@@ -485,7 +485,7 @@ int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(messages),
         cmocka_unit_test(columns),
-        cmocka_unit_test(other_columns),
+        cmocka_unit_test(columns_change),
         cmocka_unit_test(limits),
         cmocka_unit_test(copies_stay_equal),
         cmocka_unit_test(cost),

@@ -10,11 +10,11 @@
 static struct kl_store *store;
 static struct kl_commit_log *log_;
 static struct kl_batch *batches[SHARDS];
-static char folder[512];
+static char dir[512];
 
 static void open_all(void) {
     int64_t last_seq;
-    store = open_store(folder);
+    store = open_store(dir);
     log_ = kl_commit_log_new(store, true);
     for (uint16_t i = 0; i < SHARDS; i++) {
         assert_int_equal(kl_commit_log_recover(log_, i, &last_seq, NULL), KL_OK);
@@ -32,7 +32,7 @@ static void close_all(void) {
 
 static int setup(void **state) {
     (void)state;
-    snprintf(folder, sizeof(folder), "%s", fresh_folder("log"));
+    snprintf(dir, sizeof(dir), "%s", clean_test_dir("log"));
     open_all();
     return 0;
 }
@@ -40,12 +40,12 @@ static int setup(void **state) {
 static int teardown(void **state) {
     (void)state;
     close_all();
-    return kl_dir_remove(folder) != KL_OK;
+    return kl_dir_remove(dir) != KL_OK;
 }
 
 /* ---- random commits ---- */
 
-static struct kl_scope some_scope(uint16_t shard) {
+static struct kl_scope random_scope(uint16_t shard) {
     static const char *const users[] = {"ann", "bob", "\xff\xff", "x"};
     return below(4) == 0
                ? (struct kl_scope){.shard = shard, .kind = KL_SCOPE_SHARED}
@@ -54,7 +54,7 @@ static struct kl_scope some_scope(uint16_t shard) {
 
 /* Adds a random put, delete or range delete within a random scope of the shard to the batch. */
 static void change_scope(struct kl_batch *b, uint16_t shard) {
-    const struct kl_scope scope = some_scope(shard);
+    const struct kl_scope scope = random_scope(shard);
     enum kl_cf cf = (enum kl_cf)(KL_CF_ROW + below(5));
     uint32_t id = below(5) == 0 ? 0xffffffff : 1 + (uint32_t)below(3);
     char value[300];
@@ -100,7 +100,7 @@ static void change_record(struct kl_batch *b) {
 }
 
 /* Commits batches of random operations for a random, nonempty subset of the shards. */
-static void commit_some(void) {
+static void commit_random(void) {
     struct kl_commit commits[SHARDS];
     size_t n = 0;
     for (uint16_t i = 0; i < SHARDS; i++) {
@@ -121,7 +121,7 @@ static void commit_some(void) {
 /* Makes a bulk commit, whose operations are stored in files that the log only references. */
 static void commit_large(void) {
     static const struct kl_snowflake_block none;
-    const struct kl_scope scope = some_scope(1);
+    const struct kl_scope scope = random_scope(1);
     const struct kl_commit commit = {1, batches[1], 7};
     struct kl_batch *from = kl_batch_new(store);
     struct kl_bulk *bulk;
@@ -134,7 +134,7 @@ static void commit_large(void) {
     kl_batch_sort(from);
     assert_int_equal(kl_bulk_new(from, &none, &bulk, NULL), KL_OK);
     change_record(batches[1]);
-    kl_batch_take_bulk(batches[1], bulk);
+    kl_batch_append_bulk(batches[1], bulk);
     /* use a table that is not in the bulk files, because the batch must not repeat any of their keys */
     kl_key_row(&key, &scope, 3, 1);
     kl_batch_put(batches[1], KL_CF_ROW, kl_key_view(&key), kl_slice(&value, 1));
@@ -203,30 +203,30 @@ static void expect_same(struct kl_store *copy) {
 
 /* Checks that replaying the log reproduces the store, including across flushes, new log files and reopening the
  * store. */
-static void entries_make_the_same_store(void **state) {
+static void entries_reproduce_the_store(void **state) {
     (void)state;
     char other[600];
     uint64_t numbers[SHARDS] = {0}, position = kl_store_next_position(store);
     struct kl_buf entry = {0};
     struct kl_commit_at at;
-    snprintf(other, sizeof(other), "%s-copy", folder);
+    snprintf(other, sizeof(other), "%s-copy", dir);
     kl_dir_remove(other);
     struct kl_store *copy = open_store(other);
     struct kl_tail *tail = kl_tail_new(store, position);
     for (int round = 0; round < 60; round++) {
         for (size_t i = below(30); i > 0; i--) {
-            commit_some();
+            commit_random();
         }
         bool large = round % 10 == 5;
         if (large) {
             commit_large();
             for (size_t i = below(3); i > 0; i--) {
-                commit_some();
+                commit_random();
             }
         }
         for (int cf = below(2) ? 0 : KL_CF_COUNT; cf < KL_CF_COUNT; cf++) {
             /* flush in half of the rounds, because flushed data can be dropped from the log */
-            assert_int_equal(kl_store_write_out(store, (enum kl_cf)cf, NULL), KL_OK);
+            assert_int_equal(kl_store_flush(store, (enum kl_cf)cf, NULL), KL_OK);
         }
         if (below(6) == 0) {
             kl_tail_free(tail);
@@ -244,7 +244,7 @@ static void entries_make_the_same_store(void **state) {
             }
         }
         assert_int_equal(rc, KL_E_END);
-        kl_store_forget_log(store, position);
+        kl_store_trim_log(store, position);
         expect_same(copy);
     }
     kl_tail_free(tail);
@@ -253,13 +253,13 @@ static void entries_make_the_same_store(void **state) {
     kl_dir_remove(other);
 }
 
-static void a_gap_is_told(void **state) {
+static void gap_is_reported(void **state) {
     (void)state;
     struct kl_commit_at at;
     uint64_t position = kl_store_next_position(store);
-    commit_some();
+    commit_random();
     assert_int_equal(kl_store_scrub(store, KL_S("none"), NULL, NULL), KL_OK); /* removes the old log files */
-    commit_some();
+    commit_random();
     struct kl_tail *tail = kl_tail_new(store, position);
     assert_int_equal(kl_tail_next(tail, &at, NULL), KL_E_NOT_FOUND);
     kl_tail_free(tail);
@@ -267,10 +267,10 @@ static void a_gap_is_told(void **state) {
 
 /* Checks that a position beyond the end of the log is reported as not found, as after a restart from an older copy of
  * the data directory. */
-static void a_log_that_went_back_is_told(void **state) {
+static void position_beyond_the_log_is_reported(void **state) {
     (void)state;
     struct kl_commit_at at;
-    commit_some();
+    commit_random();
     struct kl_tail *tail = kl_tail_new(store, kl_store_next_position(store) + 1);
     assert_int_equal(kl_tail_next(tail, &at, NULL), KL_E_NOT_FOUND);
     kl_tail_free(tail);
@@ -311,7 +311,7 @@ static enum kl_rc read_all(struct kl_slice bytes) {
 
 /* Checks that a truncated entry is rejected, and that an entry with a flipped bit is either rejected or read as another
  * valid entry. */
-static void damaged_entries(void **state) {
+static void corrupt_entries(void **state) {
     (void)state;
     struct kl_buf entry = {0};
     struct kl_commit_at at;
@@ -339,10 +339,10 @@ static void damaged_entries(void **state) {
 int main(void) {
     seed_from_env();
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test_setup_teardown(entries_make_the_same_store, setup, teardown),
-        cmocka_unit_test_setup_teardown(a_gap_is_told, setup, teardown),
-        cmocka_unit_test_setup_teardown(a_log_that_went_back_is_told, setup, teardown),
-        cmocka_unit_test_setup_teardown(damaged_entries, setup, teardown),
+        cmocka_unit_test_setup_teardown(entries_reproduce_the_store, setup, teardown),
+        cmocka_unit_test_setup_teardown(gap_is_reported, setup, teardown),
+        cmocka_unit_test_setup_teardown(position_beyond_the_log_is_reported, setup, teardown),
+        cmocka_unit_test_setup_teardown(corrupt_entries, setup, teardown),
         cmocka_unit_test_setup_teardown(a_full_disk_changes_no_batch, setup, teardown),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

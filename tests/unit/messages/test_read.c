@@ -25,7 +25,7 @@ static void assert_text(struct kl_slice s, const char *want) {
     assert_memory_equal(s.ptr, want, s.len);
 }
 
-static void accepts_the_usual(void **state) {
+static void accepts_typical_requests(void **state) {
     struct kl_msg_sql_request b;
     struct kl_err err;
     assert_int_equal(parse("{\"sql\":\"SELECT 1\"}", &b, &err), KL_OK);
@@ -66,7 +66,7 @@ static void unescapes_in_place(void **state) {
 
 /* The parser scans strings eight bytes at a time, so this checks every ASCII character at every offset in strings of up
  * to 19 bytes. */
-static void every_byte_at_every_place(void **state) {
+static void every_byte_at_every_offset(void **state) {
     struct kl_msg_sql_request b;
     struct kl_err err;
     for (int c = 1; c < 128; c++) {
@@ -125,7 +125,7 @@ static void ignores_unknown_fields(void **state) {
 }
 
 /* Checks that malformed JSON and fields of the wrong type are rejected as an invalid JSON payload. */
-static void refuses_what_is_no_json(void **state) {
+static void rejects_invalid_json(void **state) {
     static const char *const bad[] = {"", " ", "null", "[]", "\"sql\"", "{", "{}", "{\"sql\"}", "{\"sql\":}",
         "{\"sql\":1}", "{\"sql\":null}", "{\"sql\":\"a\"", "{\"sql\":\"a}", "{\"sql\":\"a\"}x", "{\"sql\":\"a\",}",
         "{,\"sql\":\"a\"}", "{sql:\"a\"}", "{'sql':'a'}", "{\"sql\":\"a\"\"b\":1}", "{\"sql\":\"a\",\"sql\":\"b\"}",
@@ -148,7 +148,7 @@ static void refuses_what_is_no_json(void **state) {
     }
 }
 
-static void refuses_a_nul_inside(void **state) {
+static void rejects_nul_bytes(void **state) {
     char text[] = "{\"sql\":\"a\0b\"}";
     struct kl_msg_sql_request b;
     struct kl_err err;
@@ -180,7 +180,7 @@ static void bounds_nesting(void **state) {
 
 /* Checks that every proper prefix of a valid body is rejected. Under sanitizers, this also detects reads past the
  * end. */
-static void every_prefix_is_bad(void **state) {
+static void rejects_every_prefix(void **state) {
     const char *text = "{\"sql\":\"a\\uD83D\\uDE00\",\"params\":[1.5e3,\"x\",{\"a\":[true,null]}],"
                        "\"namespace_id\":\"n\"}";
     for (size_t n = 0; n < strlen(text); n++) {
@@ -195,7 +195,7 @@ static void every_prefix_is_bad(void **state) {
 }
 
 /* Checks that random Unicode strings are unchanged after being encoded as JSON and parsed as a parameter. */
-static void random_texts_round_trip(void **state) {
+static void random_strings_round_trip(void **state) {
     srand(unit_seed());
     for (int round = 0; round < 2000; round++) {
         struct kl_buf want = {0}, text = {0};
@@ -247,17 +247,17 @@ static void a_small_arena_is_an_error(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(accepts_the_usual),
+        cmocka_unit_test(accepts_typical_requests),
         cmocka_unit_test(unescapes_in_place),
         cmocka_unit_test(statements_with_their_own_parameters),
-        cmocka_unit_test(every_byte_at_every_place),
+        cmocka_unit_test(every_byte_at_every_offset),
         cmocka_unit_test(binds_parameters),
         cmocka_unit_test(ignores_unknown_fields),
-        cmocka_unit_test(refuses_what_is_no_json),
-        cmocka_unit_test(refuses_a_nul_inside),
+        cmocka_unit_test(rejects_invalid_json),
+        cmocka_unit_test(rejects_nul_bytes),
         cmocka_unit_test(bounds_nesting),
-        cmocka_unit_test(every_prefix_is_bad),
-        cmocka_unit_test(random_texts_round_trip),
+        cmocka_unit_test(rejects_every_prefix),
+        cmocka_unit_test(random_strings_round_trip),
         cmocka_unit_test(reads_a_bare_array),
         cmocka_unit_test(a_small_arena_is_an_error),
     };

@@ -17,21 +17,21 @@ static void assert_written(const char *want) {
     kl_buf_clear(&out);
 }
 
-static void leaves_out_what_may_be_absent(void **state) {
+static void omits_absent_optional_fields(void **state) {
     const struct kl_msg_sql_error error = {
         .code = KL_S("INVALID_SQL"), .sqlstate = KL_S("42601"), .message = KL_S("no \"x\""), .hint = KL_S("")};
     kl_msg_put_sql_error(&out, &error);
     assert_written("{\"code\":\"INVALID_SQL\",\"sqlstate\":\"42601\",\"message\":\"no \\\"x\\\"\"}");
     kl_msg_put_subscribe_options(&out, &(struct kl_msg_subscribe_options){0});
     assert_written("{}");
-    kl_msg_put_subscribe_options(&out, &(struct kl_msg_subscribe_options){.from = {.given = true, .from_text = true},
-                                           .last_rows = {7, .given = true}});
+    kl_msg_put_subscribe_options(&out, &(struct kl_msg_subscribe_options){.from = {.present = true, .from_text = true},
+                                           .last_rows = {7, .present = true}});
     assert_written("{\"from\":\"0\",\"last_rows\":7}");
     kl_msg_put_ping(&out, NULL);
     assert_written("{\"type\":\"ping\"}");
 }
 
-static void says_null_and_zero(void **state) {
+static void writes_null_and_zero(void **state) {
     kl_msg_put_batch_control(&out, &(struct kl_msg_batch_control){.status = "ready"});
     assert_written("{\"batch_num\":0,\"has_more\":false,\"status\":\"ready\",\"last_seq_id\":null}");
     kl_msg_put_batch_control(
@@ -66,17 +66,17 @@ static void puts_an_event_into_a_message(void **state) {
 
 static struct kl_arena arena;
 
-static enum kl_rc read_as(const struct kl_msg_shape *shape, const char *text, void *ret, struct kl_err *err) {
+static enum kl_rc read_as(const struct kl_msg_shape *schema, const char *text, void *ret, struct kl_err *err) {
     kl_arena_reset(&arena);
     struct kl_slice copy = kl_arena_dup(&arena, kl_slice_str(text));
-    return kl_msg_read(shape, (char *)copy.ptr, copy.len, &arena, ret, err);
+    return kl_msg_read(schema, (char *)copy.ptr, copy.len, &arena, ret, err);
 }
 
 static enum kl_rc read_login(const char *text, struct kl_msg_login_request *ret, struct kl_err *err) {
     return read_as(kl_msg_shape_login_request(), text, ret, err);
 }
 
-static void names_the_field_that_is_wrong(void **state) {
+static void error_names_the_invalid_field(void **state) {
     static const char *const wrong[][2] = {{"{\"user\":\"u\"}", "\"password\" is missing"},
         {"{\"user\":\"u\",\"password\":null}", "\"password\" must be a string"},
         {"{\"user\":\"u\",\"password\":\"p\",\"root_password\":\"r\",\"more\":[1]}",
@@ -91,7 +91,7 @@ static void names_the_field_that_is_wrong(void **state) {
     }
 }
 
-static void takes_aliases_and_limits_lengths(void **state) {
+static void accepts_aliases_and_limits_lengths(void **state) {
     struct kl_msg_login_request m;
     struct kl_err err = {0};
     struct kl_buf text = {0};
@@ -108,7 +108,7 @@ static void takes_aliases_and_limits_lengths(void **state) {
 }
 
 /* Checks which JSON values are accepted for a field that must be a non-negative integer. */
-static void reads_whole_numbers(void **state) {
+static void reads_non_negative_integers(void **state) {
     static const struct {
         const char *json;
         int64_t value; /* expected value, or -1 if the input must be rejected */
@@ -121,20 +121,20 @@ static void reads_whole_numbers(void **state) {
         char *text = kl_arena_printf(&arena, "{\"from_seq_id\":%s}", cases[i].json);
         enum kl_rc rc = kl_msg_read(kl_msg_shape_subscribe_options(), text, strlen(text), &arena, &m, &err);
         assert_int_equal(rc, cases[i].value < 0 ? KL_E_INVALID_INPUT : KL_OK);
-        assert_int_equal(m.from.given, cases[i].value >= 0);
+        assert_int_equal(m.from.present, cases[i].value >= 0);
         assert_int_equal(m.from.value, KL_MAX(cases[i].value, 0));
     }
 }
 
 int main(void) {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(leaves_out_what_may_be_absent),
-        cmocka_unit_test(says_null_and_zero),
+        cmocka_unit_test(omits_absent_optional_fields),
+        cmocka_unit_test(writes_null_and_zero),
         cmocka_unit_test(writes_lists_in_parts),
         cmocka_unit_test(puts_an_event_into_a_message),
-        cmocka_unit_test(names_the_field_that_is_wrong),
-        cmocka_unit_test(takes_aliases_and_limits_lengths),
-        cmocka_unit_test(reads_whole_numbers),
+        cmocka_unit_test(error_names_the_invalid_field),
+        cmocka_unit_test(accepts_aliases_and_limits_lengths),
+        cmocka_unit_test(reads_non_negative_integers),
     };
     kl_arena_init(&arena, 0);
     int failed = cmocka_run_group_tests(tests, NULL, NULL);

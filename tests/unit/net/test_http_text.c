@@ -8,7 +8,7 @@
 
 #include "net/parts/parts.h"
 
-static void is(struct kl_slice got, const char *want) {
+static void assert_slice_eq(struct kl_slice got, const char *want) {
     if (!want) {
         assert_null(got.ptr);
         return;
@@ -20,14 +20,14 @@ static void is(struct kl_slice got, const char *want) {
 
 static void cookies(void **state) {
     struct kl_slice h = KL_S("a=1; kalamdb_auth=tok.en-1=; b ; =x; kalamdb_auth=second;q=\"quoted\"");
-    is(kl_cookie_get(h, "kalamdb_auth"), "tok.en-1=");
-    is(kl_cookie_get(h, "a"), "1");
-    is(kl_cookie_get(h, "q"), "quoted");
-    is(kl_cookie_get(h, "b"), NULL);
-    is(kl_cookie_get(h, "auth"), NULL);
-    is(kl_cookie_get(h, "A"), NULL);
-    is(kl_cookie_get(KL_S("a="), "a"), "");
-    is(kl_cookie_get(KL_SLICE_NONE, "a"), NULL);
+    assert_slice_eq(kl_cookie_get(h, "kalamdb_auth"), "tok.en-1=");
+    assert_slice_eq(kl_cookie_get(h, "a"), "1");
+    assert_slice_eq(kl_cookie_get(h, "q"), "quoted");
+    assert_slice_eq(kl_cookie_get(h, "b"), NULL);
+    assert_slice_eq(kl_cookie_get(h, "auth"), NULL);
+    assert_slice_eq(kl_cookie_get(h, "A"), NULL);
+    assert_slice_eq(kl_cookie_get(KL_S("a="), "a"), "");
+    assert_slice_eq(kl_cookie_get(KL_SLICE_NONE, "a"), NULL);
 }
 
 static void parse_ip(const char *text, const char *want) {
@@ -98,7 +98,7 @@ static void ranges(void **state) {
 
 /* Checks the client address that a server trusting 10.0.0.0/8 derives from an X-Forwarded-For list, and whether the
  * search would continue in an earlier header. */
-static void hops(const char *list, const char *want) {
+static void check_forwarded_for(const char *list, const char *want) {
     struct kl_cidr trusted;
     struct kl_ip ip;
     char text[KL_IP_TEXT_MAX];
@@ -111,21 +111,21 @@ static void hops(const char *list, const char *want) {
 }
 
 static void forwarded(void **state) {
-    hops("203.0.113.7", "203.0.113.7");
+    check_forwarded_for("203.0.113.7", "203.0.113.7");
     /* the first address was supplied by the client and is not trusted */
-    hops("198.51.100.1, 203.0.113.7", "203.0.113.7");
-    hops("198.51.100.1, 203.0.113.7, 10.0.0.1,10.0.0.2", "203.0.113.7");
-    hops("10.0.0.3, 10.0.0.1", "10.0.0.3");
-    hops("203.0.113.7, x, 10.0.0.1", "10.0.0.1");
-    hops("203.0.113.7, 127.0.0.1", "203.0.113.7");
-    hops("127.0.0.1", "10.9.9.9");
-    hops("", "10.9.9.9");
+    check_forwarded_for("198.51.100.1, 203.0.113.7", "203.0.113.7");
+    check_forwarded_for("198.51.100.1, 203.0.113.7, 10.0.0.1,10.0.0.2", "203.0.113.7");
+    check_forwarded_for("10.0.0.3, 10.0.0.1", "10.0.0.3");
+    check_forwarded_for("203.0.113.7, x, 10.0.0.1", "10.0.0.1");
+    check_forwarded_for("203.0.113.7, 127.0.0.1", "203.0.113.7");
+    check_forwarded_for("127.0.0.1", "10.9.9.9");
+    check_forwarded_for("", "10.9.9.9");
 }
 
 static bool same_site(const char *a, const char *b) {
     struct kl_ip x, y;
     assert_true(kl_ip_parse(kl_slice_str(a), &x) && kl_ip_parse(kl_slice_str(b), &y));
-    return kl_slice_eq(kl_ip_site(&x), kl_ip_site(&y));
+    return kl_slice_eq(kl_ip_limit_key(&x), kl_ip_limit_key(&y));
 }
 
 static void sites(void **state) {
@@ -141,18 +141,18 @@ static void header_values(void **state) {
     assert_true(kl_media_type_is(KL_S(" Application/JSON ; charset=utf-8"), "application/json"));
     assert_false(kl_media_type_is(KL_S("application/jsonx"), "application/json"));
     assert_false(kl_media_type_is(KL_SLICE_NONE, "application/json"));
-    is(kl_header_param(KL_S("multipart/form-data; boundary=abc"), "boundary"), "abc");
-    is(kl_header_param(KL_S("form-data; name=\"a;b\"; filename=\"x\""), "filename"), "x");
-    is(kl_header_param(KL_S("form-data; name=\"a;b\"; filename=\"x\""), "name"), "a;b");
-    is(kl_header_param(KL_S("form-data; name=\"open"), "name"), NULL);
-    is(kl_header_param(KL_S("form-data"), "name"), NULL);
+    assert_slice_eq(kl_header_param(KL_S("multipart/form-data; boundary=abc"), "boundary"), "abc");
+    assert_slice_eq(kl_header_param(KL_S("form-data; name=\"a;b\"; filename=\"x\""), "filename"), "x");
+    assert_slice_eq(kl_header_param(KL_S("form-data; name=\"a;b\"; filename=\"x\""), "name"), "a;b");
+    assert_slice_eq(kl_header_param(KL_S("form-data; name=\"open"), "name"), NULL);
+    assert_slice_eq(kl_header_param(KL_S("form-data"), "name"), NULL);
     assert_true(kl_header_has_token(KL_S("keep-alive, Upgrade"), "upgrade"));
     assert_false(kl_header_has_token(KL_S("upgraded"), "upgrade"));
-    is(kl_auth_scheme(KL_S("Bearer abc"), "Bearer"), "abc");
-    is(kl_auth_scheme(KL_S("bearer abc"), "Bearer"), "abc");
-    is(kl_auth_scheme(KL_S("BEARER  abc"), "Bearer"), "abc");
-    is(kl_auth_scheme(KL_S("Bearer "), "Bearer"), NULL);
-    is(kl_auth_scheme(KL_S("Bearerabc"), "Bearer"), NULL);
+    assert_slice_eq(kl_auth_scheme(KL_S("Bearer abc"), "Bearer"), "abc");
+    assert_slice_eq(kl_auth_scheme(KL_S("bearer abc"), "Bearer"), "abc");
+    assert_slice_eq(kl_auth_scheme(KL_S("BEARER  abc"), "Bearer"), "abc");
+    assert_slice_eq(kl_auth_scheme(KL_S("Bearer "), "Bearer"), NULL);
+    assert_slice_eq(kl_auth_scheme(KL_S("Bearerabc"), "Bearer"), NULL);
 }
 
 static void request_ids(void **state) {
@@ -212,12 +212,12 @@ static void origins(void **state) {
 static void queries(void **state) {
     struct kl_slice q = KL_S("compress=false&token=a%2Bb&flag&token=c");
     struct kl_buf b = {0};
-    is(kl_query_get(q, "compress"), "false");
-    is(kl_query_get(q, "token"), "a%2Bb");
-    is(kl_query_get(q, "flag"), "");
-    is(kl_query_get(q, "tok"), NULL);
+    assert_slice_eq(kl_query_get(q, "compress"), "false");
+    assert_slice_eq(kl_query_get(q, "token"), "a%2Bb");
+    assert_slice_eq(kl_query_get(q, "flag"), "");
+    assert_slice_eq(kl_query_get(q, "tok"), NULL);
     assert_true(kl_percent_decode(KL_S("a%2Bb+c%41"), &b));
-    is(kl_buf_view(&b), "a+b cA");
+    assert_slice_eq(kl_buf_view(&b), "a+b cA");
     assert_false(kl_percent_decode(KL_S("%4"), &b));
     assert_false(kl_percent_decode(KL_S("%zz"), &b));
     kl_buf_deinit(&b);
@@ -288,7 +288,7 @@ static void multipart(void **state) {
     for (size_t i = 0; i < KL_LEN(good); i++) {
         for (size_t step = 1; step < 400; step += step < 8 ? 1 : 97) {
             assert_int_equal(split(good[i][0], step, &out), KL_OK);
-            is(kl_buf_view(&out), good[i][1]);
+            assert_slice_eq(kl_buf_view(&out), good[i][1]);
         }
     }
     kl_buf_deinit(&out);
@@ -352,7 +352,7 @@ static void chunks(void **state) {
             struct kl_slice got = kl_buf_view(&out);
             /* data before the error may already have been output, so compare only the marker */
             bool bad = cases[i][1][0] == '!';
-            is(bad && got.len ? kl_slice_from(got, got.len - 1) : got, cases[i][1]);
+            assert_slice_eq(bad && got.len ? kl_slice_from(got, got.len - 1) : got, cases[i][1]);
         }
     }
     kl_buf_deinit(&out);

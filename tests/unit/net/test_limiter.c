@@ -11,11 +11,11 @@
 
 #define SECOND 1000000000LL
 
-static struct kl_limiter *make(uint32_t per_sec, size_t keys) {
+static struct kl_limiter *new_limiter(uint32_t per_sec, size_t keys) {
     return kl_limiter_new(&(struct kl_limiter_options){.per_sec = per_sec, .keys = keys});
 }
 
-static unsigned taken(struct kl_limiter *l, const char *key, unsigned tries, int64_t now) {
+static unsigned count_allowed(struct kl_limiter *l, const char *key, unsigned tries, int64_t now) {
     unsigned ok = 0;
     for (unsigned i = 0; i < tries; i++) {
         ok += kl_limiter_take(l, kl_slice_str(key), now);
@@ -24,53 +24,54 @@ static unsigned taken(struct kl_limiter *l, const char *key, unsigned tries, int
 }
 
 static void zero_is_no_limit(void **state) {
-    struct kl_limiter *l = make(0, 0);
-    assert_int_equal(taken(l, "a", 100000, SECOND), 100000);
+    struct kl_limiter *l = new_limiter(0, 0);
+    assert_int_equal(count_allowed(l, "a", 100000, SECOND), 100000);
     kl_limiter_free(l);
     kl_limiter_free(NULL);
 }
 
 static void a_burst_then_a_steady_rate(void **state) {
-    struct kl_limiter *l = make(10, 0);
+    struct kl_limiter *l = new_limiter(10, 0);
     int64_t now = 5 * SECOND;
-    assert_int_equal(taken(l, "a", 15, now), 10);
-    assert_int_equal(taken(l, "b", 15, now), 10); /* another key has its own budget */
-    assert_int_equal(taken(l, "a", 5, now + SECOND / 10 - 1), 0);
-    assert_int_equal(taken(l, "a", 5, now + SECOND / 10), 1);
-    assert_int_equal(taken(l, "a", 50, now + 100 * SECOND), 10); /* unused capacity accumulates only up to one burst */
+    assert_int_equal(count_allowed(l, "a", 15, now), 10);
+    assert_int_equal(count_allowed(l, "b", 15, now), 10); /* another key has its own budget */
+    assert_int_equal(count_allowed(l, "a", 5, now + SECOND / 10 - 1), 0);
+    assert_int_equal(count_allowed(l, "a", 5, now + SECOND / 10), 1);
+    assert_int_equal(
+        count_allowed(l, "a", 50, now + 100 * SECOND), 10); /* unused capacity accumulates only up to one burst */
     kl_limiter_free(l);
 }
 
 static void no_more_than_the_rate_over_time(void **state) {
-    struct kl_limiter *l = make(7, 0);
+    struct kl_limiter *l = new_limiter(7, 0);
     unsigned ok = 0;
     for (int ms = 0; ms < 10000; ms++) {
-        ok += taken(l, "a", 1, ms * (SECOND / 1000));
+        ok += count_allowed(l, "a", 1, ms * (SECOND / 1000));
     }
     assert_in_range(ok, 7 * 10, 7 * 11);
     kl_limiter_free(l);
 }
 
-static void a_clock_that_stands_or_steps_back(void **state) {
-    struct kl_limiter *l = make(3, 0);
-    assert_int_equal(taken(l, "a", 5, 10 * SECOND), 3);
-    assert_int_equal(taken(l, "a", 5, 9 * SECOND), 0);
-    assert_int_equal(taken(l, "a", 5, 10 * SECOND), 3); /* at worst, the same second is counted twice */
+static void clock_stops_or_steps_back(void **state) {
+    struct kl_limiter *l = new_limiter(3, 0);
+    assert_int_equal(count_allowed(l, "a", 5, 10 * SECOND), 3);
+    assert_int_equal(count_allowed(l, "a", 5, 9 * SECOND), 0);
+    assert_int_equal(count_allowed(l, "a", 5, 10 * SECOND), 3); /* at worst, the same second is counted twice */
     kl_limiter_free(l);
 }
 
 /* Checks that rejected requests carry no penalty: a client that floods the server still gets its full rate. */
-static void nobody_is_shut_out(void **state) {
-    struct kl_limiter *l = make(5, 0);
-    assert_int_equal(taken(l, "a", 100000, SECOND), 5);
+static void flooding_client_keeps_its_rate(void **state) {
+    struct kl_limiter *l = new_limiter(5, 0);
+    assert_int_equal(count_allowed(l, "a", 100000, SECOND), 5);
     for (int i = 2; i < 10; i++) {
-        assert_int_equal(taken(l, "a", 100000, i * SECOND), 5);
+        assert_int_equal(count_allowed(l, "a", 100000, i * SECOND), 5);
     }
     kl_limiter_free(l);
 }
 
-static void more_keys_than_places(void **state) {
-    struct kl_limiter *l = make(1, 64);
+static void more_keys_than_slots(void **state) {
+    struct kl_limiter *l = new_limiter(1, 64);
     for (int i = 0; i < 10000; i++) {
         char key[16];
         snprintf(key, sizeof key, "k%d", i);
@@ -85,9 +86,9 @@ int main(void) {
         cmocka_unit_test(zero_is_no_limit),
         cmocka_unit_test(a_burst_then_a_steady_rate),
         cmocka_unit_test(no_more_than_the_rate_over_time),
-        cmocka_unit_test(a_clock_that_stands_or_steps_back),
-        cmocka_unit_test(nobody_is_shut_out),
-        cmocka_unit_test(more_keys_than_places),
+        cmocka_unit_test(clock_stops_or_steps_back),
+        cmocka_unit_test(flooding_client_keeps_its_rate),
+        cmocka_unit_test(more_keys_than_slots),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

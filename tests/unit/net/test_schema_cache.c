@@ -13,20 +13,20 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-static struct kl_buf fresh, cached;
+static struct kl_buf expected, cached;
 
 static void check(struct kl_schema_cache *c, const struct kl_sink_col *cols, size_t n) {
-    kl_buf_clear(&fresh);
+    kl_buf_clear(&expected);
     kl_buf_clear(&cached);
     kl_buf_puts(&cached, "before");
-    kl_msg_put_columns(&fresh, cols, n);
+    kl_msg_put_columns(&expected, cols, n);
     kl_schema_cache_write(c, &cached, cols, n);
-    assert_int_equal(cached.len, fresh.len + 6);
-    assert_memory_equal(cached.data + 6, fresh.data, fresh.len);
+    assert_int_equal(cached.len, expected.len + 6);
+    assert_memory_equal(cached.data + 6, expected.data, expected.len);
 }
 
 /* Checks the exact JSON for a set of columns, on the first call and on cache hits. */
-static void says(void **state) {
+static void writes_expected_json(void **state) {
     const struct kl_sink_col cols[] = {
         {KL_S("id"), KL_TYPE(BIGINT), KL_COL_PK | KL_COL_NOT_NULL},
         {KL_S("a \"b\""), KL_TYPE(TEXT), 0},
@@ -35,8 +35,8 @@ static void says(void **state) {
     struct kl_schema_cache *c = kl_schema_cache_new();
     for (int i = 0; i < 3; i++) {
         check(c, cols, 3);
-        kl_buf_putc(&fresh, '\0');
-        assert_string_equal(fresh.data,
+        kl_buf_putc(&expected, '\0');
+        assert_string_equal(expected.data,
             "{\"name\":\"id\",\"data_type\":\"BigInt\",\"index\":0,\"flags\":[\"pk\",\"nn\"]},"
             "{\"name\":\"a \\\"b\\\"\",\"data_type\":\"Text\",\"index\":1},"
             "{\"name\":\"n\",\"data_type\":{\"Decimal\":{\"precision\":10,\"scale\":2}},\"index\":"
@@ -50,7 +50,7 @@ static void says(void **state) {
 }
 
 /* Changes one column property at a time at the same memory address, and checks that the cache notices each change. */
-static void never_mixed_up(void **state) {
+static void distinguishes_columns(void **state) {
     struct kl_schema_cache *c = kl_schema_cache_new();
     char name[4] = "abc";
     struct kl_sink_col cols[2] = {{kl_slice(name, 3), KL_TYPE(DECIMAL), 0}, {KL_S("second"), KL_TYPE(TEXT), 0}};
@@ -118,12 +118,12 @@ static void limits(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(says),
-        cmocka_unit_test(never_mixed_up),
+        cmocka_unit_test(writes_expected_json),
+        cmocka_unit_test(distinguishes_columns),
         cmocka_unit_test(limits),
     };
     int failed = cmocka_run_group_tests(tests, NULL, NULL);
-    kl_buf_deinit(&fresh);
+    kl_buf_deinit(&expected);
     kl_buf_deinit(&cached);
     return failed;
 }

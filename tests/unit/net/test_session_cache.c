@@ -29,7 +29,7 @@ static bool found(struct kl_session_cache *c, const char *key, const char *user,
     return true;
 }
 
-static void keeps_and_forgets(void **state) {
+static void caches_and_invalidates(void **state) {
     struct kl_session_cache *c = kl_session_cache_new();
     assert_false(found(c, "t", "u", 1, 0));
     put(c, "t", "u", 1);
@@ -46,9 +46,9 @@ static void keeps_and_forgets(void **state) {
 }
 
 /* Overfills the cache, and checks that its size is bounded and that every hit returns the right user. */
-static void never_mixes_up(void **state) {
+static void distinguishes_credentials(void **state) {
     struct kl_session_cache *c = kl_session_cache_new();
-    unsigned kept = 0;
+    unsigned hits = 0;
     char key[32], user[32];
     for (int i = 0; i < 20000; i++) {
         snprintf(key, sizeof key, "token-%d", i);
@@ -59,13 +59,13 @@ static void never_mixes_up(void **state) {
     for (int i = 0; i < 20000; i++) {
         snprintf(key, sizeof key, "token-%d", i);
         snprintf(user, sizeof user, "user-%d", i);
-        kept += found(c, key, user, 7, 0);
+        hits += found(c, key, user, 7, 0);
     }
-    assert_in_range(kept, 500, 1024); /* the cache has a fixed capacity */
+    assert_in_range(hits, 500, 1024); /* the cache has a fixed capacity */
     kl_session_cache_free(c);
 }
 
-static void long_keys_are_not_kept(void **state) {
+static void long_keys_are_not_cached(void **state) {
     struct kl_session_cache *c = kl_session_cache_new();
     char key[5001];
     memset(key, 'a', sizeof key - 1);
@@ -77,9 +77,9 @@ static void long_keys_are_not_kept(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(keeps_and_forgets),
-        cmocka_unit_test(never_mixes_up),
-        cmocka_unit_test(long_keys_are_not_kept),
+        cmocka_unit_test(caches_and_invalidates),
+        cmocka_unit_test(distinguishes_credentials),
+        cmocka_unit_test(long_keys_are_not_cached),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -27,14 +27,14 @@ struct side {
 static struct kl_net net;
 static struct kl_net__loop loop;
 
-static void turn(void) {
+static void run_loop_once(void) {
     uv_run(loop.uv, UV_RUN_NOWAIT);
     usleep(100); /* polling interval of UNTIL(), which runs the loop repeatedly */
 }
 #define UNTIL(condition)                                                                                               \
     for (int turns_ = 0; !(condition); turns_++) {                                                                     \
         assert_true(turns_ < 50000);                                                                                   \
-        turn();                                                                                                        \
+        run_loop_once();                                                                                               \
     }
 
 static void close_side(struct side *s) {
@@ -81,8 +81,8 @@ static h2o_socket_t *connected(int *peer) {
     getsockname(listener, (struct sockaddr *)&sa, &len);
     *peer = socket(AF_INET, SOCK_STREAM, 0);
     assert_int_equal(connect(*peer, (struct sockaddr *)&sa, sizeof sa), 0);
-    struct timeval patience = {.tv_sec = 10};
-    setsockopt(*peer, SOL_SOCKET, SO_RCVTIMEO, &patience, sizeof patience);
+    struct timeval timeout = {.tv_sec = 10};
+    setsockopt(*peer, SOL_SOCKET, SO_RCVTIMEO, &timeout, sizeof timeout);
     uv_tcp_t *tcp = kl_xmalloc(sizeof *tcp);
     uv_tcp_init(loop.uv, tcp);
     assert_int_equal(uv_tcp_open(tcp, accept(listener, NULL, NULL)), 0);
@@ -105,12 +105,12 @@ static void open_side(struct side *s, bool relay) {
     assert_int_equal(s->transport.relay != NULL, relay);
 }
 
-static ssize_t say(struct side *s, const char *text) {
+static ssize_t send_text(struct side *s, const char *text) {
     struct iovec iov[2] = {{(char *)text, 1}, {(char *)text + 1, strlen(text) - 1}};
     return kl_net__transport_send(&s->transport, iov, 2);
 }
 
-static void hears(struct side *s, const char *text) {
+static void expect_received(struct side *s, const char *text) {
     char in[64];
     ssize_t n = 0;
     UNTIL((n = recv(s->peer, in, sizeof in, MSG_DONTWAIT)) >= 0);
@@ -118,14 +118,14 @@ static void hears(struct side *s, const char *text) {
     assert_memory_equal(in, text, (size_t)n);
 }
 
-static void both_ways(bool relay) {
+static void send_and_receive(bool relay) {
     struct side s;
     open_side(&s, relay);
     assert_int_equal(send(s.peer, "hello", 5, 0), 5);
     UNTIL(s.n_got == 5);
     assert_memory_equal(s.got, "hello", 5);
-    assert_int_equal(say(&s, "answer"), 6);
-    hears(&s, "answer");
+    assert_int_equal(send_text(&s, "answer"), 6);
+    expect_received(&s, "answer");
     UNTIL(!kl_net__transport_busy(&s.transport));
     close(s.peer);
     UNTIL(s.gone);
@@ -147,20 +147,20 @@ static void blocked(bool relay) {
     kl_net__transport_wait(&s.transport, true);
     assert_true(kl_net__transport_busy(&s.transport));
     for (int i = 0; i < 20; i++) {
-        turn();
+        run_loop_once();
     }
     assert_int_equal(s.n_writable, 0);
     while (read < sent) {
         ssize_t n = recv(s.peer, in, size, MSG_DONTWAIT);
         read += n > 0 ? (size_t)n : 0;
-        turn();
+        run_loop_once();
     }
     UNTIL(s.n_writable > 0);
     kl_net__transport_wait(&s.transport, false);
     assert_false(kl_net__transport_busy(&s.transport));
     size_t before = s.n_writable;
     for (int i = 0; i < 20; i++) {
-        turn();
+        run_loop_once();
     }
     assert_int_equal(s.n_writable, before);
     close_side(&s);
@@ -171,9 +171,9 @@ static void blocked(bool relay) {
 
 static void reset_by_peer(bool relay) {
     struct side s;
-    struct linger at_once = {.l_onoff = 1};
+    struct linger no_linger = {.l_onoff = 1};
     open_side(&s, relay);
-    setsockopt(s.peer, SOL_SOCKET, SO_LINGER, &at_once, sizeof at_once);
+    setsockopt(s.peer, SOL_SOCKET, SO_LINGER, &no_linger, sizeof no_linger);
     close(s.peer);
     UNTIL(s.gone);
 }
@@ -189,7 +189,7 @@ static void closes_another(bool relay) {
     assert_int_equal(send(b.peer, "x", 1, 0), 1);
     UNTIL(a.closed || b.closed);
     for (int i = 0; i < 20; i++) {
-        turn();
+        run_loop_once();
     }
     assert_int_equal(a.n_got + b.n_got, 1);
     close_side(a.closed ? &b : &a);
@@ -198,16 +198,16 @@ static void closes_another(bool relay) {
 }
 
 /* Checks half-closing a connection, which is possible only if the socket was taken over from h2o. */
-static void ends(bool relay) {
+static void half_close(bool relay) {
     struct side s;
     open_side(&s, relay);
-    assert_int_equal(say(&s, "last"), 4);
+    assert_int_equal(send_text(&s, "last"), 4);
     UNTIL(!kl_net__transport_busy(&s.transport));
-    bool told = kl_net__transport_end(&s.transport);
-    assert_int_equal(told, !relay);
-    hears(&s, "last");
-    if (told) {
-        hears(&s, ""); /* the peer sees EOF rather than a reset, and can still send */
+    bool half_closed = kl_net__transport_end(&s.transport);
+    assert_int_equal(half_closed, !relay);
+    expect_received(&s, "last");
+    if (half_closed) {
+        expect_received(&s, ""); /* the peer sees EOF rather than a reset, and can still send */
         assert_int_equal(send(s.peer, "bye", 3, 0), 3);
         UNTIL(s.n_got == 3);
         close(s.peer);
@@ -221,11 +221,11 @@ static void ends(bool relay) {
 #define BOTH(test)                                                                                                     \
     static void test##_taken_over(void **state) { test(false); }                                                       \
     static void test##_left_with_h2o(void **state) { test(true); }
-BOTH(both_ways)
+BOTH(send_and_receive)
 BOTH(blocked)
 BOTH(reset_by_peer)
 BOTH(closes_another)
-BOTH(ends)
+BOTH(half_close)
 
 static int setup(void **state) {
     struct kl_err err = {0};
@@ -246,6 +246,6 @@ static int teardown(void **state) {
 int main(void) {
 #define CASES(test) cmocka_unit_test(test##_taken_over), cmocka_unit_test(test##_left_with_h2o)
     const struct CMUnitTest tests[] = {
-        CASES(both_ways), CASES(blocked), CASES(reset_by_peer), CASES(closes_another), CASES(ends)};
+        CASES(send_and_receive), CASES(blocked), CASES(reset_by_peer), CASES(closes_another), CASES(half_close)};
     return cmocka_run_group_tests(tests, setup, teardown);
 }

@@ -18,12 +18,12 @@
 
 #define DIR_PATH KL_TEST_TMP "/test_file"
 
-static int make_folder(void **state) {
+static int create_dir(void **state) {
     kl_fault_set(NULL);
-    return kl_dir_remove(DIR_PATH) != KL_OK || kl_dir_make(DIR_PATH, 0755, NULL) != KL_OK;
+    return kl_dir_remove(DIR_PATH) != KL_OK || kl_dir_create(DIR_PATH, 0755, NULL) != KL_OK;
 }
 
-static int remove_folder(void **state) {
+static int remove_dir(void **state) {
     kl_fault_set(NULL);
     return kl_dir_remove(DIR_PATH) != KL_OK;
 }
@@ -93,7 +93,7 @@ static void read_has_a_limit(void **state) {
     kl_buf_deinit(&b);
 }
 
-static void failures_are_told_apart(void **state) {
+static void errors_have_distinct_codes(void **state) {
     struct kl_err err;
     struct kl_buf b = {0};
     assert_int_equal(kl_file_read(DIR_PATH "/none", 10, &b, &err), KL_E_NOT_FOUND);
@@ -109,7 +109,7 @@ static void failures_are_told_apart(void **state) {
 
 /* Checks that a fault at any step of an atomic write leaves either the old or the new content, and no temporary
  * file. */
-static void a_fault_leaves_the_old_or_the_new(void **state) {
+static void fault_leaves_old_or_new_content(void **state) {
     static const char *const before_rename[] = {"os.file.write:1", "os.file.sync:1", "os.file.rename:1"};
     struct kl_err err;
     assert_int_equal(kl_file_write_atomic(DIR_PATH "/f", KL_S("old"), 0600, &err), KL_OK);
@@ -130,18 +130,18 @@ static void a_fault_leaves_the_old_or_the_new(void **state) {
 }
 
 /* Checks creating nested directories and removing them recursively. */
-static void folders_with_parents(void **state) {
+static void nested_directories(void **state) {
     struct kl_err err;
-    assert_int_equal(kl_dir_make(DIR_PATH "/a//b/c/", 0755, &err), KL_OK);
-    assert_int_equal(kl_dir_make(DIR_PATH "/a/b/c", 0755, &err), KL_OK);
+    assert_int_equal(kl_dir_create(DIR_PATH "/a//b/c/", 0755, &err), KL_OK);
+    assert_int_equal(kl_dir_create(DIR_PATH "/a/b/c", 0755, &err), KL_OK);
     assert_true(kl_path_exists(DIR_PATH "/a/b/c"));
     assert_int_equal(kl_file_write_atomic(DIR_PATH "/a/b/f", KL_S("x"), 0600, &err), KL_OK);
-    assert_int_equal(kl_dir_make(DIR_PATH "/a/b/f", 0755, &err), KL_E_IO);
-    assert_int_equal(kl_dir_make(DIR_PATH "/a/b/f/g", 0755, &err), KL_E_IO);
-    assert_int_equal(kl_dir_make("", 0755, &err), KL_E_NOT_FOUND);
-    assert_int_equal(kl_dir_make("/", 0755, &err), KL_OK);
+    assert_int_equal(kl_dir_create(DIR_PATH "/a/b/f", 0755, &err), KL_E_IO);
+    assert_int_equal(kl_dir_create(DIR_PATH "/a/b/f/g", 0755, &err), KL_E_IO);
+    assert_int_equal(kl_dir_create("", 0755, &err), KL_E_NOT_FOUND);
+    assert_int_equal(kl_dir_create("/", 0755, &err), KL_OK);
     /* symbolic links are removed, not followed */
-    assert_int_equal(kl_dir_make(DIR_PATH "/outside", 0755, &err), KL_OK);
+    assert_int_equal(kl_dir_create(DIR_PATH "/outside", 0755, &err), KL_OK);
     assert_int_equal(kl_file_write_atomic(DIR_PATH "/outside/f", KL_S("x"), 0600, &err), KL_OK);
     assert_int_equal(symlink("../outside", DIR_PATH "/a/link"), 0);
     assert_int_equal(symlink("nowhere", DIR_PATH "/a/dangling"), 0);
@@ -159,7 +159,7 @@ static void a_relative_path(void **state) {
     assert_non_null(getcwd(before, sizeof before));
     assert_int_equal(chdir(DIR_PATH), 0);
     assert_int_equal(kl_file_write_atomic("f", KL_S("x"), 0600, NULL), KL_OK);
-    assert_int_equal(kl_dir_make("d/e", 0755, NULL), KL_OK);
+    assert_int_equal(kl_dir_create("d/e", 0755, NULL), KL_OK);
     assert_int_equal(chdir(before), 0);
     assert_int_equal(entries(DIR_PATH), 2);
 }
@@ -178,7 +178,7 @@ static void a_lock_is_exclusive(void **state) {
 }
 
 /* Checks that a file lock excludes other processes and is released when its holder is killed. */
-static void a_lock_dies_with_its_process(void **state) {
+static void lock_is_released_on_process_exit(void **state) {
     int ready[2];
     assert_int_equal(pipe(ready), 0);
     pid_t child = fork();
@@ -190,9 +190,9 @@ static void a_lock_dies_with_its_process(void **state) {
         pause();
         _exit(0);
     }
-    char answer = 0;
-    assert_int_equal(read(ready[0], &answer, 1), 1);
-    assert_int_equal(answer, 'y');
+    char reply = 0;
+    assert_int_equal(read(ready[0], &reply, 1), 1);
+    assert_int_equal(reply, 'y');
     int fd;
     assert_int_equal(kl_file_lock(DIR_PATH "/LOCK", &fd, NULL), KL_E_EXISTS);
     kill(child, SIGKILL);
@@ -203,19 +203,19 @@ static void a_lock_dies_with_its_process(void **state) {
     close(ready[1]);
 }
 
-#define EACH(test) cmocka_unit_test_setup_teardown(test, make_folder, remove_folder)
+#define EACH(test) cmocka_unit_test_setup_teardown(test, create_dir, remove_dir)
 
 int main(void) {
     const struct CMUnitTest tests[] = {
         EACH(write_then_read),
         EACH(mode_is_exact),
         EACH(read_has_a_limit),
-        EACH(failures_are_told_apart),
-        EACH(a_fault_leaves_the_old_or_the_new),
-        EACH(folders_with_parents),
+        EACH(errors_have_distinct_codes),
+        EACH(fault_leaves_old_or_new_content),
+        EACH(nested_directories),
         EACH(a_relative_path),
         EACH(a_lock_is_exclusive),
-        EACH(a_lock_dies_with_its_process),
+        EACH(lock_is_released_on_process_exit),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -224,7 +224,7 @@ static void free_waits_for_a_late_poster(void **state) {
 
 /* ---- delayed tasks ---- */
 
-struct later {
+struct delayed_task {
     struct kl_delayed d;
     struct kl_loop *loop;
     int ms, number;
@@ -233,27 +233,28 @@ struct later {
 static int order[8], n_order;
 
 static void note_order(struct kl_task *t) {
-    struct later *l = KL_CONTAINER_OF(t, struct later, d.task);
+    struct delayed_task *l = KL_CONTAINER_OF(t, struct delayed_task, d.task);
     order[n_order++] = l->number;
     if (l->number == 3) {
         kl_loop_stop(l->loop);
     }
 }
 
-static void post_laters(struct kl_task *t) {
-    struct later *all = KL_CONTAINER_OF(t, struct later, d.task);
+static void post_delayed_tasks(struct kl_task *t) {
+    struct delayed_task *all = KL_CONTAINER_OF(t, struct delayed_task, d.task);
     for (int i = 1; i < 7; i++) {
         kl_loop_post_later(all->loop, &all[i].d, all[i].ms);
     }
-    kl_loop_take_back(all->loop, &all[6].d);
-    kl_loop_take_back(all->loop, &all[6].d);
+    kl_loop_cancel(all->loop, &all[6].d);
+    kl_loop_cancel(all->loop, &all[6].d);
 }
 
 /* Checks that delayed tasks run in order of their due time, and that a cancelled task does not run. */
 static void delayed_tasks_run_when_they_are_due(void **state) {
     struct kl_loop *l = kl_loop_new(0);
-    struct later all[7] = {{.d.task.run = post_laters, .loop = l}, {.ms = 30, .number = 2}, {.ms = 0, .number = 0},
-        {.ms = 5, .number = 1}, {.ms = 30, .number = 3}, {.ms = 3600000, .number = 4}, {.ms = 1, .number = 5}};
+    struct delayed_task all[7] = {{.d.task.run = post_delayed_tasks, .loop = l}, {.ms = 30, .number = 2},
+        {.ms = 0, .number = 0}, {.ms = 5, .number = 1}, {.ms = 30, .number = 3}, {.ms = 3600000, .number = 4},
+        {.ms = 1, .number = 5}};
     for (int i = 1; i < 7; i++) {
         all[i].d.task.run = note_order;
         all[i].loop = l;
@@ -281,7 +282,7 @@ static void failures_to_start(void **state) {
 
 static void processors_are_counted(void **state) { assert_in_range(kl_cpu_count(), 1, 100000); }
 
-static void thread_names_are_cut(void **state) {
+static void thread_names_are_truncated(void **state) {
     char name[16];
     kl_thread_name("a-name-that-is-too-long");
     assert_int_equal(pthread_getname_np(pthread_self(), name, sizeof name), 0);
@@ -301,7 +302,7 @@ int main(void) {
         cmocka_unit_test(delayed_tasks_run_when_they_are_due),
         cmocka_unit_test(failures_to_start),
         cmocka_unit_test(processors_are_counted),
-        cmocka_unit_test(thread_names_are_cut),
+        cmocka_unit_test(thread_names_are_truncated),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

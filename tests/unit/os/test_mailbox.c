@@ -104,7 +104,7 @@ static void waiting_times_out(void **state) {
     kl_mailbox_deinit(&m);
 }
 
-static void *wait_for_ever(void *arg) { return kl_mailbox_wait(arg, 1, -1); }
+static void *wait_forever(void *arg) { return kl_mailbox_wait(arg, 1, -1); }
 
 static void *wait_for_very_long(void *arg) { return kl_mailbox_wait(arg, 1, INT64_MAX); }
 
@@ -115,9 +115,9 @@ static void waiters_wake_up(void **state) {
         struct kl_task t[2] = {0};
         kl_mailbox_init(&m, 10);
         pthread_t threads[3];
-        assert_int_equal(pthread_create(&threads[0], NULL, wait_for_ever, &m), 0);
+        assert_int_equal(pthread_create(&threads[0], NULL, wait_forever, &m), 0);
         assert_int_equal(pthread_create(&threads[1], NULL, wait_for_very_long, &m), 0);
-        assert_int_equal(pthread_create(&threads[2], NULL, wait_for_ever, &m), 0);
+        assert_int_equal(pthread_create(&threads[2], NULL, wait_forever, &m), 0);
         if (round % 2) {
             usleep(200); /* in half of the rounds, give the threads time to start waiting */
         }

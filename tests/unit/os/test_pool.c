@@ -19,7 +19,7 @@
 static _Atomic int inits, deinits, ran, wrong_state;
 static _Atomic bool gate_open;
 
-static void *make_state(unsigned index, void *ctx) {
+static void *create_state(unsigned index, void *ctx) {
     atomic_fetch_add(&inits, 1);
     unsigned *state = kl_xmalloc(sizeof *state);
     *state = index + *(unsigned *)ctx;
@@ -54,12 +54,12 @@ static int reset(void **state) {
 }
 
 /* Checks that threads start only at the first post, and that freeing the pool first runs all queued tasks. */
-static void starts_late_and_finishes_everything(void **state) {
+static void starts_lazily_and_runs_all_tasks(void **state) {
     unsigned base = 100;
     struct kl_pool_options options = {.name = "test",
         .threads = 3,
         .capacity = 1000,
-        .thread_init = make_state,
+        .thread_init = create_state,
         .thread_deinit = drop_state,
         .ctx = &base};
     struct kl_pool *idle = kl_pool_new(&options);
@@ -81,7 +81,7 @@ static void starts_late_and_finishes_everything(void **state) {
 }
 
 /* Checks that a post to a full queue fails with KL_E_OVERLOADED, and that all accepted tasks run. */
-static void a_full_pool_says_so(void **state) {
+static void full_pool_reports_overload(void **state) {
     struct kl_pool *p =
         kl_pool_new(&(struct kl_pool_options){.name = "a-long-name-of-a-pool", .threads = 1, .capacity = 2});
     struct kl_task tasks[5];
@@ -116,7 +116,7 @@ static void open_gate(struct kl_task *t) {
 
 /* Checks that spare threads run queued tasks while other tasks are blocked. With only one thread, this test would
  * deadlock. */
-static void others_go_on_while_one_waits(void **state) {
+static void other_tasks_run_while_one_waits(void **state) {
     struct kl_pool *p = kl_pool_new(&(struct kl_pool_options){.name = "p", .threads = 1, .spare = 2, .capacity = 10});
     struct kl_task tasks[4] = {
         {.run = wait_for_another}, {.run = wait_for_another}, {.run = open_gate}, {.run = open_gate}};
@@ -153,13 +153,13 @@ static void waits_nest(void **state) {
 /* ---- fair scheduling between owners ---- */
 
 struct owned {
-    struct kl_turn turn;
-    int place; /* position of this task in the execution order */
+    struct kl_fair_task turn;
+    int position; /* position of this task in the execution order */
 };
-static _Atomic int places;
+static _Atomic int next_position;
 
-static void take_place(struct kl_task *t) {
-    KL_CONTAINER_OF(t, struct owned, turn.task)->place = atomic_fetch_add(&places, 1);
+static void record_position(struct kl_task *t) {
+    KL_CONTAINER_OF(t, struct owned, turn.task)->position = atomic_fetch_add(&next_position, 1);
 }
 
 /* Checks that the two tasks of one owner alternate with the 50 tasks that another owner queued earlier. */
@@ -167,18 +167,18 @@ static void owners_take_turns(void **state) {
     struct kl_pool *p = kl_pool_new(&(struct kl_pool_options){.name = "p", .threads = 1, .capacity = 100});
     struct kl_task gate = {.run = wait_for_gate};
     struct owned many[50], few[2];
-    places = 0;
+    next_position = 0;
     assert_int_equal(kl_pool_post(p, &gate), KL_OK);
     for (int i = 0; i < 52; i++) {
         struct owned *o = i < 50 ? &many[i] : &few[i - 50];
-        o->turn = (struct kl_turn){.task.run = take_place, .owner = i < 50 ? 1 : 2};
-        assert_int_equal(kl_pool_post_turn(p, &o->turn), KL_OK);
+        o->turn = (struct kl_fair_task){.task.run = record_position, .owner = i < 50 ? 1 : 2};
+        assert_int_equal(kl_pool_post_fair(p, &o->turn), KL_OK);
     }
     atomic_store(&gate_open, true);
     kl_pool_free(p);
-    assert_in_range(few[0].place, 0, 1);
-    assert_in_range(few[1].place, 2, 3);
-    assert_int_equal(many[49].place, 51);
+    assert_in_range(few[0].position, 0, 1);
+    assert_in_range(few[1].position, 2, 3);
+    assert_int_equal(many[49].position, 51);
 }
 
 static void wait_and_leave(struct kl_task *t) {
@@ -189,23 +189,23 @@ static void wait_and_leave(struct kl_task *t) {
 
 /* Checks that the tasks of other owners still run, including one whose deadline has expired, while long tasks occupy
  * all threads. */
-static void long_tasks_stop_nobody_else(void **state) {
+static void long_tasks_do_not_block_other_owners(void **state) {
     struct kl_pool *p =
         kl_pool_new(&(struct kl_pool_options){.name = "p", .threads = 2, .spare = 2, .share = 2, .capacity = 100});
-    struct kl_turn busy[4], late = {.task.run = only_count, .owner = 1, .deadline_ns = 1},
-                            other = {.task.run = only_count, .owner = 2};
+    struct kl_fair_task busy[4], late = {.task.run = only_count, .owner = 1, .deadline_ns = 1},
+                                 other = {.task.run = only_count, .owner = 2};
     for (int i = 0; i < 4; i++) {
-        busy[i] = (struct kl_turn){.task.run = wait_and_leave, .owner = i < 3 ? 1 : 3};
-        assert_int_equal(kl_pool_post_turn(p, &busy[i]), KL_OK);
+        busy[i] = (struct kl_fair_task){.task.run = wait_and_leave, .owner = i < 3 ? 1 : 3};
+        assert_int_equal(kl_pool_post_fair(p, &busy[i]), KL_OK);
     }
-    assert_int_equal(kl_pool_post_turn(p, &other), KL_OK);
+    assert_int_equal(kl_pool_post_fair(p, &other), KL_OK);
     while (atomic_load(&ran) < 1) {
         sched_yield();
     }
     /* the third task of owner 1 waits, because that owner has reached its share */
     assert_int_equal(kl_pool_queued(p), 1);
     late.owner = 4;
-    assert_int_equal(kl_pool_post_turn(p, &late), KL_OK);
+    assert_int_equal(kl_pool_post_fair(p, &late), KL_OK);
     while (atomic_load(&ran) < 2) {
         sched_yield();
     }
@@ -218,19 +218,18 @@ struct poster {
     struct kl_task tasks[500];
 };
 
-struct asking {
+struct priority_task {
     struct kl_task task;
     int priority;
 };
 
-static void ask_priority(struct kl_task *t) {
-    KL_CONTAINER_OF(t, struct asking, task)->priority = getpriority(PRIO_PROCESS, 0);
+static void read_priority(struct kl_task *t) {
+    KL_CONTAINER_OF(t, struct priority_task, task)->priority = getpriority(PRIO_PROCESS, 0);
 }
 
-static void a_lowered_pool_comes_after_who_made_it(void **state) {
-    struct kl_pool *p =
-        kl_pool_new(&(struct kl_pool_options){.name = "low", .threads = 1, .lowered = 3, .capacity = 1});
-    struct asking a = {.task = {.run = ask_priority}};
+static void lowered_pool_has_lower_priority_than_its_creator(void **state) {
+    struct kl_pool *p = kl_pool_new(&(struct kl_pool_options){.name = "low", .threads = 1, .nice = 3, .capacity = 1});
+    struct priority_task a = {.task = {.run = read_priority}};
     assert_int_equal(kl_pool_post(p, &a.task), KL_OK);
     kl_pool_free(p);
     assert_int_equal(a.priority, KL_MIN(getpriority(PRIO_PROCESS, 0) + 3, 19));
@@ -278,12 +277,12 @@ static void threads_that_cannot_be_started(void **state) {
 
 /* ---- threads that are slow to exit ---- */
 
-static void end_when_open(void *state) {
+static void exit_when_gate_opens(void *state) {
     atomic_fetch_add(&deinits, 1);
     WAIT_FOR(atomic_load(&gate_open));
 }
 
-static void end_slowly(void *state) {
+static void exit_slowly(void *state) {
     usleep(400000); /* longer than the monitor thread stays awake when the pool is idle */
     atomic_fetch_add(&deinits, 1);
 }
@@ -294,44 +293,46 @@ static void run_long(struct kl_task *t) {
     atomic_fetch_add(&ran, 1);
 }
 
-static bool comes_to(const _Atomic int *what, int to) {
-    for (int i = 0; i < 5000 && atomic_load(what) < to; i++) {
+static bool wait_for_count(const _Atomic int *counter, int to) {
+    for (int i = 0; i < 5000 && atomic_load(counter) < to; i++) {
         usleep(1000); /* polling interval */
     }
-    return atomic_load(what) >= to;
+    return atomic_load(counter) >= to;
 }
 
 /* Checks that a task runs if it is posted during or after the slow exit of the pool's only thread, which exits because
  * it ran a long task. */
-static void runs_after_a_slow_end(void (*end)(void *state), useconds_t then) {
+static void check_post_after_slow_exit(void (*end)(void *state), useconds_t delay_us) {
     struct kl_pool *p = kl_pool_new(
         &(struct kl_pool_options){.name = "p", .threads = 1, .spare = 2, .capacity = 10, .thread_deinit = end});
     struct kl_task tasks[2] = {{.run = run_long}, {.run = only_count}};
     assert_int_equal(kl_pool_post(p, &tasks[0]), KL_OK);
-    assert_true(comes_to(&deinits, 1));
-    usleep(then);
+    assert_true(wait_for_count(&deinits, 1));
+    usleep(delay_us);
     assert_int_equal(kl_pool_post(p, &tasks[1]), KL_OK);
-    bool both = comes_to(&ran, 2);
+    bool both = wait_for_count(&ran, 2);
     atomic_store(&gate_open, true);
     kl_pool_free(p);
     assert_true(both);
 }
 
-static void a_task_comes_while_the_last_thread_ends(void **state) { runs_after_a_slow_end(end_when_open, 400000); }
+static void task_posted_while_last_thread_exits(void **state) {
+    check_post_after_slow_exit(exit_when_gate_opens, 400000);
+}
 
-static void a_task_comes_after_a_slow_end(void **state) { runs_after_a_slow_end(end_slowly, 20000); }
+static void task_posted_after_slow_exit(void **state) { check_post_after_slow_exit(exit_slowly, 20000); }
 
 int main(void) {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test_setup(starts_late_and_finishes_everything, reset),
-        cmocka_unit_test_setup(a_full_pool_says_so, reset),
-        cmocka_unit_test_setup(others_go_on_while_one_waits, reset),
+        cmocka_unit_test_setup(starts_lazily_and_runs_all_tasks, reset),
+        cmocka_unit_test_setup(full_pool_reports_overload, reset),
+        cmocka_unit_test_setup(other_tasks_run_while_one_waits, reset),
         cmocka_unit_test_setup(waits_nest, reset),
         cmocka_unit_test_setup(owners_take_turns, reset),
-        cmocka_unit_test_setup(long_tasks_stop_nobody_else, reset),
-        cmocka_unit_test_setup(a_task_comes_while_the_last_thread_ends, reset),
-        cmocka_unit_test_setup(a_task_comes_after_a_slow_end, reset),
-        cmocka_unit_test(a_lowered_pool_comes_after_who_made_it),
+        cmocka_unit_test_setup(long_tasks_do_not_block_other_owners, reset),
+        cmocka_unit_test_setup(task_posted_while_last_thread_exits, reset),
+        cmocka_unit_test_setup(task_posted_after_slow_exit, reset),
+        cmocka_unit_test(lowered_pool_has_lower_priority_than_its_creator),
         cmocka_unit_test_setup(several_threads_make_the_first_post, reset),
         cmocka_unit_test_setup_teardown(threads_that_cannot_be_started, reset, reset),
     };

@@ -9,11 +9,11 @@
 
 #include <sys/resource.h>
 
-static void figures(void **state) {
+static void metrics(void **state) {
     (void)state;
-    struct kl_process_figures p;
+    struct kl_process_stats p;
     struct kl_process_files f;
-    kl_process_figures(&p);
+    kl_process_stats(&p);
     kl_process_files(&f);
     assert_true(p.rss_bytes > 0 && p.virtual_bytes >= p.rss_bytes && p.machine_bytes > p.rss_bytes);
     assert_true(p.threads >= 1 && p.files >= 1);
@@ -25,9 +25,9 @@ static void figures(void **state) {
 /* Checks that the memory limit is at most the machine's memory, and that it honors RLIMIT_DATA. */
 static void memory_limit(void **state) {
     (void)state;
-    struct kl_process_figures p;
+    struct kl_process_stats p;
     struct rlimit was, less;
-    kl_process_figures(&p);
+    kl_process_stats(&p);
     uint64_t all = kl_process_memory_limit();
     assert_in_range(all, 1, p.machine_bytes);
     assert_true(kl_process_may_grow(0));
@@ -56,6 +56,6 @@ static void durations(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(figures), cmocka_unit_test(memory_limit), cmocka_unit_test(durations)};
+        cmocka_unit_test(metrics), cmocka_unit_test(memory_limit), cmocka_unit_test(durations)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -11,16 +11,16 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-#define FOLDER KL_TEST_TMP "/test_zip"
+#define DIR_PATH KL_TEST_TMP "/test_zip"
 #define LINES 50000
 
-static int make_folder(void **state) {
-    return kl_dir_remove(FOLDER) != KL_OK || kl_dir_make(FOLDER, 0755, NULL) != KL_OK;
+static int create_dir(void **state) {
+    return kl_dir_remove(DIR_PATH) != KL_OK || kl_dir_create(DIR_PATH, 0755, NULL) != KL_OK;
 }
 
-static int remove_folder(void **state) {
+static int remove_dir(void **state) {
     kl_fault_set(NULL);
-    return kl_dir_remove(FOLDER) != KL_OK;
+    return kl_dir_remove(DIR_PATH) != KL_OK;
 }
 
 /* Writes an archive with a generated, deflated text file and a copy of this executable. Returns the first error, or
@@ -30,7 +30,7 @@ static enum kl_rc write_archive(uint64_t zip64_from, struct kl_err *err) {
     struct kl_zip *z;
     uint64_t bytes;
     char line[32];
-    enum kl_rc rc = kl_zip_new(FOLDER "/a.zip", &o, &z, err);
+    enum kl_rc rc = kl_zip_new(DIR_PATH "/a.zip", &o, &z, err);
     if (rc != KL_OK) {
         return rc;
     }
@@ -49,8 +49,8 @@ static void check_archive(uint64_t zip64_from) {
     struct kl_err err;
     struct kl_buf text = {0};
     assert_int_equal(write_archive(zip64_from, &err), KL_OK);
-    assert_int_equal(system("cd " FOLDER " && LC_ALL=C.UTF-8 unzip -q a.zip && cmp s* /proc/$PPID/exe"), 0);
-    assert_int_equal(kl_file_read(FOLDER "/d/lines.txt", 1 << 24, &text, &err), KL_OK);
+    assert_int_equal(system("cd " DIR_PATH " && LC_ALL=C.UTF-8 unzip -q a.zip && cmp s* /proc/$PPID/exe"), 0);
+    assert_int_equal(kl_file_read(DIR_PATH "/d/lines.txt", 1 << 24, &text, &err), KL_OK);
     assert_memory_equal(text.data, "line 0\nline 1\n", 14);
     assert_memory_equal(text.data + text.len - 11, "line 49999\n", 11);
     kl_buf_deinit(&text);
@@ -68,7 +68,7 @@ static void failures(void **state) {
         kl_fault_set(fault);
         assert_int_equal(write_archive(0, &err), KL_E_IO);
         kl_fault_set(NULL);
-        assert_int_equal(unlink(FOLDER "/a.zip"), 0);
+        assert_int_equal(unlink(DIR_PATH "/a.zip"), 0);
     }
     assert_int_equal(write_archive(0, &err), KL_OK);
     assert_int_equal(write_archive(0, &err), KL_E_IO); /* the archive already exists */
@@ -76,8 +76,8 @@ static void failures(void **state) {
 }
 
 int main(void) {
-    const struct CMUnitTest tests[] = {cmocka_unit_test_setup_teardown(small, make_folder, remove_folder),
-        cmocka_unit_test_setup_teardown(large, make_folder, remove_folder),
-        cmocka_unit_test_setup_teardown(failures, make_folder, remove_folder)};
+    const struct CMUnitTest tests[] = {cmocka_unit_test_setup_teardown(small, create_dir, remove_dir),
+        cmocka_unit_test_setup_teardown(large, create_dir, remove_dir),
+        cmocka_unit_test_setup_teardown(failures, create_dir, remove_dir)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

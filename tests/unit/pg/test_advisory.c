@@ -20,7 +20,7 @@ static struct kl_advisory_lock lock_of(char c) {
 
 /* Encodes and decodes a claim, submits it, and returns the decision. If `wanted` is 0, the claim only reports the locks
  * in `held`. */
-static enum kl_advisory_answer claim(uint64_t holder, const char *held, char wanted) {
+static enum kl_advisory_result claim(uint64_t holder, const char *held, char wanted) {
     struct kl_advisory_lock locks[8];
     struct kl_buf bytes = {0};
     for (size_t i = 0; held[i] != '\0'; i++) {
@@ -30,16 +30,16 @@ static enum kl_advisory_answer claim(uint64_t holder, const char *held, char wan
         wanted != 0 ? KL_ADVISORY_WAIT : KL_ADVISORY_NOTHING, lock_of(wanted)};
     kl_advisory_claim_encode(&c, &bytes);
     assert_true(kl_advisory_claim_decode(kl_buf_view(&bytes), &c));
-    enum kl_advisory_answer answer = kl_advisory_decide(table, &c, now_ms, led_since_ms);
+    enum kl_advisory_result result = kl_advisory_apply(table, &c, now_ms, led_since_ms);
     kl_buf_deinit(&bytes);
-    return answer;
+    return result;
 }
-#define CLAIM(holder, held, wanted, answer) assert_int_equal(claim(holder, held, wanted), KL_ADVISORY_##answer)
+#define CLAIM(holder, held, wanted, result) assert_int_equal(claim(holder, held, wanted), KL_ADVISORY_##result)
 
 static int set_up(void **state) {
     table = kl_advisory_new();
     led_since_ms = 1;
-    now_ms = 1 + KL_ADVISORY_KEPT_MS;
+    now_ms = 1 + KL_ADVISORY_RETAIN_MS;
     return 0;
 }
 
@@ -63,7 +63,7 @@ static void waiters_are_served_in_order(void **state) {
     CLAIM(1, "", 'A', GRANTED);
 }
 
-static void the_last_of_a_circle_is_refused(void **state) {
+static void waiter_that_completes_a_deadlock_is_rejected(void **state) {
     CLAIM(1, "", 'A', GRANTED);
     CLAIM(2, "", 'B', GRANTED);
     CLAIM(3, "", 'C', GRANTED);
@@ -75,11 +75,11 @@ static void the_last_of_a_circle_is_refused(void **state) {
     CLAIM(2, "B", 'c', GRANTED);
 }
 
-static void a_silent_holder_loses_its_locks_after_its_lease(void **state) {
+static void locks_expire_without_lease_renewal(void **state) {
     CLAIM(1, "", 'A', GRANTED);
     now_ms += KL_ADVISORY_LEASE_MS + 1;
     CLAIM(2, "", 'A', BUSY);
-    now_ms += KL_ADVISORY_KEPT_MS - KL_ADVISORY_LEASE_MS;
+    now_ms += KL_ADVISORY_RETAIN_MS - KL_ADVISORY_LEASE_MS;
     CLAIM(2, "", 'A', GRANTED);
     CLAIM(1, "A", 0, LOST);
     number -= 3; /* simulate a delayed release that is older than the holder's latest claim */
@@ -87,14 +87,14 @@ static void a_silent_holder_loses_its_locks_after_its_lease(void **state) {
     CLAIM(3, "", 'A', BUSY);
 }
 
-static void a_new_leader_learns_before_it_grants(void **state) {
+static void new_leader_collects_claims_before_granting(void **state) {
     CLAIM(9, "", 'B', GRANTED);
     led_since_ms = now_ms;
     CLAIM(2, "", 'A', RECOVERING);
     now_ms += KL_ADVISORY_LEASE_MS;
     CLAIM(1, "A", 0, GRANTED);
     CLAIM(3, "a", 0, LOST);
-    now_ms = led_since_ms + KL_ADVISORY_KEPT_MS;
+    now_ms = led_since_ms + KL_ADVISORY_RETAIN_MS;
     CLAIM(2, "", 'A', BUSY);
     CLAIM(9, "B", 0, LOST);
     CLAIM(1, "A", 'B', GRANTED);
@@ -103,9 +103,9 @@ static void a_new_leader_learns_before_it_grants(void **state) {
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown(waiters_are_served_in_order, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(the_last_of_a_circle_is_refused, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(a_silent_holder_loses_its_locks_after_its_lease, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(a_new_leader_learns_before_it_grants, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(waiter_that_completes_a_deadlock_is_rejected, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(locks_expire_without_lease_renewal, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(new_leader_collects_claims_before_granting, set_up, tear_down),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

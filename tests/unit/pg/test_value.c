@@ -27,7 +27,7 @@ static void reads_as(unsigned pg, const char *hex, const char *wants) {
     "00000017" /* header of a one-dimensional int4 array without NULLs */
 
 /* Checks that malformed or out-of-range binary values are rejected with the right SQLSTATE. */
-static void test_hostile_bytes_are_refused(void **state) {
+static void test_malformed_binary_is_rejected(void **state) {
     static const struct {
         unsigned pg;
         const char *hex, *sqlstate;
@@ -73,7 +73,7 @@ static void test_hostile_bytes_are_refused(void **state) {
 }
 
 /* Checks that valid but unusual binary values are read correctly. */
-static void test_unusual_bytes_are_read(void **state) {
+static void test_unusual_binary_is_accepted(void **state) {
     reads_as(KL_PG_NUMERIC,
         "0003000100000002"
         "0000"
@@ -96,24 +96,24 @@ static void test_unusual_bytes_are_read(void **state) {
         "{7,NULL}");
 }
 
-static void test_decimals_come_back(void **state) {
+static void test_decimals_round_trip(void **state) {
     for (int i = 0; i < 20000; i++) {
         __int128 unscaled = 0;
         for (uint64_t digits = below(39); digits > 0; digits--) {
             unscaled = unscaled * 10 + (below(3) == 0 ? 0 : below(10));
         }
         struct kl_val v = kl_val_decimal(below(2) ? unscaled : -unscaled, (uint8_t)below(39)), back;
-        char room[64];
-        struct kl_buf out = kl_buf_on(room, sizeof(room));
+        char storage[64];
+        struct kl_buf out = kl_buf_on(storage, sizeof(storage));
         assert_int_equal(kl_pg_write_value(KL_TYPE(DECIMAL), true, &v, &out, &last_err), KL_OK);
         assert_int_equal(kl_pg_read_value(KL_TYPE(DECIMAL), true, kl_buf_view(&out), &arena, &back, &last_err), KL_OK);
         assert_true(kl_val_dec(&back) == kl_val_dec(&v) && back.scale == v.scale);
     }
 }
 
-static void test_a_value_is_written_as_the_type_that_was_told(void **state) {
-    char room[64];
-    struct kl_buf out = kl_buf_on(room, sizeof(room));
+static void test_value_is_written_as_the_declared_type(void **state) {
+    char storage[64];
+    struct kl_buf out = kl_buf_on(storage, sizeof(storage));
     const struct kl_val small = kl_val_i64(7), large = kl_val_i64(INT64_MAX), ragged = kl_val_text(KL_S("[[1],[2,3]]"));
     assert_int_equal(kl_pg_write_value(KL_TYPE(INT), true, &small, &out, &last_err), KL_OK);
     assert_true(kl_slice_eq(kl_buf_view(&out), KL_S("\0\0\0\7")));
@@ -121,7 +121,7 @@ static void test_a_value_is_written_as_the_type_that_was_told(void **state) {
     assert_int_equal(kl_pg_write_value(kl_pg_array_of(KL_TYPE(INT)), true, &ragged, &out, &last_err), KL_E_TYPE);
 }
 
-static void test_values_do_not_pass_for_names(void **state) {
+static void test_values_in_errors_are_not_parsed_as_names(void **state) {
     struct kl_pg_error e;
     kl_fail_at(&last_err, KL_E_CONSTRAINT, 6,
         "duplicate key value violates unique constraint \"%s\": Key (a)=(%s) exists", "t_a_key",
@@ -134,11 +134,11 @@ static void test_values_do_not_pass_for_names(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_hostile_bytes_are_refused),
-        cmocka_unit_test(test_unusual_bytes_are_read),
-        cmocka_unit_test(test_decimals_come_back),
-        cmocka_unit_test(test_a_value_is_written_as_the_type_that_was_told),
-        cmocka_unit_test(test_values_do_not_pass_for_names),
+        cmocka_unit_test(test_malformed_binary_is_rejected),
+        cmocka_unit_test(test_unusual_binary_is_accepted),
+        cmocka_unit_test(test_decimals_round_trip),
+        cmocka_unit_test(test_value_is_written_as_the_declared_type),
+        cmocka_unit_test(test_values_in_errors_are_not_parsed_as_names),
     };
     return cmocka_run_group_tests(tests, setup, teardown);
 }

@@ -114,7 +114,7 @@ static void test_little_memory(void **state) {
 }
 
 /* Checks that the choices of enum keys are in the same order as the corresponding C enums. */
-static void test_enum_places(void **state) {
+static void test_enum_order(void **state) {
     static const struct {
         const char *toml;
         size_t offset;
@@ -167,7 +167,7 @@ static void test_layers(void **state) {
     kl_config_deinit(&c);
 }
 
-static void test_listen_refused(void **state) {
+static void test_invalid_listen(void **state) {
     static const char *const bad[] = {"", "8080", ":8080", "localhost", "localhost:", "localhost:x", "localhost:65536",
         "::1:80", "[]:80", "a b:80", "localhost:-1"};
     for (size_t i = 0; i < KL_LEN(bad); i++) {
@@ -180,7 +180,7 @@ static void test_listen_refused(void **state) {
 }
 
 /* Checks the errors for unknown keys, wrong types, syntax errors and unreadable files. */
-static void test_file_refused(void **state) {
+static void test_invalid_file(void **state) {
     expect_error("[server]\nport = 99999", NULL, "test_config.toml:2: server.port = 99999", "from 0 to 65535");
     expect_error("[server]\nport = '80'", NULL, ":2: server.port = a string", "must be an integer");
     expect_error("[server]\nprot = 80", NULL, ":2: unknown key server.prot", "server.port?");
@@ -211,7 +211,7 @@ static void test_file_refused(void **state) {
     assert_int_equal(kl_config_load(&source, &c, &err), KL_E_IO);
 }
 
-static void test_variables_refused(void **state) {
+static void test_invalid_variables(void **state) {
     expect_error(
         NULL, (char *[]){"KALAMDB_SERVER_PORT=abc", NULL}, "KALAMDB_SERVER_PORT: server.port = abc", "from 0 to 65535");
     expect_error(NULL, (char *[]){"KALAMDB_SERVER_PORT=-1", NULL}, "KALAMDB_SERVER_PORT", "from 0 to 65535");
@@ -252,7 +252,7 @@ static void test_ignored(void **state) {
 
 /* Checks the validation that follows loading: dependencies between keys, and the format of hosts, origins and
  * ranges. */
-static void test_checks_together(void **state) {
+static void test_validation(void **state) {
     expect_error("[limits]\nmax_query_limit = 10\ndefault_query_limit = 20", NULL, ":3: limits.default_query_limit",
         "20 is above");
     expect_error("[websocket]\nheartbeat_interval_secs = 120", NULL, ":2: websocket.heartbeat_interval_secs", "below");
@@ -289,30 +289,30 @@ static void test_checks_together(void **state) {
 
 /* Checks that a weak JWT secret is an error if other machines can reach the server, and only a warning on loopback. */
 static void test_secret(void **state) {
-    static const char *const far[] = {
+    static const char *const remote[] = {
         "0.0.0.0", "::", "192.168.0.1", "example.com", "::ffff:127.0.0.1", "127.0.0.1.example.com"};
-    static const char *const near[] = {"127.0.0.1", "127.9.9.9", "::1", "localhost", "LocalHost"};
+    static const char *const local[] = {"127.0.0.1", "127.9.9.9", "::1", "localhost", "LocalHost"};
     static const char *const weak[] = {"short", "0123456789abcdef0123456789abcde",
         "your-secret-key-at-least-32-chars-change-me-in-production", "KALAMDB-dev-secret-key-change-in-production"};
     char host[128], secret[128];
     struct kl_config c;
-    for (size_t i = 0; i < KL_LEN(far); i++) {
-        assert_false(kl_config_is_loopback(far[i]));
-        snprintf(host, sizeof(host), "KALAMDB_SERVER_HOST=%s", far[i]);
+    for (size_t i = 0; i < KL_LEN(remote); i++) {
+        assert_false(kl_config_is_loopback(remote[i]));
+        snprintf(host, sizeof(host), "KALAMDB_SERVER_HOST=%s", remote[i]);
         for (size_t j = 0; j < KL_LEN(weak); j++) {
             snprintf(secret, sizeof(secret), "KALAMDB_JWT_SECRET=%s", weak[j]);
             expect_error(NULL, (char *[]){host, secret, NULL}, "auth.jwt_secret", "at least 32 bytes");
         }
         for (size_t j = 0; j < 2; j++) {
-            char *given = j == 0 ? "KALAMDB_JWT_SECRET=" SECRET : "KALAMDB_JWT_SECRET=";
-            load_ok(NULL, (char *[]){host, given, NULL}, &c);
+            char *variable = j == 0 ? "KALAMDB_JWT_SECRET=" SECRET : "KALAMDB_JWT_SECRET=";
+            load_ok(NULL, (char *[]){host, variable, NULL}, &c);
             assert_true(warned(&c, "allowed_origins is empty"));
             kl_config_deinit(&c);
         }
     }
-    for (size_t i = 0; i < KL_LEN(near); i++) {
-        assert_true(kl_config_is_loopback(near[i]));
-        snprintf(host, sizeof(host), "KALAMDB_SERVER_HOST=%s", near[i]);
+    for (size_t i = 0; i < KL_LEN(local); i++) {
+        assert_true(kl_config_is_loopback(local[i]));
+        snprintf(host, sizeof(host), "KALAMDB_SERVER_HOST=%s", local[i]);
         load_ok(NULL, (char *[]){host, NULL}, &c);
         assert_int_equal(c.warnings.count, 0);
         kl_config_deinit(&c);
@@ -627,13 +627,13 @@ int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_defaults),
         cmocka_unit_test(test_little_memory),
-        cmocka_unit_test(test_enum_places),
+        cmocka_unit_test(test_enum_order),
         cmocka_unit_test(test_layers),
-        cmocka_unit_test(test_listen_refused),
-        cmocka_unit_test(test_file_refused),
-        cmocka_unit_test(test_variables_refused),
+        cmocka_unit_test(test_invalid_listen),
+        cmocka_unit_test(test_invalid_file),
+        cmocka_unit_test(test_invalid_variables),
         cmocka_unit_test(test_ignored),
-        cmocka_unit_test(test_checks_together),
+        cmocka_unit_test(test_validation),
         cmocka_unit_test(test_secret),
         cmocka_unit_test(test_secret_file),
         cmocka_unit_test(test_own_peer),

@@ -90,7 +90,7 @@ static void write_file(const char *path, const char *bytes, size_t n) {
 
 /* Checks that a line in neither format is returned as a plain message, and that empty and non-UTF-8 lines are
  * skipped. */
-static void odd_lines(void **state) {
+static void malformed_lines(void **state) {
     (void)state;
     static const char bytes[] = "plain\n\n{\"message\":5}\n{\"message\":\"no level\"}\n{broken\nT INFO x\nT NOISE x "
                                 "y\n\xff\xfe\n{\"timestamp\":\"T\",\"mess";
@@ -111,7 +111,7 @@ static void odd_lines(void **state) {
 }
 
 /* Checks that a missing file yields no lines, and that only the last KL_LOG_FILE_BYTES of a large file are read. */
-static void none_and_much(void **state) {
+static void missing_and_large_files(void **state) {
     (void)state;
     char *path = path_of("much.log");
     struct found *f = read_file(path, KL_OK); /* the file does not exist yet */
@@ -134,6 +134,6 @@ static void none_and_much(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(round_trip), cmocka_unit_test(odd_lines), cmocka_unit_test(none_and_much)};
+        cmocka_unit_test(round_trip), cmocka_unit_test(malformed_lines), cmocka_unit_test(missing_and_large_files)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -14,7 +14,7 @@
 
 /* Binds a datagram socket to `name`, which has the format of $NOTIFY_SOCKET, and checks that it receives a
  * notification. */
-static void hears(const char *name) {
+static void check_notification(const char *name) {
     struct sockaddr_un at = {.sun_family = AF_UNIX};
     socklen_t len = (socklen_t)(offsetof(struct sockaddr_un, sun_path) + strlen(name));
     char got[32] = "";
@@ -33,14 +33,14 @@ static void hears(const char *name) {
     close(fd);
 }
 
-static void test_hears(void **state) {
+static void test_notification_is_received(void **state) {
     char name[64];
-    hears(KL_TEST_TMP "/notify");
+    check_notification(KL_TEST_TMP "/notify");
     snprintf(name, sizeof name, "@kalamdb-test-notify-%d", (int)getpid());
-    hears(name);
+    check_notification(name);
 }
 
-static void test_nobody_listens(void **state) {
+static void test_no_listener(void **state) {
     unsetenv("NOTIFY_SOCKET");
     kl_server_notify("READY=1");
     setenv("NOTIFY_SOCKET", "relative", 1);
@@ -50,6 +50,7 @@ static void test_nobody_listens(void **state) {
 }
 
 int main(void) {
-    const struct CMUnitTest tests[] = {cmocka_unit_test(test_hears), cmocka_unit_test(test_nobody_listens)};
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(test_notification_is_received), cmocka_unit_test(test_no_listener)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

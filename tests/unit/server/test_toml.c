@@ -67,7 +67,7 @@ static void test_names(void **state) {
     expect("[[a]]\nb = 1", "1 a: an array of tables\n2 a.b=1\n");
 }
 
-static void expect_refusal(const char *source, int line, int column) {
+static void expect_syntax_error(const char *source, int line, int column) {
     struct kl_buf out = {0};
     struct kl_err err = {0};
     char want[48];
@@ -80,32 +80,32 @@ static void expect_refusal(const char *source, int line, int column) {
 }
 
 /* Checks that invalid or unsupported syntax is rejected with the right line and column. */
-static void test_refusals(void **state) {
+static void test_syntax_errors(void **state) {
     static const char *const values[] = {"", "0x1F", "tru", "True", "word", "1979-05-27", "07:32:00", "{a = 1}",
         "\"\"\"x\"\"\"", "'''x'''", "nan", "inf", ".", ":"};
     for (size_t i = 0; i < KL_LEN(values); i++) {
         char source[80];
         snprintf(source, sizeof(source), "ok = 1\nv = %s\n", values[i]);
-        expect_refusal(source, 2, 5);
+        expect_syntax_error(source, 2, 5);
     }
-    expect_refusal("v = \"open\n\"", 1, 10);
-    expect_refusal("v = 'open", 1, 10);
-    expect_refusal("v = \"\\x41\"", 1, 6);
-    expect_refusal("v = \"\\", 1, 6);
-    expect_refusal("v = 1 2", 1, 7);
-    expect_refusal("v = [1]", 1, 6);
-    expect_refusal("v = ['a' 'b']", 1, 10);
-    expect_refusal("v = ['a',,]", 1, 10);
-    expect_refusal("v = ['a',\n", 2, 1);
-    expect_refusal("\xC3\xBC = 1", 1, 1);
-    expect_refusal("a = '\xC3\xBC' x", 1, 9); /* columns count characters, not bytes */
-    expect_refusal("[a", 1, 3);
-    expect_refusal("[[a]", 1, 4);
-    expect_refusal("[]", 1, 2);
-    expect_refusal("a.", 1, 3);
-    expect_refusal("a", 1, 2);
-    expect_refusal("= 1", 1, 1);
-    expect_refusal("[a] b = 1", 1, 5);
+    expect_syntax_error("v = \"open\n\"", 1, 10);
+    expect_syntax_error("v = 'open", 1, 10);
+    expect_syntax_error("v = \"\\x41\"", 1, 6);
+    expect_syntax_error("v = \"\\", 1, 6);
+    expect_syntax_error("v = 1 2", 1, 7);
+    expect_syntax_error("v = [1]", 1, 6);
+    expect_syntax_error("v = ['a' 'b']", 1, 10);
+    expect_syntax_error("v = ['a',,]", 1, 10);
+    expect_syntax_error("v = ['a',\n", 2, 1);
+    expect_syntax_error("\xC3\xBC = 1", 1, 1);
+    expect_syntax_error("a = '\xC3\xBC' x", 1, 9); /* columns count characters, not bytes */
+    expect_syntax_error("[a", 1, 3);
+    expect_syntax_error("[[a]", 1, 4);
+    expect_syntax_error("[]", 1, 2);
+    expect_syntax_error("a.", 1, 3);
+    expect_syntax_error("a", 1, 2);
+    expect_syntax_error("= 1", 1, 1);
+    expect_syntax_error("[a] b = 1", 1, 5);
 }
 
 /* Checks the limits on array length and file size, and that invalid UTF-8 and NUL bytes are rejected. */
@@ -131,7 +131,7 @@ static void test_limits(void **state) {
 
 /* Parses a valid document that is truncated at every position, or has two random bytes changed. The parser must not
  * crash, and every error must have a position. */
-static void test_damaged(void **state) {
+static void test_corrupt_input(void **state) {
     static const char text[] = "t = \"a\\\\\" # c\n[a.b]\nx = ['1', \"2\",\n '3']\nd = 12_3\n'k'.m = true\n";
     uint64_t x = 20240131;
     for (size_t round = 0; round < 20000; round++) {
@@ -155,9 +155,9 @@ int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_values),
         cmocka_unit_test(test_names),
-        cmocka_unit_test(test_refusals),
+        cmocka_unit_test(test_syntax_errors),
         cmocka_unit_test(test_limits),
-        cmocka_unit_test(test_damaged),
+        cmocka_unit_test(test_corrupt_input),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -29,7 +29,7 @@ static struct kl_plan *subscribe(const char *sql) {
     return bound.plan;
 }
 
-static struct kl_plan_live *rows(const char *sql) {
+static struct kl_plan_live *row_plan(const char *sql) {
     struct kl_plan *p = subscribe(sql);
     if (!p->live) {
         fail_msg("%s: is run again in full, not maintained row by row", sql);
@@ -38,7 +38,7 @@ static struct kl_plan_live *rows(const char *sql) {
     return p->live;
 }
 
-static struct kl_plan *whole(const char *sql) {
+static struct kl_plan *rerun_plan(const char *sql) {
     struct kl_plan *p = subscribe(sql);
     if (!p->query) {
         fail_msg("%s: is maintained row by row, not run again in full", sql);
@@ -70,27 +70,27 @@ static int teardown(void **state) {
 }
 
 /* Checks the output columns, key and filter of subscriptions that are maintained row by row. */
-static void by_rows(void **state) {
-    struct kl_plan_live *l = rows("SELECT * FROM app.messages WHERE conversation_id = 1 ORDER BY at DESC");
+static void maintained_by_row(void **state) {
+    struct kl_plan_live *l = row_plan("SELECT * FROM app.messages WHERE conversation_id = 1 ORDER BY at DESC");
     assert_true(l->keyed && !l->uses_session);
     assert_int_equal(l->n_cols, 12);
     assert_int_equal(l->cols[10], KL_COL_SEQ);
     assert_int_equal(l->cols[11], KL_COL_DELETED);
     assert_non_null(l->filter);
-    l = rows("SELECT m.content AS c, at FROM app.messages m WHERE m.content = CURRENT_USER() AND "
-             "_deleted = false ORDER BY 1");
+    l = row_plan("SELECT m.content AS c, at FROM app.messages m WHERE m.content = CURRENT_USER() AND "
+                 "_deleted = false ORDER BY 1");
     assert_true(!l->keyed && l->uses_session);
     assert_int_equal(l->n_cols, 3);
     assert_true(kl_slice_eq(l->desc[0].name, KL_S("c")));
     assert_int_equal(l->cols[2], KL_COL_SEQ);
-    assert_false(rows("SELECT a, c FROM app.pair")->keyed);
-    assert_true(rows("SELECT a, c, b FROM app.pair")->keyed);
-    assert_false(rows("SELECT * FROM app.nokey")->keyed);
-    rows("SELECT app.messages.id FROM app.messages WHERE app.messages.id = 1;");
+    assert_false(row_plan("SELECT a, c FROM app.pair")->keyed);
+    assert_true(row_plan("SELECT a, c, b FROM app.pair")->keyed);
+    assert_false(row_plan("SELECT * FROM app.nokey")->keyed);
+    row_plan("SELECT app.messages.id FROM app.messages WHERE app.messages.id = 1;");
     /* system columns with and without aliases, and columns that are selected twice */
-    assert_int_equal(rows("SELECT _seq, a FROM app.pair")->n_cols, 2);
-    assert_int_equal(rows("SELECT a, _seq AS version, _deleted FROM app.pair")->n_cols, 4);
-    assert_int_equal(rows("SELECT *, a, b AS also FROM app.pair")->n_cols, 6);
+    assert_int_equal(row_plan("SELECT _seq, a FROM app.pair")->n_cols, 2);
+    assert_int_equal(row_plan("SELECT a, _seq AS version, _deleted FROM app.pair")->n_cols, 4);
+    assert_int_equal(row_plan("SELECT *, a, b AS also FROM app.pair")->n_cols, 6);
 }
 
 /* Checks that parameter values are substituted into the query text as literals, and that a missing parameter is an
@@ -118,18 +118,18 @@ static void parameters(void **state) {
 
 /* Checks parsing of SUBSCRIBE TO and its OPTIONS clause. */
 static void options(void **state) {
-    rows("SUBSCRIBE TO app.messages WHERE content = 'options (x=1)' OPTIONS (last_rows = 20, "
-         "batch_size='50', from=7);");
+    row_plan("SUBSCRIBE TO app.messages WHERE content = 'options (x=1)' OPTIONS (last_rows = 20, "
+             "batch_size='50', from=7);");
     assert_int_equal(bound.live.last_rows, 20);
     assert_int_equal(bound.live.batch_size, 50);
     assert_int_equal(bound.live.from, 7);
     assert_true(kl_slice_eq(bound.live.sql, KL_S("SELECT * FROM app.messages WHERE content = 'options (x=1)'")));
-    rows("subscribe to select id, content AS c from app.messages options (from_seq_id = 12)");
+    row_plan("subscribe to select id, content AS c from app.messages options (from_seq_id = 12)");
     assert_int_equal(bound.live.from, 12);
     assert_int_equal(bound.live.last_rows, -1);
     assert_int_equal(bound.live.batch_size, -1);
     assert_true(kl_slice_eq(bound.live.sql, KL_S("select id, content AS c from app.messages")));
-    whole("SUBSCRIBE TO WITH w AS (SELECT id FROM app.messages) SELECT * FROM w OPTIONS ()");
+    rerun_plan("SUBSCRIBE TO WITH w AS (SELECT id FROM app.messages) SELECT * FROM w OPTIONS ()");
     live_fails("SUBSCRIBE TO app.messages OPTIONS (rows = 1)", KL_E_INVALID_SQL,
         "Unknown subscription option: 'rows'. Valid options are");
     live_fails("SUBSCRIBE TO app.messages OPTIONS (last_rows = -1)", KL_E_INVALID_SQL, "last_rows must be a number");
@@ -175,10 +175,10 @@ static void shared_plans(void **state) {
     assert_ptr_not_equal(subscribe("SELECT * FROM app.messages WHERE id = 2"), p);
     kl_plan_unref(p);
     /* queries that are run again in full also share a plan, and are bound with the values of the inner plan */
-    whole("SELECT id FROM app.messages WHERE _deleted");
-    p = whole("SELECT id FROM app.messages WHERE content > 'a' ORDER BY at LIMIT 5");
+    rerun_plan("SELECT id FROM app.messages WHERE _deleted");
+    p = rerun_plan("SELECT id FROM app.messages WHERE content > 'a' ORDER BY at LIMIT 5");
     kl_plan_ref(p);
-    assert_ptr_equal(whole("SELECT id FROM app.messages WHERE content > 'b' ORDER BY at LIMIT 6"), p);
+    assert_ptr_equal(rerun_plan("SELECT id FROM app.messages WHERE content > 'b' ORDER BY at LIMIT 6"), p);
     assert_int_equal(bound.n_vals, p->n_values + p->n_derived);
     assert_int_equal(bound.vals[1].i, 6);
     kl_plan_unref(p);
@@ -187,7 +187,7 @@ static void shared_plans(void **state) {
 
 /* Checks that a condition that can be maintained row by row with its literals still can after they are replaced by
  * parameters. A backtick in the query disables fingerprinting, so that it is planned with its literals. */
-static void shapes_lose_nothing(void **state) {
+static void fingerprinting_preserves_row_plans(void **state) {
     static const char *const conditions[] = {"content LIKE 'a%'", "content ILIKE 'a_' ESCAPE '!'", "content ~ '^a+'",
         "content !~* 'b'", "content SIMILAR TO 'a|b'", "id % 3 = 0", "-id < 5", "id + 1.5 > 2", "at > '2026-01-01'",
         "at > '2026-01-01'::timestamp - interval '1 day'", "at + interval '2 hours' < '2026-01-01 10:00'",
@@ -216,7 +216,7 @@ static void shapes_lose_nothing(void **state) {
 }
 
 /* Checks the number of scanned tables and the row key of queries that are run again in full. */
-static void as_a_whole(void **state) {
+static void rerun_in_full(void **state) {
     static const struct {
         const char *sql;
         size_t n_tables;
@@ -252,7 +252,7 @@ static void as_a_whole(void **state) {
     };
     for (size_t i = 0; i < KL_LEN(cases); i++) {
         char key[16] = "";
-        const struct kl_plan *q = whole(cases[i].sql);
+        const struct kl_plan *q = rerun_plan(cases[i].sql);
         /* count tables in the DuckDB plan if there is one, because native steps can repeat or omit a table */
         const struct kl_plan *named = q->query != NULL ? q->query : q;
         size_t n = named->kind == KL_PLAN_SELECT ? named->table != NULL : named->duck->n_scans;
@@ -264,8 +264,8 @@ static void as_a_whole(void **state) {
         }
     }
     /* * omits the system columns here, because _seq orders change events and these results have no such order */
-    assert_int_equal(whole("SELECT * FROM app.messages LIMIT 3")->select->n_output, 10);
-    assert_int_equal(whole("SELECT *, _seq FROM app.messages ORDER BY _seq LIMIT 3")->select->n_output, 11);
+    assert_int_equal(rerun_plan("SELECT * FROM app.messages LIMIT 3")->select->n_output, 10);
+    assert_int_equal(rerun_plan("SELECT *, _seq FROM app.messages ORDER BY _seq LIMIT 3")->select->n_output, 11);
 }
 
 /* Checks which queries are recognized as time windows, in which the passing of time can only remove rows. */
@@ -289,10 +289,10 @@ static void windows(void **state) {
 }
 
 /* Checks that clock functions are accepted, and that volatile functions and other unsupported queries are rejected. */
-static void refused(void **state) {
+static void rejected(void **state) {
     static const char *const clocks[] = {
         "now()", "CURRENT_DATE", "current_timestamp", "statement_timestamp()", "LOCALTIME", "age(at)"};
-    static const char *const chances[] = {
+    static const char *const volatile_calls[] = {
         "random()", "snowflake_id()", "gen_random_uuid()", "clock_timestamp()", "ulid()"};
     static const char *const forms[] = {"SELECT id FROM app.messages WHERE content <> %s::text",
         "SELECT id, %s FROM app.messages", "SELECT id, %s FROM app.messages GROUP BY id",
@@ -301,16 +301,16 @@ static void refused(void **state) {
         char sql[300];
         for (size_t i = 0; i < KL_LEN(clocks) - (f == 3); i++) {
             snprintf(sql, sizeof(sql), forms[f], clocks[i]);
-            assert_true(whole(sql)->uses & KL_USES_CLOCK);
+            assert_true(rerun_plan(sql)->uses & KL_USES_CLOCK);
         }
-        for (size_t i = 0; i < KL_LEN(chances); i++) {
-            snprintf(sql, sizeof(sql), forms[f], chances[i]);
+        for (size_t i = 0; i < KL_LEN(volatile_calls); i++) {
+            snprintf(sql, sizeof(sql), forms[f], volatile_calls[i]);
             live_fails(sql, KL_E_UNSUPPORTED, "a subscription cannot use volatile functions");
         }
     }
-    rows("SELECT id FROM app.messages WHERE age(at, at) = interval '0' ORDER BY now()");
+    row_plan("SELECT id FROM app.messages WHERE age(at, at) = interval '0' ORDER BY now()");
     RUN("CREATE VIEW app.fresh AS SELECT id FROM app.messages WHERE at > now() - interval '1 day'");
-    assert_true(whole("SELECT * FROM app.fresh")->uses & KL_USES_CLOCK);
+    assert_true(rerun_plan("SELECT * FROM app.fresh")->uses & KL_USES_CLOCK);
     live_fails("SELECT 1", KL_E_UNSUPPORTED, "must read a table");
     live_fails("VALUES (1), (2)", KL_E_UNSUPPORTED, "must read a table");
     live_fails("SELECT * FROM generate_series(1, 3)", KL_E_UNSUPPORTED, "must read a table");
@@ -349,7 +349,7 @@ static const char *range_text(const char *condition) {
     char sql[500];
     struct kl_range_values v;
     snprintf(sql, sizeof(sql), "SELECT * FROM app.messages WHERE %s", condition);
-    rows(sql);
+    row_plan(sql);
     struct kl_eval ev = db_eval(&bound);
     assert_int_equal(kl_sql_eval_range(&bound.plan->live->range, bound.plan->table, &ev, &v, &db.err), KL_OK);
     kl_buf_clear(&db.out);
@@ -426,14 +426,14 @@ static void predicate_ranges(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test_setup_teardown(by_rows, setup, teardown),
+        cmocka_unit_test_setup_teardown(maintained_by_row, setup, teardown),
         cmocka_unit_test_setup_teardown(parameters, setup, teardown),
         cmocka_unit_test_setup_teardown(options, setup, teardown),
         cmocka_unit_test_setup_teardown(shared_plans, setup, teardown),
-        cmocka_unit_test_setup_teardown(shapes_lose_nothing, setup, teardown),
-        cmocka_unit_test_setup_teardown(as_a_whole, setup, teardown),
+        cmocka_unit_test_setup_teardown(fingerprinting_preserves_row_plans, setup, teardown),
+        cmocka_unit_test_setup_teardown(rerun_in_full, setup, teardown),
         cmocka_unit_test_setup_teardown(windows, setup, teardown),
-        cmocka_unit_test_setup_teardown(refused, setup, teardown),
+        cmocka_unit_test_setup_teardown(rejected, setup, teardown),
         cmocka_unit_test_setup_teardown(errors, setup, teardown),
         cmocka_unit_test_setup_teardown(predicate_ranges, setup, teardown),
     };

@@ -50,7 +50,7 @@ static void namespaces(void **state) {
 }
 
 /* Checks the accepted syntax variants of CREATE TABLE, and the table definitions that they produce. */
-static void spellings(void **state) {
+static void create_table_syntax(void **state) {
     RUN("CREATE NAMESPACE app");
     RUN("CREATE TABLE app.conversations (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), title TEXT "
         "NOT NULL, created_at TIMESTAMP DEFAULT NOW())"
@@ -125,7 +125,7 @@ static void spellings(void **state) {
 }
 
 /* Checks the errors for invalid CREATE TABLE statements and for missing privileges. */
-static void create_refusals(void **state) {
+static void create_table_errors(void **state) {
     RUN("CREATE NAMESPACE app");
 #define BAD(rest, msg) FAILS("CREATE TABLE app.t " rest, KL_E_INVALID_SQL, "Invalid CREATE TABLE statement: " msg)
     BAD("(a INT) WITH (TYPE='OTHER')", "Invalid TYPE option 'OTHER'. Supported: USER, SHARED, STREAM");
@@ -315,23 +315,24 @@ static void flushes(void **state) {
     static const struct {
         const char *sql;
         enum kl_plan_kind kind;
-    } of_table[] = {{"STORAGE FLUSH TABLE app.t", KL_PLAN_FLUSH}, {"flush table kalam.app.T;", KL_PLAN_FLUSH},
+    } single_table[] = {{"STORAGE FLUSH TABLE app.t", KL_PLAN_FLUSH}, {"flush table kalam.app.T;", KL_PLAN_FLUSH},
         {"FLUSH TABLE \"app\".t", KL_PLAN_FLUSH}, {"STORAGE COMPACT TABLE app.t", KL_PLAN_COMPACT},
         {"COMPACT TABLE app.t", KL_PLAN_COMPACT}},
-      of_all[] = {{"STORAGE FLUSH ALL IN app", KL_PLAN_FLUSH}, {"STORAGE FLUSH ALL IN NAMESPACE app", KL_PLAN_FLUSH},
-          {"FLUSH ALL TABLES IN app", KL_PLAN_FLUSH}, {"STORAGE COMPACT ALL IN app", KL_PLAN_COMPACT}};
+      whole_namespace[] = {{"STORAGE FLUSH ALL IN app", KL_PLAN_FLUSH},
+          {"STORAGE FLUSH ALL IN NAMESPACE app", KL_PLAN_FLUSH}, {"FLUSH ALL TABLES IN app", KL_PLAN_FLUSH},
+          {"STORAGE COMPACT ALL IN app", KL_PLAN_COMPACT}};
     RUN("CREATE NAMESPACE app");
     RUN("CREATE TABLE app.t (id INT PRIMARY KEY) WITH (TYPE = 'USER')");
     RUN("CREATE TABLE app.s (id INT) WITH (TYPE = 'STREAM', TTL_SECONDS = 5)");
     db_as("s", KL_ROLE_SERVICE);
-    for (size_t i = 0; i < KL_LEN(of_table); i++) {
-        assert_int_equal(plan(of_table[i].sql)->kind, of_table[i].kind);
-        assert_ptr_equal(plan(of_table[i].sql)->table, table("app", "t"));
+    for (size_t i = 0; i < KL_LEN(single_table); i++) {
+        assert_int_equal(plan(single_table[i].sql)->kind, single_table[i].kind);
+        assert_ptr_equal(plan(single_table[i].sql)->table, table("app", "t"));
     }
-    for (size_t i = 0; i < KL_LEN(of_all); i++) {
-        assert_int_equal(plan(of_all[i].sql)->kind, of_all[i].kind);
-        assert_null(plan(of_all[i].sql)->table);
-        assert_true(kl_slice_eq(plan(of_all[i].sql)->name, KL_S("app")));
+    for (size_t i = 0; i < KL_LEN(whole_namespace); i++) {
+        assert_int_equal(plan(whole_namespace[i].sql)->kind, whole_namespace[i].kind);
+        assert_null(plan(whole_namespace[i].sql)->table);
+        assert_true(kl_slice_eq(plan(whole_namespace[i].sql)->name, KL_S("app")));
     }
     FAILS("STORAGE FLUSH TABLE t", KL_E_INVALID_SQL,
         "Table name must be qualified (namespace.table) for STORAGE FLUSH TABLE");
@@ -405,8 +406,8 @@ static int teardown(void **state) {
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown(namespaces, db_setup, teardown),
-        cmocka_unit_test_setup_teardown(spellings, db_setup, teardown),
-        cmocka_unit_test_setup_teardown(create_refusals, db_setup, teardown),
+        cmocka_unit_test_setup_teardown(create_table_syntax, db_setup, teardown),
+        cmocka_unit_test_setup_teardown(create_table_errors, db_setup, teardown),
         cmocka_unit_test_setup_teardown(alter, db_setup, teardown),
         cmocka_unit_test_setup_teardown(users, db_setup, teardown),
         cmocka_unit_test_setup_teardown(listings, db_setup, teardown),

@@ -117,7 +117,7 @@ static void rows_collapse(void **state) {
 }
 
 /* Checks the errors for invalid INSERT statements and for missing privileges. */
-static void insert_refusals(void **state) {
+static void insert_errors(void **state) {
     messages();
     FAILS("INSERT INTO chat.messages (id, nope) VALUES (1, 2)", KL_E_EXEC, "Column 'nope' does not exist");
     FAILS("INSERT INTO chat.messages (id, _seq) VALUES (1, 2)", KL_E_INVALID_SQL, "_seq");
@@ -217,7 +217,7 @@ int main(void) {
         cmocka_unit_test_setup_teardown(insert_and_read, db_setup, db_teardown),
         cmocka_unit_test_setup_teardown(update_and_delete, db_setup, db_teardown),
         cmocka_unit_test_setup_teardown(rows_collapse, db_setup, db_teardown),
-        cmocka_unit_test_setup_teardown(insert_refusals, db_setup, db_teardown),
+        cmocka_unit_test_setup_teardown(insert_errors, db_setup, db_teardown),
         cmocka_unit_test_setup_teardown(every_type, db_setup, db_teardown),
         cmocka_unit_test_setup_teardown(parameters, db_setup, db_teardown),
         cmocka_unit_test_setup_teardown(streams, db_setup, db_teardown),

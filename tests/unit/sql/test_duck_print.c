@@ -198,9 +198,9 @@ static struct kl_slice sql_of(const struct printed *p) {
 
 static unsigned failures;
 
-static void check_text(const char *sql, const char *what, const char *got, const char *want, const char *printed) {
+static void check_text(const char *sql, const char *label, const char *got, const char *want, const char *printed) {
     if (strcmp(got, want) != 0) {
-        fprintf(stderr, "%s\n  %s: %s\n  want: %s\n  printed: %s\n", sql, what, got, want, printed);
+        fprintf(stderr, "%s\n  %s: %s\n  want: %s\n  printed: %s\n", sql, label, got, want, printed);
         failures++;
     }
 }
@@ -245,14 +245,14 @@ static void query(
 struct good {
     const char *sql, *names, *types, *rows;
 };
-static void all_good(const struct good *list, size_t n) {
+static void check_queries(const struct good *list, size_t n) {
     failures = 0;
     for (size_t i = 0; i < n; i++) {
         query(list[i].sql, list[i].names, list[i].types, list[i].rows, NULL, 0);
     }
     assert_int_equal(failures, 0);
 }
-#define GOOD(list) all_good(list, KL_LEN(list))
+#define GOOD(list) check_queries(list, KL_LEN(list))
 
 /* Checks select lists, aliases, ORDER BY, DISTINCT, LIMIT, VALUES and set operations. */
 static void test_selecting(void **state) {
@@ -532,7 +532,7 @@ static void test_functions(void **state) {
 }
 
 /* Calls each allowed function that no other test calls, to check that DuckDB supports it with the printed arguments. */
-static void test_the_rest_of_the_list(void **state) {
+static void test_remaining_functions(void **state) {
     static const struct good list[] = {
         {"SELECT bit_length('ab'), character_length('ab'), trim('a'), array_length(ARRAY[1,2], 1), "
          "array_length(ARRAY[1]), cardinality(ARRAY[1,2])",
@@ -586,7 +586,7 @@ static void test_the_rest_of_the_list(void **state) {
     GOOD(list);
 }
 
-static struct kl_val open_text(const char *s) {
+static struct kl_val untyped_text(const char *s) {
     struct kl_val v = kl_val_text(kl_slice_str(s));
     v.flags = KL_VAL_UNKNOWN;
     return v;
@@ -595,7 +595,7 @@ static struct kl_val open_text(const char *s) {
 /* Checks typed and untyped parameters in the positions where DuckDB needs to know their type. */
 static void test_parameters(void **state) {
     failures = 0;
-    struct kl_val p[] = {kl_val_i64(2), open_text("beta\\_%"), open_text("2024-02-01"), kl_val_bool(true)};
+    struct kl_val p[] = {kl_val_i64(2), untyped_text("beta\\_%"), untyped_text("2024-02-01"), kl_val_bool(true)};
     query("SELECT id FROM t WHERE id = $1", NULL, NULL, "2;", p, 1);
     query("SELECT id FROM t WHERE id = $1 AND s LIKE $2 AND d > $3 AND $4", NULL, NULL, "2;", p, 4);
     query("SELECT $1 + 1, $2, $2 || 'x', upper($2), $3::date + 1, $4", NULL, NULL,
@@ -616,14 +616,14 @@ static void test_parameters(void **state) {
     query("SELECT 10 / $1, 10 % $1, left('abc', $1), lpad('x', $1, '-'), round(1.235, $1)", NULL, NULL,
         "5|0|ab|-x|1.24;", p, 1);
     struct kl_val keys[] = {
-        open_text("k/y"), open_text("a"), kl_val_i64(0), open_text("[1, 3]"), open_text("{\"q\": 7}")};
+        untyped_text("k/y"), untyped_text("a"), kl_val_i64(0), untyped_text("[1, 3]"), untyped_text("{\"q\": 7}")};
     query("SELECT j ->> $1, j -> $2 -> 'b' -> $3, j ? $2 FROM t WHERE id = 1", NULL, NULL, "true|1|true;", keys, 3);
     query("SELECT id FROM t WHERE id = ANY($4) ORDER BY id", NULL, NULL, "1;3;", keys, 4);
     query("SELECT $5::json ->> 'q', $5 -> 'q'", NULL, NULL, "7|7;", keys, 5);
-    query("SELECT id FROM t WHERE id IN ($1, $2)", NULL, NULL, "1;2;", (struct kl_val[]){open_text("1"), kl_val_i64(2)},
-        2);
+    query("SELECT id FROM t WHERE id IN ($1, $2)", NULL, NULL, "1;2;",
+        (struct kl_val[]){untyped_text("1"), kl_val_i64(2)}, 2);
     query("SELECT id FROM t ORDER BY cosine_distance(e, $1), id LIMIT 1", NULL, NULL, "2;",
-        (struct kl_val[]){open_text("[0,1]")}, 1);
+        (struct kl_val[]){untyped_text("[0,1]")}, 1);
     query("SELECT n FROM generate_series($1, $2) n", NULL, NULL, "1;2;3;",
         (struct kl_val[]){kl_val_i64(1), kl_val_i64(3)}, 2);
     query("SELECT $1::text IS NULL, $1", NULL, NULL, "true|NULL;",
@@ -654,7 +654,7 @@ struct bad {
     enum kl_rc rc;
     const char *part; /* substring that the error message must contain, or NULL */
 };
-static void refused(const char *sql, enum kl_rc want, const char *part) {
+static void expect_rejected(const char *sql, enum kl_rc want, const char *part) {
     struct printed p;
     struct kl_err err = {0};
     enum kl_rc rc = print(sql, NULL, 0, &p, &err);
@@ -669,7 +669,7 @@ static void refused(const char *sql, enum kl_rc want, const char *part) {
 }
 
 /* Checks that the printer rejects inaccessible tables, file access, DuckDB's own functions and unsupported syntax. */
-static void test_what_is_refused(void **state) {
+static void test_rejected_queries(void **state) {
     static const struct bad list[] = {
         {"SELECT * FROM nothing", KL_E_NOT_FOUND, "Table not found: app.nothing"},
         {"SELECT * FROM nowhere.t", KL_E_NOT_FOUND, "Table not found: nowhere.t"},
@@ -734,7 +734,7 @@ static void test_what_is_refused(void **state) {
     };
     failures = 0;
     for (size_t i = 0; i < KL_LEN(list); i++) {
-        refused(list[i].sql, list[i].rc, list[i].part);
+        expect_rejected(list[i].sql, list[i].rc, list[i].part);
     }
     assert_int_equal(failures, 0);
 }
@@ -794,7 +794,7 @@ static void nest(char *out, size_t n, const char *open, const char *core, const 
 
 /* Checks that deeply nested queries are either rejected or run without a crash. */
 static void test_nesting_is_limited(void **state) {
-    static const char *const shapes[][3] = {
+    static const char *const patterns[][3] = {
         {"(SELECT ", "1", ")"},
         {"abs(", "1", ")"},
         {"- ", "id", ""},
@@ -807,10 +807,10 @@ static void test_nesting_is_limited(void **state) {
         {"", "(SELECT 1", " UNION SELECT 1"},
     };
     char *sql = kl_xmalloc(1 << 20);
-    for (size_t i = 0; i < KL_LEN(shapes); i++) {
+    for (size_t i = 0; i < KL_LEN(patterns); i++) {
         for (size_t n = 100; n <= 700; n += 600) {
-            nest(sql, n, shapes[i][0], shapes[i][1], shapes[i][2]);
-            if (strstr(shapes[i][1], "(SELECT")) {
+            nest(sql, n, patterns[i][0], patterns[i][1], patterns[i][2]);
+            if (strstr(patterns[i][1], "(SELECT")) {
                 strcat(sql, ")");
             }
             struct printed p;
@@ -859,7 +859,7 @@ static void test_many_tables(void **state) {
         kl_buf_printf(&sql, ", o AS a%d", i);
     }
     failures = 0;
-    refused(text_of(&sql), KL_E_UNSUPPORTED, "at most 256 tables");
+    expect_rejected(text_of(&sql), KL_E_UNSUPPORTED, "at most 256 tables");
     kl_buf_deinit(&sql);
     assert_int_equal(failures, 0);
 }
@@ -927,10 +927,10 @@ static void test_views(void **state) {
         {"SELECT t.id, (SELECT max(total) FROM v WHERE a = t.id) FROM t ORDER BY 1 LIMIT 1", NULL, NULL, "1|12;"},
     };
     GOOD(list);
-    refused("SELECT * FROM hidden", KL_E_PERMISSION_DENIED, "view app.hidden");
-    refused("SELECT * FROM orphan", KL_E_NOT_FOUND, "view app.orphan: Table not found: app.dropped");
-    refused("SELECT * FROM circle", KL_E_INVALID_SQL, "nested too deeply");
-    refused("SELECT * FROM params", KL_E_INVALID_PARAMETER, NULL);
+    expect_rejected("SELECT * FROM hidden", KL_E_PERMISSION_DENIED, "view app.hidden");
+    expect_rejected("SELECT * FROM orphan", KL_E_NOT_FOUND, "view app.orphan: Table not found: app.dropped");
+    expect_rejected("SELECT * FROM circle", KL_E_INVALID_SQL, "nested too deeply");
+    expect_rejected("SELECT * FROM params", KL_E_INVALID_PARAMETER, NULL);
     run_fails("SELECT * FROM stale", KL_E_EXEC, "column \"gone\" does not exist");
     assert_int_equal(failures, 0);
 }
@@ -942,10 +942,10 @@ int main(void) {
         cmocka_unit_test(test_grouping_and_windows),
         cmocka_unit_test(test_expressions),
         cmocka_unit_test(test_functions),
-        cmocka_unit_test(test_the_rest_of_the_list),
+        cmocka_unit_test(test_remaining_functions),
         cmocka_unit_test(test_parameters),
         cmocka_unit_test(test_hostile_names_and_strings),
-        cmocka_unit_test(test_what_is_refused),
+        cmocka_unit_test(test_rejected_queries),
         cmocka_unit_test(test_positions),
         cmocka_unit_test(test_errors_when_running),
         cmocka_unit_test(test_nesting_is_limited),

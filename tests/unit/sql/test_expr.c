@@ -34,7 +34,7 @@ static const struct column cols[] = {
     {"flag", {.id = KL_T_BOOLEAN}, true},
 };
 
-static struct kl_expr *built(const char *text, enum literals mode) {
+static struct kl_expr *build(const char *text, enum literals mode) {
     struct kl_expr *e = NULL;
     enum kl_rc rc = parse_text(&p, text, mode, &arena, cols, KL_LEN(cols), &e);
     if (rc != KL_OK) {
@@ -43,7 +43,7 @@ static struct kl_expr *built(const char *text, enum literals mode) {
     return e;
 }
 
-static enum kl_rc refused(const char *text) {
+static enum kl_rc try_build(const char *text) {
     struct kl_expr *e;
     return parse_text(&p, text, AS_CONST, &arena, cols, KL_LEN(cols), &e);
 }
@@ -61,9 +61,9 @@ static void row_of(struct kl_val *row) {
     row[7] = kl_val_null(KL_T_BOOLEAN);
 }
 
-static void gives(const char *text, const char *want) {
+static void expect_result(const char *text, const char *want) {
     for (int mode = 0; mode < LITERAL_MODES; mode++) {
-        struct kl_expr *e = built(text, (enum literals)mode);
+        struct kl_expr *e = build(text, (enum literals)mode);
         struct kl_session session = {.user = KL_S("ann"), .role = KL_ROLE_SERVICE};
         struct kl_eval ev = {.row = p.slots, .arena = &arena, .session = &session, .now_us = 1700000000123456};
         struct kl_buf out = {0};
@@ -79,7 +79,7 @@ static void gives(const char *text, const char *want) {
 /* ---- types, nullability, volatility, printing ---- */
 
 /* Checks that expressions have the same result types as in PostgreSQL. */
-static void types_are_postgresql_s(void **state) {
+static void types_match_postgresql(void **state) {
     static const struct {
         const char *sql;
         uint8_t id;
@@ -94,25 +94,25 @@ static void types_are_postgresql_s(void **state) {
         {"gen_random_uuid()", KL_T_UUID}, {"cosine_distance(v, '[1,2,3]')", KL_T_FLOAT},
         {"nullif(n, 2.5)", KL_T_DECIMAL}, {"'x'", KL_T_NULL}, {"null", KL_T_NULL}};
     for (size_t i = 0; i < KL_LEN(types); i++) {
-        if (kl_expr_type(built(types[i].sql, AS_CONST)).id != types[i].id) {
-            fail_msg("type of %s is %d", types[i].sql, kl_expr_type(built(types[i].sql, AS_CONST)).id);
+        if (kl_expr_type(build(types[i].sql, AS_CONST)).id != types[i].id) {
+            fail_msg("type of %s is %d", types[i].sql, kl_expr_type(build(types[i].sql, AS_CONST)).id);
         }
     }
-    struct kl_type sum = kl_expr_type(built("price + 1.234", AS_CONST));
+    struct kl_type sum = kl_expr_type(build("price + 1.234", AS_CONST));
     assert_int_equal(sum.scale, 3);
-    assert_int_equal(kl_expr_type(built("price * price", AS_CONST)).scale, 4);
+    assert_int_equal(kl_expr_type(build("price * price", AS_CONST)).scale, 4);
 }
 
 static void nullability_is_known(void **state) {
-    assert_false(kl_expr_nullable(built("id + 1", AS_CONST)));
-    assert_true(kl_expr_nullable(built("n + 1", AS_CONST)));
-    assert_false(kl_expr_nullable(built("coalesce(n, 1)", AS_CONST)));
-    assert_false(kl_expr_nullable(built("n is null", AS_CONST)));
-    assert_false(kl_expr_nullable(built("concat(name, 'x')", AS_CONST)));
-    assert_true(kl_expr_nullable(built("case when id = 1 then 2 end", AS_CONST)));
-    assert_false(kl_expr_nullable(built("case when flag then 1 else 2 end", AS_CONST)));
-    assert_true(kl_expr_nullable(built("nullif(id, 1)", AS_CONST)));
-    assert_true(kl_expr_nullable(built("doc -> 'a'", AS_CONST)));
+    assert_false(kl_expr_nullable(build("id + 1", AS_CONST)));
+    assert_true(kl_expr_nullable(build("n + 1", AS_CONST)));
+    assert_false(kl_expr_nullable(build("coalesce(n, 1)", AS_CONST)));
+    assert_false(kl_expr_nullable(build("n is null", AS_CONST)));
+    assert_false(kl_expr_nullable(build("concat(name, 'x')", AS_CONST)));
+    assert_true(kl_expr_nullable(build("case when id = 1 then 2 end", AS_CONST)));
+    assert_false(kl_expr_nullable(build("case when flag then 1 else 2 end", AS_CONST)));
+    assert_true(kl_expr_nullable(build("nullif(id, 1)", AS_CONST)));
+    assert_true(kl_expr_nullable(build("doc -> 'a'", AS_CONST)));
 }
 
 /* Checks that volatile functions are marked as such and return a valid new value at each evaluation. */
@@ -120,34 +120,34 @@ static void volatile_calls_differ_and_are_never_folded(void **state) {
     struct kl_snowflake ids;
     kl_snowflake_init(&ids, 1);
     struct kl_eval ev = {.arena = &arena, .ids = &ids};
-    struct kl_expr *e = built("snowflake_id()", AS_CONST);
+    struct kl_expr *e = build("snowflake_id()", AS_CONST);
     struct kl_val a, b;
-    assert_true(kl_expr_volatile(e) && kl_expr_volatile(built("snowflake_id() + 1", AS_CONST)));
-    assert_false(kl_expr_volatile(built("now()", AS_CONST)));
+    assert_true(kl_expr_volatile(e) && kl_expr_volatile(build("snowflake_id() + 1", AS_CONST)));
+    assert_false(kl_expr_volatile(build("now()", AS_CONST)));
     assert_int_equal(kl_expr_eval(e, &ev, &a, NULL), KL_OK);
     assert_int_equal(kl_expr_eval(e, &ev, &b, NULL), KL_OK);
     assert_true(b.i > a.i);
-    e = built("random()", AS_CONST);
+    e = build("random()", AS_CONST);
     assert_int_equal(kl_expr_eval(e, &ev, &a, NULL), KL_OK);
     assert_true(a.d >= 0 && a.d < 1);
-    e = built("uuid_v7()", AS_CONST);
+    e = build("uuid_v7()", AS_CONST);
     assert_int_equal(kl_expr_eval(e, &ev, &a, NULL), KL_OK);
     assert_true(a.len == 36 && a.type == KL_T_TEXT);
     struct kl_val uuid; /* the text result must be assignable to a UUID column */
     assert_int_equal(kl_val_cast(&a, KL_TYPE(UUID), KL_CAST_ASSIGN, &arena, &uuid, NULL), KL_OK);
-    e = built("gen_random_uuid()", AS_CONST);
+    e = build("gen_random_uuid()", AS_CONST);
     assert_int_equal(kl_expr_eval(e, &ev, &a, NULL), KL_OK);
     assert_true(a.len == 16 && ((unsigned char)a.s[6] >> 4) == 4);
-    e = built("ulid()", AS_CONST);
+    e = build("ulid()", AS_CONST);
     assert_int_equal(kl_expr_eval(e, &ev, &a, NULL), KL_OK);
     assert_int_equal(a.len, 26);
     ev.ids = NULL;
-    assert_int_equal(kl_expr_eval(built("snowflake_id()", AS_CONST), &ev, &a, NULL), KL_E_EXEC);
+    assert_int_equal(kl_expr_eval(build("snowflake_id()", AS_CONST), &ev, &a, NULL), KL_E_EXEC);
 }
 
 static void prints_as(const char *text, enum literals mode, const char *want) {
     struct kl_buf out = {0};
-    kl_expr_print(built(text, mode), &out);
+    kl_expr_print(build(text, mode), &out);
     kl_buf_putc(&out, '\0');
     assert_string_equal(out.data, want);
     kl_buf_deinit(&out);
@@ -169,27 +169,27 @@ static void prints_as_sql(void **state) {
 
 /* Checks that unknown functions and operators are reported as unsupported, and wrong argument types as type errors. */
 static void unknown_things_are_unsupported(void **state) {
-    assert_int_equal(refused("no_such_function(1)"), KL_E_UNSUPPORTED);
-    assert_int_equal(refused("json_object_keys(doc)"), KL_E_UNSUPPORTED);
-    assert_int_equal(refused("round(n::double precision, 1)"), KL_E_UNSUPPORTED);
-    assert_int_equal(refused("lower(n)"), KL_E_TYPE);
+    assert_int_equal(try_build("no_such_function(1)"), KL_E_UNSUPPORTED);
+    assert_int_equal(try_build("json_object_keys(doc)"), KL_E_UNSUPPORTED);
+    assert_int_equal(try_build("round(n::double precision, 1)"), KL_E_UNSUPPORTED);
+    assert_int_equal(try_build("lower(n)"), KL_E_TYPE);
     assert_string_equal(p.err.msg, "function lower(integer) does not exist");
     assert_int_equal(p.err.position, 1);
-    assert_int_equal(refused("lower()"), KL_E_TYPE);
-    assert_int_equal(refused("now(1)"), KL_E_TYPE);
-    assert_int_equal(refused("n || flag"), KL_E_TYPE);
+    assert_int_equal(try_build("lower()"), KL_E_TYPE);
+    assert_int_equal(try_build("now(1)"), KL_E_TYPE);
+    assert_int_equal(try_build("n || flag"), KL_E_TYPE);
     assert_string_equal(p.err.msg, "operator does not exist: integer || boolean");
-    assert_int_equal(refused("n + name"), KL_E_TYPE);
-    assert_int_equal(refused("- name"), KL_E_TYPE);
-    assert_int_equal(refused("n -> 'a'"), KL_E_TYPE);
-    assert_int_equal(refused("n = name"), KL_E_TYPE);
-    assert_int_equal(refused("n and flag"), KL_E_TYPE);
-    assert_int_equal(refused("n is true"), KL_E_TYPE);
-    assert_int_equal(refused("n like 'a'"), KL_E_TYPE);
-    assert_int_equal(refused("at = 'not a time'"), KL_E_TYPE);
+    assert_int_equal(try_build("n + name"), KL_E_TYPE);
+    assert_int_equal(try_build("- name"), KL_E_TYPE);
+    assert_int_equal(try_build("n -> 'a'"), KL_E_TYPE);
+    assert_int_equal(try_build("n = name"), KL_E_TYPE);
+    assert_int_equal(try_build("n and flag"), KL_E_TYPE);
+    assert_int_equal(try_build("n is true"), KL_E_TYPE);
+    assert_int_equal(try_build("n like 'a'"), KL_E_TYPE);
+    assert_int_equal(try_build("at = 'not a time'"), KL_E_TYPE);
     assert_non_null(strstr(p.err.msg, "not a time"));
-    assert_int_equal(refused("greatest(v, v, 1)"), KL_E_TYPE);
-    struct kl_expr *e, *arg = built("n", AS_CONST);
+    assert_int_equal(try_build("greatest(v, v, 1)"), KL_E_TYPE);
+    struct kl_expr *e, *arg = build("n", AS_CONST);
     assert_int_equal(kl_expr_op(&p.b, KL_S("##"), arg, arg, 3, &e, NULL), KL_E_UNSUPPORTED);
     assert_int_equal(kl_expr_op(&p.b, KL_S("*"), NULL, arg, 3, &e, NULL), KL_E_UNSUPPORTED);
 }
@@ -215,21 +215,21 @@ static void memory_is_limited(void **state) {
     struct kl_arena small;
     kl_arena_init(&small, 64 << 10);
     struct kl_eval ev = {.arena = &small, .row = p.slots};
-    struct kl_expr *e = built("repeat(name, 100000)", AS_CONST);
+    struct kl_expr *e = build("repeat(name, 100000)", AS_CONST);
     struct kl_val v;
     row_of(p.slots);
     assert_int_equal(kl_expr_eval(e, &ev, &v, NULL), KL_E_TOO_LARGE);
-    e = built("repeat(name, 9223372036854775807)", AS_CONST);
+    e = build("repeat(name, 9223372036854775807)", AS_CONST);
     row_of(p.slots);
     assert_int_equal(kl_expr_eval(e, &ev, &v, NULL), KL_E_TOO_LARGE);
-    e = built("lpad(name, 9223372036854775807)", AS_CONST);
+    e = build("lpad(name, 9223372036854775807)", AS_CONST);
     row_of(p.slots);
     assert_int_equal(kl_expr_eval(e, &ev, &v, NULL), KL_E_TOO_LARGE);
     kl_arena_deinit(&small);
 }
 
 static void parameters_are_checked(void **state) {
-    struct kl_expr *e = built("id + 5", AS_PARAM);
+    struct kl_expr *e = build("id + 5", AS_PARAM);
     struct kl_eval ev = {.arena = &arena, .row = p.slots};
     struct kl_val v, text = kl_val_text(KL_S("x"));
     row_of(p.slots);
@@ -248,7 +248,7 @@ static void a_filter_passes_only_true(void **state) {
     bool pass = false;
     assert_int_equal(kl_expr_test_row(NULL, &ev, &pass, NULL), KL_OK);
     assert_true(pass);
-    struct kl_expr *e = built("flag", AS_CONST);
+    struct kl_expr *e = build("flag", AS_CONST);
     row_of(p.slots);
     assert_int_equal(kl_expr_test_row(e, &ev, &pass, NULL), KL_OK);
     assert_false(pass);
@@ -259,53 +259,53 @@ static void a_filter_passes_only_true(void **state) {
 
 /* ---- statement context, JSON and vectors ---- */
 
-static void the_statement_answers(void **state) {
-    gives("current_user()", "ann");
-    gives("current_user_id()", "ann");
-    gives("user()", "ann");
-    gives("current_role()", "service");
-    gives("now()", "2023-11-14 22:13:20.123456+00");
-    gives("localtimestamp()", "2023-11-14 22:13:20.123456");
-    gives("current_date()", "2023-11-14");
-    gives("name || '!'", "bob!");
-    gives("price + 1", "13.50");
+static void values_from_statement_context(void **state) {
+    expect_result("current_user()", "ann");
+    expect_result("current_user_id()", "ann");
+    expect_result("user()", "ann");
+    expect_result("current_role()", "service");
+    expect_result("now()", "2023-11-14 22:13:20.123456+00");
+    expect_result("localtimestamp()", "2023-11-14 22:13:20.123456");
+    expect_result("current_date()", "2023-11-14");
+    expect_result("name || '!'", "bob!");
+    expect_result("price + 1", "13.50");
 }
 
 /* Checks the JSON operators and path functions, including missing keys and values of the wrong type. */
 static void json_is_read_by_path(void **state) {
-    gives("doc -> 'a' -> 0", "10");
-    gives("doc -> 'a' -> -1 ->> 'b'", "xé\n");
-    gives("json_get_str(doc, 'a', 1, 'b')", "xé\n");
-    gives("json_get_int(doc, 'a', 0)", "10");
-    gives("json_get_int(doc, 'f')", "NULL");
-    gives("json_get_float(doc, 'f')", "1.5");
-    gives("json_get_float(doc, 'a', 0)", "10");
-    gives("json_get_bool(doc, 't')", "true");
-    gives("json_get_bool(doc, 'f')", "NULL");
-    gives("json_get_str(doc, 'f')", "NULL");
-    gives("json_as_text(doc, 'f')", "1.5");
-    gives("doc ->> 'n'", "NULL");
-    gives("doc -> 'n'", "null");
-    gives("doc -> 'missing'", "NULL");
-    gives("doc -> 'a' -> 9", "NULL");
-    gives("doc -> 'a' -> -3", "NULL");
-    gives("json_length(doc)", "5");
-    gives("json_length(doc, 'a')", "2");
-    gives("json_length(doc, 't')", "NULL");
-    gives("json_contains(doc, 'a', 1)", "true");
-    gives("json_contains(doc, 'a', 2)", "false");
-    gives("doc ? 'a\"b'", "true");
-    gives("doc ->> 'a\"b'", "1");
-    gives("doc ? 'zz'", "false");
-    gives("'[\"x\", 1]' ? 'x'", "true");
-    gives("json_get_int('{\"a\": 1, \"a\": 2}', 'a')", "2");
-    gives("json_get_str('not json', 'a')", "NULL");
-    gives("doc -> null", "NULL");
+    expect_result("doc -> 'a' -> 0", "10");
+    expect_result("doc -> 'a' -> -1 ->> 'b'", "xé\n");
+    expect_result("json_get_str(doc, 'a', 1, 'b')", "xé\n");
+    expect_result("json_get_int(doc, 'a', 0)", "10");
+    expect_result("json_get_int(doc, 'f')", "NULL");
+    expect_result("json_get_float(doc, 'f')", "1.5");
+    expect_result("json_get_float(doc, 'a', 0)", "10");
+    expect_result("json_get_bool(doc, 't')", "true");
+    expect_result("json_get_bool(doc, 'f')", "NULL");
+    expect_result("json_get_str(doc, 'f')", "NULL");
+    expect_result("json_as_text(doc, 'f')", "1.5");
+    expect_result("doc ->> 'n'", "NULL");
+    expect_result("doc -> 'n'", "null");
+    expect_result("doc -> 'missing'", "NULL");
+    expect_result("doc -> 'a' -> 9", "NULL");
+    expect_result("doc -> 'a' -> -3", "NULL");
+    expect_result("json_length(doc)", "5");
+    expect_result("json_length(doc, 'a')", "2");
+    expect_result("json_length(doc, 't')", "NULL");
+    expect_result("json_contains(doc, 'a', 1)", "true");
+    expect_result("json_contains(doc, 'a', 2)", "false");
+    expect_result("doc ? 'a\"b'", "true");
+    expect_result("doc ->> 'a\"b'", "1");
+    expect_result("doc ? 'zz'", "false");
+    expect_result("'[\"x\", 1]' ? 'x'", "true");
+    expect_result("json_get_int('{\"a\": 1, \"a\": 2}', 'a')", "2");
+    expect_result("json_get_str('not json', 'a')", "NULL");
+    expect_result("doc -> null", "NULL");
 }
 
 /* Checks that the JSON reader never reads past the end of malformed input. Each prefix of a document gets its own heap
  * block, so that a sanitizer can detect such reads. */
-static void json_reader_stays_inside(void **state) {
+static void json_reader_stays_in_bounds(void **state) {
     static const char doc[] = " {\"a\\u00\": [1, {\"b\": \"\\ud83d\\ude00\\\"\"}, [[]]], \"c\": "
                               "tru, \"d\":-1.5e3, \"e\" : {\"f\":null}} ";
     for (size_t n = 0; n <= sizeof(doc) - 1; n++) {
@@ -330,29 +330,29 @@ static void json_reader_stays_inside(void **state) {
 }
 
 /* Checks the vector distance functions, and the errors for malformed vectors and mismatched dimensions. */
-static void vectors_are_measured(void **state) {
-    gives("cosine_distance(v, '[1, 0, 0]')", "0");
-    gives("cosine_distance(v, '[0,2,0]')", "1");
-    gives("cosine_distance(v, '[0,0,0]')", "1");
-    gives("cosine_distance(v, '[-1,0,0]')", "2");
-    gives("l2_distance(v, '[1,3,4]')", "5");
-    gives("inner_product(v, '[4,1,1]')", "4");
-    gives("l2_distance('[1,2]', '[1,2]')", "0");
-    gives("cosine_distance(v, null)", "NULL");
-    assert_int_equal(refused("cosine_distance(v, '[1,2]')"), KL_E_TYPE);
+static void vector_distances(void **state) {
+    expect_result("cosine_distance(v, '[1, 0, 0]')", "0");
+    expect_result("cosine_distance(v, '[0,2,0]')", "1");
+    expect_result("cosine_distance(v, '[0,0,0]')", "1");
+    expect_result("cosine_distance(v, '[-1,0,0]')", "2");
+    expect_result("l2_distance(v, '[1,3,4]')", "5");
+    expect_result("inner_product(v, '[4,1,1]')", "4");
+    expect_result("l2_distance('[1,2]', '[1,2]')", "0");
+    expect_result("cosine_distance(v, null)", "NULL");
+    assert_int_equal(try_build("cosine_distance(v, '[1,2]')"), KL_E_TYPE);
     assert_string_equal(p.err.msg, "COSINE_DISTANCE() dimension mismatch: row has 3, query has 2");
-    assert_int_equal(refused("cosine_distance(v, '[]')"), KL_E_EXEC);
-    assert_int_equal(refused("cosine_distance(v, '[1,,2]')"), KL_E_TYPE);
-    assert_int_equal(refused("cosine_distance(v, '[1,2,]')"), KL_E_TYPE);
-    assert_int_equal(refused("cosine_distance(v, 'abc')"), KL_E_TYPE);
-    gives("l2_distance('[1,2]'::text, '[1,2,3]'::text)",
+    assert_int_equal(try_build("cosine_distance(v, '[]')"), KL_E_EXEC);
+    assert_int_equal(try_build("cosine_distance(v, '[1,,2]')"), KL_E_TYPE);
+    assert_int_equal(try_build("cosine_distance(v, '[1,2,]')"), KL_E_TYPE);
+    assert_int_equal(try_build("cosine_distance(v, 'abc')"), KL_E_TYPE);
+    expect_result("l2_distance('[1,2]'::text, '[1,2,3]'::text)",
         "ERROR: L2_DISTANCE() dimension mismatch: row has 2, query has 3");
 }
 
 int main(void) {
 #define T(f) cmocka_unit_test_setup_teardown(f, setup, teardown)
     const struct CMUnitTest tests[] = {
-        T(types_are_postgresql_s),
+        T(types_match_postgresql),
         T(nullability_is_known),
         T(volatile_calls_differ_and_are_never_folded),
         T(prints_as_sql),
@@ -361,10 +361,10 @@ int main(void) {
         T(memory_is_limited),
         T(parameters_are_checked),
         T(a_filter_passes_only_true),
-        T(the_statement_answers),
+        T(values_from_statement_context),
         T(json_is_read_by_path),
-        T(json_reader_stays_inside),
-        T(vectors_are_measured),
+        T(json_reader_stays_in_bounds),
+        T(vector_distances),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -27,7 +27,7 @@ static bool same(const char *got, const char *want) {
 }
 
 /* Evaluates every case in every literal mode, and prints all mismatches before it fails. */
-static void cases_agree(void **state) {
+static void results_match_postgresql(void **state) {
     static const char *const modes[] = {"constants", "parameters", "columns"};
     struct kl_arena arena;
     struct kl_buf out = {0};
@@ -58,6 +58,6 @@ int main(void) {
         }
         return 0;
     }
-    const struct CMUnitTest tests[] = {cmocka_unit_test(cases_agree)};
+    const struct CMUnitTest tests[] = {cmocka_unit_test(results_match_postgresql)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

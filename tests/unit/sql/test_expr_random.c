@@ -22,7 +22,7 @@ static uint64_t rnd(uint64_t n) {
 
 /* ---- expression trees: integers and booleans with NULLs and errors ---- */
 
-enum outcome { VALUE, IS_NULL, OVERFLOW, DIV_ZERO, ONE_OF_BOTH };
+enum outcome { VALUE, IS_NULL, OVERFLOW, DIV_ZERO, EITHER_ERROR };
 struct model {
     enum outcome out;
     int64_t v;
@@ -46,14 +46,14 @@ static struct kl_expr *gen_bool(struct kl_expr_builder *b, const struct row *r, 
  * because the evaluation order is unspecified. */
 static struct model fail_either(struct model a, struct model b) {
     if (a.out > IS_NULL && b.out > IS_NULL && a.out != b.out) {
-        return (struct model){ONE_OF_BOTH, 0};
+        return (struct model){EITHER_ERROR, 0};
     }
     return a.out > IS_NULL ? a : b;
 }
 
 /* Returns true if `e` is a NULL that does not depend on the row, while `other` does depend on it. A strict operator
  * then yields NULL without evaluating `other`. */
-static bool ends(const struct kl_expr *e, struct model m, const struct kl_expr *other) {
+static bool folds_to_null(const struct kl_expr *e, struct model m, const struct kl_expr *other) {
     return m.out == IS_NULL && !(e->flags & KL_EXPR_ROW) && (other->flags & KL_EXPR_ROW);
 }
 
@@ -137,7 +137,7 @@ static struct kl_expr *gen_int(struct kl_expr_builder *b, const struct row *r, i
     }
     char op = "+-*/%"[rnd(5)];
     assert_int_equal(kl_expr_op(b, kl_slice(&op, 1), l, right, 0, &e, NULL), KL_OK);
-    *m = ends(l, x, right) || ends(right, y, l) ? (struct model){IS_NULL, 0} : model_arith(op, x, y);
+    *m = folds_to_null(l, x, right) || folds_to_null(right, y, l) ? (struct model){IS_NULL, 0} : model_arith(op, x, y);
     return e;
 }
 
@@ -185,7 +185,7 @@ static struct kl_expr *gen_bool(struct kl_expr_builder *b, const struct row *r, 
     struct kl_expr *l = gen_int(b, r, d, &x), *right = gen_int(b, r, d, &y);
     int op = (int)rnd(6);
     assert_int_equal(kl_expr_op(b, kl_slice_str(ops[op]), l, right, 0, &e, NULL), KL_OK);
-    *m = ends(l, x, right) || ends(right, y, l) ? (struct model){IS_NULL, 0} : model_cmp(op, x, y);
+    *m = folds_to_null(l, x, right) || folds_to_null(right, y, l) ? (struct model){IS_NULL, 0} : model_cmp(op, x, y);
     return e;
 }
 
@@ -215,7 +215,7 @@ static void trees_agree_with_the_model(void **state) {
         } else {
             value = boolean ? v.b : v.i;
         }
-        bool same = m.out == ONE_OF_BOTH ? got > IS_NULL : got == m.out;
+        bool same = m.out == EITHER_ERROR ? got > IS_NULL : got == m.out;
         if (!same || (got == VALUE && value != m.v)) {
             struct kl_buf text = {0};
             kl_expr_print(e, &text);
@@ -243,7 +243,7 @@ static bool naive_like(const char *t, const char *p) {
 }
 
 /* Compares LIKE with the naive matcher on random strings and patterns. */
-static void like_agrees_with_the_textbook(void **state) {
+static void like_agrees_with_naive_matcher(void **state) {
     for (int round = 0; round < 200000; round++) {
         char t[12] = "", p[10] = "";
         size_t nt = rnd(11), np = rnd(9);
@@ -401,7 +401,7 @@ static void integers_overflow_at_their_type(void **state) {
 
 /* Checks that matching stays correct when patterns are evicted from the regex cache, and that the complexity limit
  * rejects huge patterns but accepts realistic ones. */
-static void regular_expressions_hold_their_cache(void **state) {
+static void regex_cache_and_complexity_limit(void **state) {
     struct kl_arena arena;
     struct kl_buf out = {0};
     kl_arena_init(&arena, 0);
@@ -437,13 +437,13 @@ int main(void) {
     state_ = seed * 2654435761u + 88172645463325252ull;
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(trees_agree_with_the_model),
-        cmocka_unit_test(like_agrees_with_the_textbook),
+        cmocka_unit_test(like_agrees_with_naive_matcher),
         cmocka_unit_test(ilike_agrees_with_like_in_lower_case),
         cmocka_unit_test(decimals_are_exact),
         cmocka_unit_test(quotients_are_rounded_once),
         cmocka_unit_test(wide_decimals_shrink_or_fail),
         cmocka_unit_test(integers_overflow_at_their_type),
-        cmocka_unit_test(regular_expressions_hold_their_cache),
+        cmocka_unit_test(regex_cache_and_complexity_limit),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -53,7 +53,7 @@ static struct kl_val draw_value(uint8_t type, size_t shared, bool odd, char *tex
 }
 
 /* Sorts random rows by up to three keys and checks each adjacent pair with kl_order_compare. */
-static void sorts_as_comparing_does(void **state) {
+static void sort_agrees_with_comparison(void **state) {
     static struct kl_order_item items[ROWS];
     for (unsigned seed = 0; seed < 600; seed++) {
         srandom(seed);
@@ -81,6 +81,6 @@ static void sorts_as_comparing_does(void **state) {
 }
 
 int main(void) {
-    const struct CMUnitTest tests[] = {cmocka_unit_test(sorts_as_comparing_does)};
+    const struct CMUnitTest tests[] = {cmocka_unit_test(sort_agrees_with_comparison)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

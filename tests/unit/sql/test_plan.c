@@ -271,7 +271,7 @@ static void text(struct kl_buf *b, int depth) {
 }
 
 /* Runs random queries once by fingerprint and once from their original text, and compares the result codes and rows. */
-static void one_meaning(void **state) {
+static void fingerprinting_preserves_results(void **state) {
     seed = unit_seed();
     tables();
     RUN("INSERT INTO app.t VALUES (1, 'hello', 7, 1.25), (2, NULL, -3, NULL), (3, '', NULL, "
@@ -343,7 +343,7 @@ int main(void) {
         cmocka_unit_test_setup_teardown(fallbacks, db_setup, db_teardown),
         cmocka_unit_test_setup_teardown(eviction, db_setup, db_teardown),
         cmocka_unit_test_setup_teardown(lifetime, db_setup, db_teardown),
-        cmocka_unit_test_setup_teardown(one_meaning, db_setup, db_teardown),
+        cmocka_unit_test_setup_teardown(fingerprinting_preserves_results, db_setup, db_teardown),
         cmocka_unit_test_setup_teardown(hit_cost, db_setup, db_teardown),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

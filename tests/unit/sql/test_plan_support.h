@@ -14,7 +14,7 @@
 #include <unistd.h>
 
 #include "sql/stmt.h"
-#include "sql/plan/shape.h"
+#include "sql/plan/fingerprint.h"
 
 #define MAX_ROWS 3000
 struct mem_row {

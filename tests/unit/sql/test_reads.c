@@ -14,14 +14,14 @@
 
 static void add_read(struct kl_reads *r, uint32_t table, uint64_t key, uint64_t lo, uint64_t hi) {
     KL_GROW(r->all, r->cap, r->n + 1);
-    r->all[r->n++] = (struct kl_read){.shape = {table, 1, 1, {0}, 1}, .key = key, .lo = lo, .hi = hi};
+    r->all[r->n++] = (struct kl_read){.columns = {table, 1, 1, {0}, 1}, .key = key, .lo = lo, .hi = hi};
 }
 
 /* Returns a bitmap of the rows of table 1 that the reads cover. */
 static uint64_t rows_of(const struct kl_read *reads, size_t n) {
     uint64_t rows = 0;
     for (size_t i = 0; i < n; i++) {
-        for (uint64_t at = reads[i].lo; reads[i].shape.table == 1 && at <= reads[i].hi; at++) {
+        for (uint64_t at = reads[i].lo; reads[i].columns.table == 1 && at <= reads[i].hi; at++) {
             rows |= UINT64_C(1) << (reads[i].key * VALUES + at);
         }
     }
@@ -35,7 +35,7 @@ static const struct kl_read *random_reads(struct kl_reads *r, size_t most, size_
     }
     uint64_t noted = rows_of(r->all, r->n);
     kl_reads_finish(r);
-    const struct kl_read *reads = kl_reads_of(r, 1, ret_n);
+    const struct kl_read *reads = kl_reads_for_table(r, 1, ret_n);
     assert_int_equal(rows_of(reads, *ret_n), noted);
     for (size_t i = 1; i < *ret_n; i++) {
         assert_true(reads[i - 1].key < reads[i].key || reads[i - 1].hi < reads[i].lo);
@@ -61,18 +61,18 @@ static void merged_and_covered(void **state) {
     assert_true(covered > 100);
 }
 
-static void too_many_are_the_whole_table(void **state) {
+static void too_many_reads_become_a_whole_table_read(void **state) {
     struct kl_reads r = {0};
-    const struct kl_read whole = kl_reads_whole(1);
+    const struct kl_read whole = kl_reads_whole_table(1);
     size_t n;
     for (uint64_t key = 0; key < 2000; key++) {
         add_read(&r, 1, key, 0, 1);
         add_read(&r, 2, key % 5, 0, 1);
     }
     kl_reads_finish(&r);
-    assert_int_equal(kl_reads_cmp(kl_reads_of(&r, 1, &n), &whole), 0);
+    assert_int_equal(kl_reads_cmp(kl_reads_for_table(&r, 1, &n), &whole), 0);
     assert_int_equal(n, 1);
-    kl_reads_of(&r, 2, &n);
+    kl_reads_for_table(&r, 2, &n);
     assert_int_equal(n, 5);
     kl_reads_deinit(&r);
 }
@@ -80,7 +80,7 @@ static void too_many_are_the_whole_table(void **state) {
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(merged_and_covered),
-        cmocka_unit_test(too_many_are_the_whole_table),
+        cmocka_unit_test(too_many_reads_become_a_whole_table_read),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

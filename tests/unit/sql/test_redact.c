@@ -25,7 +25,7 @@ static const char *redact(const char *sql, size_t max) {
 }
 
 /* Checks that literals, passwords and comments are removed, and that the output is truncated at a malformed quote. */
-static void shapes(void **state) {
+static void statements_are_redacted(void **state) {
     (void)state;
     static const char *const cases[][2] = {
         {"", ""},
@@ -92,7 +92,7 @@ static void messages(void **state) {
     }
 }
 
-static void cut(void **state) {
+static void long_statements_are_truncated(void **state) {
     (void)state;
     assert_string_equal(redact("SELECT abc FROM t", 12), "SELECT abc...");
     assert_string_equal(redact("SELECT 'a very long text that is one mark in the end'", 8), "SELECT...");
@@ -129,7 +129,7 @@ static void random_literals(void **state) {
 }
 
 int main(void) {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(shapes), cmocka_unit_test(messages), cmocka_unit_test(cut), cmocka_unit_test(random_literals)};
+    const struct CMUnitTest tests[] = {cmocka_unit_test(statements_are_redacted), cmocka_unit_test(messages),
+        cmocka_unit_test(long_statements_are_truncated), cmocka_unit_test(random_literals)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -47,13 +47,13 @@ static bool matches(unsigned flags, const char *text, struct kl_steps *steps) {
 }
 
 /* Checks that compilation terminates when nested counts would repeat an empty pattern 255^20 times. */
-static void what_is_empty_is_not_repeated(void **state) {
+static void empty_patterns_are_not_expanded(void **state) {
     static const char *const empty[] = {"", "()", "(?:|)", "(?:()())", "()\\1\\1"};
     for (size_t i = 0; i < KL_LEN(empty); i++) {
         begin("(?:", 20);
         add(empty[i], 1);
         add("){255}", 20);
-        struct kl_steps steps = kl_steps_until((struct kl_until){0});
+        struct kl_steps steps = kl_steps_with_deadline((struct kl_deadline){0});
         struct kl_regex *re = NULL;
         enum kl_rc rc = compile(0, &steps, &re);
         assert_true(rc == KL_OK || rc == KL_E_EXEC);
@@ -66,7 +66,7 @@ static void what_is_empty_is_not_repeated(void **state) {
 
 /* Checks that compilation fails if each group refers to the previous one twice, which would expand to 2^98 empty
  * nodes. */
-static void references_to_references_end(void **state) {
+static void nested_backreferences_are_limited(void **state) {
     begin("()", 1);
     for (int i = 1; i < 99; i++) {
         char part[16];
@@ -77,7 +77,7 @@ static void references_to_references_end(void **state) {
     assert_int_equal(compile(0, NULL, &re), KL_E_EXEC);
 }
 
-static void many_units_are_refused(void **state) {
+static void oversized_patterns_are_rejected(void **state) {
     struct kl_regex *re;
     begin("()", 1);
     add("\\1", 32766);
@@ -102,7 +102,7 @@ static void compiling_is_charged(void **state) {
 }
 
 /* Checks character sets with unsorted and overlapping ranges, with and without case folding. */
-static void ranges_are_put_in_order(void **state) {
+static void unsorted_ranges_match_correctly(void **state) {
     begin("^[^яю\\u0410-\\u0420b-dЕ-Жa-cx\\u0420-\\u0425]$", 1);
     static const char *const in[] = {"я", "ю", "А", "Р", "Х", "Е", "a", "d", "x"};
     static const char *const out[] = {"э", "Ц", "Џ", "e", "w", "y", "€", "😀"};
@@ -140,14 +140,14 @@ static void a_large_set_costs_little_more(void **state) {
         memcpy(text + 2 * i, "я", 3);
     }
     for (int fold = 0; fold < 2; fold++) {
-        struct kl_steps steps = kl_steps_until((struct kl_until){0});
+        struct kl_steps steps = kl_steps_with_deadline((struct kl_deadline){0});
         assert_true(matches(fold ? KL_REGEX_FOLD : 0, text, &steps));
         int64_t each = (KL_BRIEF_STEPS - steps.left) / 1000;
         assert_in_range(each, 10, 100);
     }
 }
 
-static void nested_looks_are_limited(void **state) {
+static void nested_lookarounds_are_limited(void **state) {
     struct kl_regex *re;
     begin("(?=", 9);
     add(")", 9);
@@ -162,7 +162,7 @@ static void nested_looks_are_limited(void **state) {
 
 /* Checks that large patterns are not cached. Each one would retain megabytes, and as much again for every level of
  * lookaround. */
-static void large_patterns_are_not_kept(void **state) {
+static void large_patterns_are_not_cached(void **state) {
     struct kl_err err;
     size_t before = mallinfo2().uordblks + mallinfo2().hblkhd;
     for (int i = 0; i < 20; i++) {
@@ -180,14 +180,14 @@ static void large_patterns_are_not_kept(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(what_is_empty_is_not_repeated),
-        cmocka_unit_test(references_to_references_end),
-        cmocka_unit_test(many_units_are_refused),
+        cmocka_unit_test(empty_patterns_are_not_expanded),
+        cmocka_unit_test(nested_backreferences_are_limited),
+        cmocka_unit_test(oversized_patterns_are_rejected),
         cmocka_unit_test(compiling_is_charged),
-        cmocka_unit_test(ranges_are_put_in_order),
+        cmocka_unit_test(unsorted_ranges_match_correctly),
         cmocka_unit_test(a_large_set_costs_little_more),
-        cmocka_unit_test(nested_looks_are_limited),
-        cmocka_unit_test(large_patterns_are_not_kept),
+        cmocka_unit_test(nested_lookarounds_are_limited),
+        cmocka_unit_test(large_patterns_are_not_cached),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

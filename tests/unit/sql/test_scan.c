@@ -158,7 +158,7 @@ static enum kl_rc depth_of(const char *head, const char *unit, size_t n, const c
     return rc;
 }
 
-static void deep(void **state) {
+static void deep_nesting_is_rejected(void **state) {
     static const struct {
         const char *head, *unit;
     } nests[] = {{"SELECT ", "("}, {"SELECT ", "NOT "}, {"SELECT ", "- "}, {"SELECT 1", "+1"},
@@ -174,7 +174,7 @@ static void deep(void **state) {
     }
 }
 
-static void flat(void **state) {
+static void long_flat_lists_are_accepted(void **state) {
     assert_int_equal(depth_of("SELECT 1 WHERE a = 1", " AND b = -1", 20000, ""), KL_OK);
     assert_int_equal(depth_of("SELECT 1 WHERE a = 1", " OR (b = 1 AND c LIKE 'x')", 20000, ""), KL_OK);
     assert_int_equal(depth_of("SELECT 1 WHERE a IN (1", ", -1 + 2", 20000, ")"), KL_OK);
@@ -219,7 +219,8 @@ static int teardown(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {cmocka_unit_test(kinds), cmocka_unit_test(strings), cmocka_unit_test(numbers),
-        cmocka_unit_test(bytes), cmocka_unit_test(deep), cmocka_unit_test(flat),
-        cmocka_unit_test(depth_cannot_hide_in_quotes), cmocka_unit_test(adjacent_operators)};
+        cmocka_unit_test(bytes), cmocka_unit_test(deep_nesting_is_rejected),
+        cmocka_unit_test(long_flat_lists_are_accepted), cmocka_unit_test(depth_cannot_hide_in_quotes),
+        cmocka_unit_test(adjacent_operators)};
     return cmocka_run_group_tests(tests, setup, teardown);
 }

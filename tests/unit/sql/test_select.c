@@ -143,7 +143,7 @@ static int setup(void **state) {
     return 0;
 }
 
-static void forget_result(void) {
+static void clear_result(void) {
     for (size_t i = 0; i < f.sink.n; i++) {
         free(f.sink.lines[i]);
     }
@@ -153,7 +153,7 @@ static void forget_result(void) {
 }
 
 static int teardown(void **state) {
-    forget_result();
+    clear_result();
     kl_arena_deinit(&f.arena);
     kl_arena_deinit(&f.eval_arena);
     return 0;
@@ -175,7 +175,7 @@ static void by(const char *text, bool descending, bool nulls_first) {
 }
 
 static enum kl_rc run(void) {
-    forget_result();
+    clear_result();
     struct kl_eval ev = {.arena = &f.eval_arena};
     size_t used = f.eval_arena.used;
     enum kl_rc rc = kl_select_run(&f.sel, &ev, &f.table.source, &f.sink.sink, &f.limits, &f.err);
@@ -231,7 +231,7 @@ static void streams_filters_projects(void **state) {
     expect("");
 }
 
-static void limits_must_make_sense(void **state) {
+static void invalid_limit_and_offset_are_rejected(void **state) {
     five_rows();
     out("k");
     f.sel.limit = ex("-1");
@@ -246,7 +246,7 @@ static void limits_must_make_sense(void **state) {
 }
 
 /* Checks that errors from an expression, the source and the sink reach the caller. */
-static void errors_pass_through(void **state) {
+static void errors_are_propagated(void **state) {
     five_rows();
     out("10 / (k - 2)");
     assert_int_equal(run(), KL_E_EXEC);
@@ -345,7 +345,7 @@ static void order_agrees_with_qsort(void **state) {
 }
 
 /* Checks that the sort is stable, with and without LIMIT. */
-static void ties_keep_the_order_of_the_source(void **state) {
+static void sort_is_stable(void **state) {
     for (size_t i = 0; i < 1000; i++) {
         put(i, (int64_t)(i % 3), "x", (int64_t)i * 100);
     }
@@ -381,7 +381,7 @@ static void sorting_has_a_budget(void **state) {
 /* ---- execution limits ---- */
 
 /* Checks that a scan of more than max_scan_rows rows fails with KL_E_COSTLY before anything reaches the sink. */
-static void a_long_scan_is_given_back(void **state) {
+static void a_long_scan_fails_as_costly(void **state) {
     for (size_t i = 0; i < 1000; i++) {
         put(i, (int64_t)i, "x", 0);
     }
@@ -407,7 +407,7 @@ static void a_long_scan_is_given_back(void **state) {
     assert_false(f.sink.begun);
 }
 
-static void stops_when_told(void **state) {
+static void stops_on_cancellation_and_timeout(void **state) {
     five_rows();
     out("k");
     _Atomic bool cancelled = true;
@@ -518,14 +518,14 @@ int main(void) {
 #define T(test) cmocka_unit_test_setup_teardown(test, setup, teardown)
     const struct CMUnitTest tests[] = {
         T(streams_filters_projects),
-        T(limits_must_make_sense),
-        T(errors_pass_through),
+        T(invalid_limit_and_offset_are_rejected),
+        T(errors_are_propagated),
         T(orders_as_postgresql),
         T(order_agrees_with_qsort),
-        T(ties_keep_the_order_of_the_source),
+        T(sort_is_stable),
         T(sorting_has_a_budget),
-        T(a_long_scan_is_given_back),
-        T(stops_when_told),
+        T(a_long_scan_fails_as_costly),
+        T(stops_on_cancellation_and_timeout),
         T(aggregates_follow_postgresql),
         T(aggregates_of_other_types),
         T(sums_do_not_wrap),

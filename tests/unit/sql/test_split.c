@@ -59,7 +59,7 @@ static void statements(void **state) {
 }
 
 /* Checks the errors for empty input, unterminated quotes and comments, invalid bytes and exceeded limits. */
-static void refusals(void **state) {
+static void invalid_input_is_rejected(void **state) {
     FAILS("", KL_E_EMPTY_SQL, "No SQL");
     FAILS(" ;; -- nothing\n /* at all */", KL_E_EMPTY_SQL, "No SQL");
     FAILS("SELECT 'a", KL_E_BATCH_PARSE, "Unterminated quoted string in SQL batch");
@@ -98,6 +98,6 @@ static int teardown(void **state) {
 }
 
 int main(void) {
-    const struct CMUnitTest tests[] = {cmocka_unit_test(statements), cmocka_unit_test(refusals)};
+    const struct CMUnitTest tests[] = {cmocka_unit_test(statements), cmocka_unit_test(invalid_input_is_rejected)};
     return cmocka_run_group_tests(tests, setup, teardown);
 }

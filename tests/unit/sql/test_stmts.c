@@ -135,7 +135,7 @@ static void settings(void **state) {
 }
 
 /* ---- indexes ---- */
-static void make_tables(void) {
+static void create_tables(void) {
     RUN("CREATE NAMESPACE app");
     RUN("CREATE USER TABLE app.m (id BIGINT PRIMARY KEY, room TEXT, n INT NOT NULL, at TIMESTAMP "
         "DEFAULT NOW(), j JSON, v EMBEDDING(3))");
@@ -145,7 +145,7 @@ static void make_tables(void) {
 
 /* Checks CREATE INDEX and DROP INDEX: accepted syntax, unsupported options, errors and permissions. */
 static void indexes(void **state) {
-    make_tables();
+    create_tables();
     struct kl_plan *p = plan("CREATE INDEX m_room ON app.m (room)");
     assert_int_equal(p->kind, KL_PLAN_CREATE_INDEX);
     IS(p->index->name, "m_room");
@@ -324,7 +324,7 @@ static void defaults(void **state) {
 
 /* ---- views, CREATE TABLE AS ---- */
 static void views(void **state) {
-    make_tables();
+    create_tables();
     db.executor = KL_EXECUTOR_AUTO;
     struct kl_table *v = table("app", "v");
     assert_int_equal(v->type, KL_TABLE_VIEW);
@@ -373,7 +373,7 @@ static void views(void **state) {
 
 /* Checks CREATE TABLE AS: column lists, options, WITH NO DATA, errors and permissions. */
 static void table_as(void **state) {
-    make_tables();
+    create_tables();
     db.executor = KL_EXECUTOR_AUTO;
     struct kl_plan *p = plan("CREATE TABLE app.c AS SELECT id, room FROM app.m");
     assert_int_equal(p->kind, KL_PLAN_CREATE_TABLE_AS);
@@ -415,7 +415,7 @@ static struct kl_alter *alter(const char *sql, enum kl_alter_op op) {
 
 /* Checks the plan and the errors of each ALTER TABLE operation. */
 static void alters(void **state) {
-    make_tables();
+    create_tables();
     struct kl_alter *a;
     alter("ALTER TABLE app.m ALTER COLUMN room SET NOT NULL", KL_ALTER_SET_NOT_NULL);
     alter("ALTER TABLE ONLY app.m ALTER n DROP NOT NULL", KL_ALTER_DROP_NOT_NULL);
@@ -487,7 +487,7 @@ static void alters(void **state) {
 
 /* Checks setting and removing comments on tables, views and columns. */
 static void comments(void **state) {
-    make_tables();
+    create_tables();
     RUN("COMMENT ON TABLE app.m IS 'all of it'");
     assert_string_equal(table("app", "m")->comment, "all of it");
     RUN("comment on column app.m.Room is 'where it''s said';");
@@ -565,7 +565,7 @@ static void storages(void **state) {
 
 /* ---- SHOW and DESCRIBE ---- */
 static void listings(void **state) {
-    make_tables();
+    create_tables();
     assert_int_equal(plan("SHOW COLUMNS FROM app.m")->kind, KL_PLAN_DESCRIBE);
     assert_int_equal(plan("SHOW COLUMNS IN m FROM app;")->kind, KL_PLAN_DESCRIBE);
     assert_int_equal(plan("DESC VIEW app.v")->kind, KL_PLAN_DESCRIBE);
@@ -657,7 +657,7 @@ static void history(void **state) {
 
 /* Checks that every prefix of a statement either binds or fails with a valid error position, and that the parser never
  * reads past the end of its input. */
-static void cut_short(void **state) {
+static void truncated_statements(void **state) {
     static const char *const statements[] = {
         "CREATE UNIQUE INDEX CONCURRENTLY IF NOT EXISTS i ON ONLY app.m USING btree (room ASC)",
         "CREATE TABLE app.z (a INT DEFAULT 1 + (2 * 3) CHECK (a > (1)) UNIQUE, UNIQUE (a))",
@@ -671,7 +671,7 @@ static void cut_short(void **state) {
         "START TRANSACTION ISOLATION LEVEL READ COMMITTED, READ ONLY, NOT DEFERRABLE",
         "SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL SERIALIZABLE", "SET DateStyle = 'ISO', MDY",
         "SHOW COLUMNS FROM m IN app", "SHOW CREATE TABLE app.m", "DROP INDEX CONCURRENTLY IF EXISTS app.i RESTRICT"};
-    make_tables();
+    create_tables();
     for (size_t i = 0; i < KL_LEN(statements); i++) {
         size_t len = strlen(statements[i]);
         for (size_t n = 1; n <= len; n++) {
@@ -701,6 +701,6 @@ static int teardown(void **state) {
 int main(void) {
     const struct CMUnitTest tests[] = {TEST(transactions), TEST(settings), TEST(indexes), TEST(constraints),
         TEST(defaults), TEST(views), TEST(table_as), TEST(alters), TEST(comments), TEST(storages), TEST(listings),
-        TEST(show_create), TEST(history), TEST(cut_short)};
+        TEST(show_create), TEST(history), TEST(truncated_statements)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -3,34 +3,34 @@
  * would come from DuckDB, the tests check the generated SQL instead of running it. */
 #include "test_plan_support.h"
 
-#define MAX_GIVEN 64
+#define MAX_QUERY_ROWS 64
 static struct {
     struct kl_sink sink;
     size_t n_cols, n;
-    struct kl_val vals[MAX_GIVEN][20];
-} given;
+    struct kl_val vals[MAX_QUERY_ROWS][20];
+} query_rows;
 
-static enum kl_rc given_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
+static enum kl_rc query_rows_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     (void)s, (void)cols, (void)err;
-    given.n_cols = n;
+    query_rows.n_cols = n;
     return KL_OK;
 }
-static enum kl_rc given_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
+static enum kl_rc query_rows_add(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
     (void)s, (void)err;
-    assert_true(given.n < MAX_GIVEN && given.n_cols <= 20);
-    for (size_t i = 0; i < given.n_cols; i++) {
-        assert_true(kl_val_dup(&db.rows_arena, &vals[i], &given.vals[given.n][i]));
+    assert_true(query_rows.n < MAX_QUERY_ROWS && query_rows.n_cols <= 20);
+    for (size_t i = 0; i < query_rows.n_cols; i++) {
+        assert_true(kl_val_dup(&db.rows_arena, &vals[i], &query_rows.vals[query_rows.n][i]));
     }
-    given.n++;
+    query_rows.n++;
     return KL_OK;
 }
-static void given_end(struct kl_sink *s, uint64_t n) { (void)s, (void)n; }
+static void query_rows_end(struct kl_sink *s, uint64_t n) { (void)s, (void)n; }
 
 /* Runs the source query of a write statement with the native executor, and collects its result in query_rows. */
 static enum kl_rc run_query(const struct kl_bound *b) {
     struct kl_bound inner;
-    memset(&given, 0, sizeof(given));
-    given.sink = (struct kl_sink){.begin = given_begin, .row = given_row, .end = given_end};
+    memset(&query_rows, 0, sizeof(query_rows));
+    query_rows.sink = (struct kl_sink){.begin = query_rows_begin, .row = query_rows_add, .end = query_rows_end};
     enum kl_rc rc = kl_sql_query_values(b, b->plan->write->query, &db.arena, &inner, &db.err);
     if (rc != KL_OK) {
         return rc;
@@ -42,7 +42,7 @@ static enum kl_rc run_query(const struct kl_bound *b) {
         .plan = inner.plan,
         .slots = inner.plan->select->slots,
         .n_slots = inner.plan->select->n_slots};
-    return kl_select_run(inner.plan->select, &ev, &src.source, &given.sink, &limits, &db.err);
+    return kl_select_run(inner.plan->select, &ev, &src.source, &query_rows.sink, &limits, &db.err);
 }
 
 /* ---- rows ---- */
@@ -52,7 +52,7 @@ static void slots_of(const struct mem_row *r, struct kl_val *slots) {
 }
 
 /* Evaluates the RETURNING list for the row and appends the result to db.out. */
-static enum kl_rc answer(const struct kl_bound *b, const struct mem_row *r) {
+static enum kl_rc emit_returning(const struct kl_bound *b, const struct mem_row *r) {
     const struct kl_plan_write *w = b->plan->write;
     struct kl_eval ev = db_eval(b);
     struct kl_val slots[20];
@@ -81,7 +81,7 @@ static enum kl_rc answer(const struct kl_bound *b, const struct mem_row *r) {
 
 /* Validates the row's constraints, stores the row and evaluates RETURNING. Overwrites `at`, or appends a new row if
  * `at` is NULL. */
-static enum kl_rc keep(const struct kl_bound *b, const struct kl_val *vals, struct mem_row *at) {
+static enum kl_rc store_row(const struct kl_bound *b, const struct kl_val *vals, struct mem_row *at) {
     struct kl_eval ev = db_eval(b);
     struct kl_val slots[20];
     struct mem_row row = {.table = b->plan->table, .seq = db.next_seq};
@@ -101,7 +101,7 @@ static enum kl_rc keep(const struct kl_bound *b, const struct kl_val *vals, stru
         at = &db.rows[db.n_rows++];
     }
     *at = row;
-    return answer(b, at);
+    return emit_returning(b, at);
 }
 
 static bool same_key(const struct mem_row *r, const struct kl_val *vals, const uint16_t *cols, size_t n) {
@@ -139,13 +139,13 @@ static struct mem_row *conflicting(const struct kl_table *t, const struct kl_val
 static enum kl_rc insert_one(const struct kl_bound *b, const struct kl_val *vals, size_t *count) {
     const struct kl_plan_conflict *c = b->plan->insert->conflict;
     const struct kl_table *t = b->plan->table;
-    struct kl_val slots[40], fresh[20];
+    struct kl_val slots[40], updated[20];
     uint32_t index;
     struct mem_row *old = conflicting(t, vals, &index);
     bool chosen, changed;
     if (!old) {
         ++*count;
-        return keep(b, vals, NULL);
+        return store_row(b, vals, NULL);
     }
     if (!c || (!c->any && c->index_id != index)) {
         return kl_fail(&db.err, KL_E_CONSTRAINT, "duplicate");
@@ -156,24 +156,24 @@ static enum kl_rc insert_one(const struct kl_bound *b, const struct kl_val *vals
     struct kl_eval ev = db_eval(b);
     slots_of(old, slots);
     memcpy(slots + t->n_cols + 1, vals, t->n_cols * sizeof(*vals));
-    memcpy(fresh, old->vals, sizeof(old->vals));
+    memcpy(updated, old->vals, sizeof(old->vals));
     ev.row = slots;
-    enum kl_rc rc = kl_sql_conflict_row(b, &ev, fresh, &chosen, &changed, &db.err);
+    enum kl_rc rc = kl_sql_conflict_row(b, &ev, updated, &chosen, &changed, &db.err);
     if (rc != KL_OK || !chosen) {
         return rc;
     }
     *count += changed;
-    return keep(b, fresh, old);
+    return store_row(b, updated, old);
 }
 
 static enum kl_rc write_insert(const struct kl_bound *b, size_t *count) {
     struct kl_eval ev = db_eval(b);
     struct kl_val vals[20];
     enum kl_rc rc = b->plan->write->query ? run_query(b) : KL_OK;
-    size_t n = b->plan->write->query ? given.n : b->n_rows;
+    size_t n = b->plan->write->query ? query_rows.n : b->n_rows;
     for (size_t r = 0; rc == KL_OK && r < n; r++) {
         memset(vals, 0, sizeof(vals));
-        rc = b->plan->write->query ? kl_sql_insert_given(b, given.vals[r], r + 1, &ev, vals, &db.err)
+        rc = b->plan->write->query ? kl_sql_insert_query_row(b, query_rows.vals[r], r + 1, &ev, vals, &db.err)
                                    : kl_sql_insert_row(b, r, &ev, vals, &db.err);
         if (rc == KL_OK) {
             rc = insert_one(b, vals, count);
@@ -198,8 +198,8 @@ static enum kl_rc write_change(const struct kl_bound *b, size_t *count) {
         slots_of(r, slots);
         ev.row = slots;
         if (b->plan->write->query) {
-            for (size_t g = given.n; g-- > 0;) {
-                from = given.vals[g][0].i == r->seq ? given.vals[g] : from;
+            for (size_t g = query_rows.n; g-- > 0;) {
+                from = query_rows.vals[g][0].i == r->seq ? query_rows.vals[g] : from;
             }
             chosen = from != NULL;
         } else {
@@ -210,14 +210,14 @@ static enum kl_rc write_change(const struct kl_bound *b, size_t *count) {
         }
         memcpy(vals, r->vals, sizeof(r->vals));
         if (b->plan->kind == KL_PLAN_DELETE) {
-            rc = answer(b, r);
+            rc = emit_returning(b, r);
             kl_table_unref(r->table);
             r->table = NULL;
         } else {
-            rc = from ? kl_sql_update_given(b, from + 1, &ev, vals, &changed, &db.err)
+            rc = from ? kl_sql_update_query_row(b, from + 1, &ev, vals, &changed, &db.err)
                       : kl_sql_update_row(b, &ev, vals, &changed, &db.err);
             if (rc == KL_OK) {
-                rc = keep(b, vals, r);
+                rc = store_row(b, vals, r);
             }
         }
         *count += changed;
@@ -262,16 +262,16 @@ static void writes_(const char *sql, const char *want, int line) {
 }
 #define WRITES(sql, want) writes_(sql, want, __LINE__)
 
-static void refused_(const char *sql, enum kl_rc want, const char *msg, int line) {
+static void rejected_(const char *sql, enum kl_rc want, const char *msg, int line) {
     enum kl_rc rc = write_params(sql, NULL, 0);
     if (rc != want || !strstr(db.err.msg, msg)) {
         fail_msg("line %d: %s: got %s \"%s\"", line, sql, kl_rc_name(rc), db.err.msg);
     }
 }
-#define REFUSED(sql, rc, msg) refused_(sql, rc, msg, __LINE__)
+#define REJECTED(sql, rc, msg) rejected_(sql, rc, msg, __LINE__)
 
 /* Asserts that the SQL generated for DuckDB as the statement's source query contains `part`. */
-static void asks_(const char *sql, const char *part, int line) {
+static void duckdb_sql_has_(const char *sql, const char *part, int line) {
     db.executor = KL_EXECUTOR_DUCKDB;
     if (bind_params(sql, NULL, 0) != KL_OK) {
         fail_msg("line %d: %s: %s", line, sql, db.err.msg);
@@ -285,15 +285,15 @@ static void asks_(const char *sql, const char *part, int line) {
         fail_msg("line %d: %s: %.*s", line, sql, KL_FMT(q->duck->sql));
     }
 }
-#define ASKS(sql, part) asks_(sql, part, __LINE__)
+#define DUCKDB_SQL_HAS(sql, part) duckdb_sql_has_(sql, part, __LINE__)
 
 /* Asserts that the statement fails with the expected code and message even if all executors are allowed. */
-static void auto_refused_(const char *sql, enum kl_rc want, const char *msg, int line) {
+static void auto_rejected_(const char *sql, enum kl_rc want, const char *msg, int line) {
     db.executor = KL_EXECUTOR_AUTO;
-    refused_(sql, want, msg, line);
+    rejected_(sql, want, msg, line);
     db.executor = KL_EXECUTOR_NATIVE;
 }
-#define AUTO_REFUSED(sql, rc, msg) auto_refused_(sql, rc, msg, __LINE__)
+#define AUTO_REJECTED(sql, rc, msg) auto_rejected_(sql, rc, msg, __LINE__)
 
 /* ---- catalog ---- */
 static void commit_change(enum kl_rc rc) {
@@ -360,13 +360,13 @@ static void returning(void **state) {
     WRITES("UPDATE app.kv SET v = v * 10 WHERE k <> 'c' RETURNING k, v, _seq", "a|10|7\nb|20|8");
     WRITES("UPDATE app.kv SET v = 0 WHERE k = 'zz' RETURNING k", "");
     WRITES("DELETE FROM app.kv AS d WHERE d.k = 'a' RETURNING d.*", "a|10|NULL|7|false");
-    REFUSED("DELETE FROM app.kv WHERE k = 'b' RETURNING nope", KL_E_EXEC, "column \"nope\" does not exist");
-    REFUSED("INSERT INTO app.kv VALUES ('q') RETURNING count(*)", KL_E_INVALID_SQL,
+    REJECTED("DELETE FROM app.kv WHERE k = 'b' RETURNING nope", KL_E_EXEC, "column \"nope\" does not exist");
+    REJECTED("INSERT INTO app.kv VALUES ('q') RETURNING count(*)", KL_E_INVALID_SQL,
         "aggregate functions are not allowed in RETURNING");
-    REFUSED("INSERT INTO app.kv VALUES ('q') RETURNING (SELECT 1)", KL_E_UNSUPPORTED, "RETURNING");
-    REFUSED(
+    REJECTED("INSERT INTO app.kv VALUES ('q') RETURNING (SELECT 1)", KL_E_UNSUPPORTED, "RETURNING");
+    REJECTED(
         "INSERT INTO app.kv VALUES ('q') RETURNING src.id", KL_E_EXEC, "missing FROM-clause entry for table \"src\"");
-    REFUSED("INSERT INTO app.kv DEFAULT VALUES RETURNING k", KL_E_CONSTRAINT, "column 'k' cannot be NULL (row 1)");
+    REJECTED("INSERT INTO app.kv DEFAULT VALUES RETURNING k", KL_E_CONSTRAINT, "column 'k' cannot be NULL (row 1)");
 }
 
 /* Checks ON CONFLICT DO NOTHING and DO UPDATE with each kind of conflict target, and their errors. */
@@ -376,7 +376,7 @@ static void conflicts(void **state) {
     WRITES("INSERT INTO app.kv (k, v, note) VALUES ('a', 1, 'x'), ('b', 2, 'y')", "2");
     WRITES("INSERT INTO app.kv (k, v) VALUES ('a', 5), ('c', 6) ON CONFLICT DO NOTHING RETURNING k", "c");
     assert_true(bound.plan->insert->conflict->any);
-    REFUSED("INSERT INTO app.kv (k, note) VALUES ('n', 'x') ON CONFLICT (k) DO NOTHING", KL_E_CONSTRAINT, "duplicate");
+    REJECTED("INSERT INTO app.kv (k, note) VALUES ('n', 'x') ON CONFLICT (k) DO NOTHING", KL_E_CONSTRAINT, "duplicate");
     WRITES("INSERT INTO app.kv (k, note) VALUES ('n', 'x') ON CONFLICT (note) DO NOTHING", "0");
     assert_int_equal(bound.plan->insert->conflict->index_id, bound.plan->table->indexes[0].id);
     WRITES("INSERT INTO app.kv AS t (k, v) VALUES ('a', 100), ('b', 200), ('d', 300) "
@@ -398,46 +398,46 @@ static void conflicts(void **state) {
     WRITES("INSERT INTO app.kv (k, v) VALUES ('b', 5) ON CONFLICT (k) DO UPDATE SET (v, k) = "
            "(EXCLUDED.v, EXCLUDED.k) RETURNING k, v",
         "b|5");
-    REFUSED("INSERT INTO app.kv (k, note) VALUES ('q', 'zz') ON CONFLICT (note) DO UPDATE SET k = "
-            "EXCLUDED.k",
+    REJECTED("INSERT INTO app.kv (k, note) VALUES ('q', 'zz') ON CONFLICT (note) DO UPDATE SET k = "
+             "EXCLUDED.k",
         KL_E_EXEC, "UPDATE cannot modify primary key column 'k'");
-    REFUSED("INSERT INTO app.kv (k) VALUES ('b') ON CONFLICT (k) DO UPDATE SET k = kv.note", KL_E_EXEC,
+    REJECTED("INSERT INTO app.kv (k) VALUES ('b') ON CONFLICT (k) DO UPDATE SET k = kv.note", KL_E_EXEC,
         "UPDATE cannot modify primary key column 'k'");
-    REFUSED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT (v) DO NOTHING", KL_E_INVALID_SQL,
+    REJECTED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT (v) DO NOTHING", KL_E_INVALID_SQL,
         "there is no unique or exclusion constraint matching the ON CONFLICT specification");
-    REFUSED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT (k, note) DO NOTHING", KL_E_INVALID_SQL,
+    REJECTED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT (k, note) DO NOTHING", KL_E_INVALID_SQL,
         "no unique or exclusion constraint");
-    REFUSED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT (nope) DO NOTHING", KL_E_EXEC,
+    REJECTED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT (nope) DO NOTHING", KL_E_EXEC,
         "column \"nope\" does not exist");
-    REFUSED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT ON CONSTRAINT nope DO NOTHING", KL_E_NOT_FOUND,
+    REJECTED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT ON CONSTRAINT nope DO NOTHING", KL_E_NOT_FOUND,
         "constraint \"nope\" for table \"kv\" does not exist");
-    REFUSED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT (k) DO UPDATE SET k = 'b'", KL_E_EXEC,
+    REJECTED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT (k) DO UPDATE SET k = 'b'", KL_E_EXEC,
         "UPDATE cannot modify primary key column 'k'");
-    REFUSED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT (k) DO UPDATE SET v = v + 1", KL_E_EXEC,
+    REJECTED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT (k) DO UPDATE SET v = v + 1", KL_E_EXEC,
         "column reference \"v\" is ambiguous");
-    REFUSED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT (k) DO UPDATE SET v = excluded.nope", KL_E_EXEC,
+    REJECTED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT (k) DO UPDATE SET v = excluded.nope", KL_E_EXEC,
         "column excluded.nope does not exist");
-    REFUSED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT DO UPDATE SET v = 1", KL_E_INVALID_SQL,
+    REJECTED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT DO UPDATE SET v = 1", KL_E_INVALID_SQL,
         "requires inference specification or constraint name");
-    REFUSED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT (k) DO UPDATE SET v = (SELECT 1)", KL_E_UNSUPPORTED,
+    REJECTED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT (k) DO UPDATE SET v = (SELECT 1)", KL_E_UNSUPPORTED,
         "ON CONFLICT DO UPDATE");
-    REFUSED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT (k) DO UPDATE SET (v, note) = (1)", KL_E_INVALID_SQL,
+    REJECTED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT (k) DO UPDATE SET (v, note) = (1)", KL_E_INVALID_SQL,
         "must be a sub-SELECT or ROW()");
-    REFUSED("INSERT INTO app.kv (k) VALUES (excluded.k) ON CONFLICT DO NOTHING", KL_E_INVALID_SQL,
+    REJECTED("INSERT INTO app.kv (k) VALUES (excluded.k) ON CONFLICT DO NOTHING", KL_E_INVALID_SQL,
         "cannot be used in VALUES");
-    REFUSED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT (k) DO NOTHING RETURNING excluded.k", KL_E_EXEC,
+    REJECTED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT (k) DO NOTHING RETURNING excluded.k", KL_E_EXEC,
         "missing FROM-clause entry");
-    REFUSED("INSERT INTO app.events (id) VALUES ('a') ON CONFLICT DO NOTHING", KL_E_UNSUPPORTED,
+    REJECTED("INSERT INTO app.events (id) VALUES ('a') ON CONFLICT DO NOTHING", KL_E_UNSUPPORTED,
         "not supported for STREAM tables");
 }
 
 /* Checks that an index that is still being built cannot be a conflict target. */
-static void building(void **state) {
+static void unfinished_index_is_not_a_conflict_target(void **state) {
     tables();
     add_unique("kv", "kv_note_key", "note", false);
-    REFUSED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT (note) DO NOTHING", KL_E_INVALID_SQL,
+    REJECTED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT (note) DO NOTHING", KL_E_INVALID_SQL,
         "no unique or exclusion constraint");
-    REFUSED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT ON CONSTRAINT kv_note_key DO NOTHING", KL_E_INVALID_SQL,
+    REJECTED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT ON CONSTRAINT kv_note_key DO NOTHING", KL_E_INVALID_SQL,
         "no unique or exclusion constraint");
 }
 
@@ -471,10 +471,10 @@ static void checks(void **state) {
     add_check("kv", "kv_v_positive", "v > 0 -- said so");
     add_check("kv", "kv_pair", "note IS NULL OR length(note) < v");
     WRITES("INSERT INTO app.kv (k, v, note) VALUES ('a', 5, 'four'), ('n', NULL, NULL)", "2");
-    REFUSED("INSERT INTO app.kv (k, v) VALUES ('b', 0)", KL_E_CONSTRAINT,
+    REJECTED("INSERT INTO app.kv (k, v) VALUES ('b', 0)", KL_E_CONSTRAINT,
         "new row for relation \"kv\" violates check constraint \"kv_v_positive\"");
-    REFUSED("UPDATE app.kv SET v = 2 WHERE k = 'a'", KL_E_CONSTRAINT, "\"kv_pair\"");
-    REFUSED("INSERT INTO app.kv (k, v) VALUES ('a', 9) ON CONFLICT (k) DO UPDATE SET v = 1", KL_E_CONSTRAINT,
+    REJECTED("UPDATE app.kv SET v = 2 WHERE k = 'a'", KL_E_CONSTRAINT, "\"kv_pair\"");
+    REJECTED("INSERT INTO app.kv (k, v) VALUES ('a', 9) ON CONFLICT (k) DO UPDATE SET v = 1", KL_E_CONSTRAINT,
         "\"kv_pair\"");
     WRITES("DELETE FROM app.kv WHERE k = 'a'", "1");
     assert_int_equal(bound.plan->write->n_checks, 0);
@@ -529,59 +529,61 @@ static void from_query(void **state) {
                          p, 2),
         KL_OK);
     assert_string_equal(db.out.data, "3|47");
-    REFUSED("INSERT INTO app.copy SELECT 9, 'x', 1, 2", KL_E_INVALID_SQL,
+    REJECTED("INSERT INTO app.copy SELECT 9, 'x', 1, 2", KL_E_INVALID_SQL,
         "INSERT has more expressions than target columns");
-    REFUSED(
+    REJECTED(
         "INSERT INTO app.copy (id, n) SELECT 9", KL_E_INVALID_SQL, "INSERT has more target columns than expressions");
-    REFUSED("INSERT INTO app.copy SELECT 9, 'x', 'y'", KL_E_TYPE, "");
-    REFUSED("INSERT INTO app.gen (a) SELECT NULL FROM app.src WHERE id = 2", KL_E_CONSTRAINT,
+    REJECTED("INSERT INTO app.copy SELECT 9, 'x', 'y'", KL_E_TYPE, "");
+    REJECTED("INSERT INTO app.gen (a) SELECT NULL FROM app.src WHERE id = 2", KL_E_CONSTRAINT,
         "column 'a' cannot be NULL (row 1)");
-    REFUSED("INSERT INTO app.copy SELECT * FROM app.nothing", KL_E_NOT_FOUND, "Table not found");
+    REJECTED("INSERT INTO app.copy SELECT * FROM app.nothing", KL_E_NOT_FOUND, "Table not found");
     WRITES("INSERT INTO app.gen (a) SELECT name FROM app.src WHERE id = 1 RETURNING id > 1, a", "true|one");
-    assert_true(kl_sql_leaves_default(&bound, 0, 0));
+    assert_true(kl_sql_uses_default(&bound, 0, 0));
     WRITES("INSERT INTO app.gen (id, a) VALUES (1, 'q')", "1");
-    assert_false(kl_sql_leaves_default(&bound, 0, 0));
+    assert_false(kl_sql_uses_default(&bound, 0, 0));
     WRITES("INSERT INTO app.gen (a, id) VALUES ('w', DEFAULT) RETURNING id > 5", "true");
-    assert_true(kl_sql_leaves_default(&bound, 0, 0));
+    assert_true(kl_sql_uses_default(&bound, 0, 0));
 }
 
 /* Checks the source queries that are generated for DuckDB from INSERT, UPDATE and DELETE statements. */
-static void asks_duckdb(void **state) {
+static void source_queries_for_duckdb(void **state) {
     tables();
     RUN("CREATE SHARED TABLE app.public (v BIGINT, id BIGINT PRIMARY KEY)");
-    ASKS("INSERT INTO app.kv SELECT name, count(*) FROM app.src GROUP BY name", "GROUP BY");
+    DUCKDB_SQL_HAS("INSERT INTO app.kv SELECT name, count(*) FROM app.src GROUP BY name", "GROUP BY");
     assert_int_equal(bound.plan->insert->n_targets, 2);
-    ASKS("WITH x AS (SELECT name, id AS i FROM app.src) INSERT INTO app.kv SELECT * FROM x", "\"x#1\".\"name\"");
-    ASKS("INSERT INTO app.kv WITH x(a, b) AS (SELECT name, id FROM app.src) SELECT x.* FROM x", "\"x#1\".\"b\"");
+    DUCKDB_SQL_HAS(
+        "WITH x AS (SELECT name, id AS i FROM app.src) INSERT INTO app.kv SELECT * FROM x", "\"x#1\".\"name\"");
+    DUCKDB_SQL_HAS(
+        "INSERT INTO app.kv WITH x(a, b) AS (SELECT name, id FROM app.src) SELECT x.* FROM x", "\"x#1\".\"b\"");
     assert_int_equal(bound.plan->insert->n_targets, 2);
-    ASKS("WITH y AS (SELECT 1 AS q) INSERT INTO app.kv WITH x AS (SELECT * FROM app.src) SELECT "
-         "x.name, y.q FROM x, y",
+    DUCKDB_SQL_HAS("WITH y AS (SELECT 1 AS q) INSERT INTO app.kv WITH x AS (SELECT * FROM app.src) SELECT "
+                   "x.name, y.q FROM x, y",
         "\"kl_cte_1\"");
-    ASKS("INSERT INTO app.src SELECT * FROM app.src a JOIN app.src b USING (id, name, n)", "\"n\"");
+    DUCKDB_SQL_HAS("INSERT INTO app.src SELECT * FROM app.src a JOIN app.src b USING (id, name, n)", "\"n\"");
     assert_int_equal(bound.plan->insert->n_targets, 3);
-    ASKS("INSERT INTO app.kv SELECT * FROM (SELECT name AS k, id FROM app.src) AS q", "\"q#1\".\"k\"");
-    ASKS("INSERT INTO app.kv (k, v) SELECT 'a', '1' UNION ALL SELECT 'b', '2'", "BIGINT");
-    ASKS("INSERT INTO app.kv (k, v) VALUES ('a', '7'), ('b', (SELECT max(id) FROM app.src))", "VALUES");
+    DUCKDB_SQL_HAS("INSERT INTO app.kv SELECT * FROM (SELECT name AS k, id FROM app.src) AS q", "\"q#1\".\"k\"");
+    DUCKDB_SQL_HAS("INSERT INTO app.kv (k, v) SELECT 'a', '1' UNION ALL SELECT 'b', '2'", "BIGINT");
+    DUCKDB_SQL_HAS("INSERT INTO app.kv (k, v) VALUES ('a', '7'), ('b', (SELECT max(id) FROM app.src))", "VALUES");
     assert_int_equal(bound.n_rows, 0);
-    ASKS("INSERT INTO app.src SELECT * FROM app.src a NATURAL JOIN app.src b", "\"n\"");
+    DUCKDB_SQL_HAS("INSERT INTO app.src SELECT * FROM app.src a NATURAL JOIN app.src b", "\"n\"");
     assert_int_equal(bound.plan->insert->n_targets, 3);
-    ASKS("INSERT INTO app.src (id, n) SELECT * FROM app.private NATURAL JOIN app.public", "\"v\"");
+    DUCKDB_SQL_HAS("INSERT INTO app.src (id, n) SELECT * FROM app.private NATURAL JOIN app.public", "\"v\"");
     assert_int_equal(bound.plan->insert->n_targets, 2);
-    ASKS("UPDATE app.kv SET v = s.id, note = DEFAULT FROM app.src AS s WHERE s.name = kv.k", "\"_seq\"");
+    DUCKDB_SQL_HAS("UPDATE app.kv SET v = s.id, note = DEFAULT FROM app.src AS s WHERE s.name = kv.k", "\"_seq\"");
     const struct kl_plan_dml *dml = bound.plan->dml;
     assert_int_equal(dml->n_set, 2);
     assert_non_null(dml->set_exprs[0]);
     assert_null(dml->set_exprs[1]);
     assert_null(dml->filter);
-    ASKS("UPDATE app.kv x SET v = '5' WHERE x.k IN (SELECT name FROM app.src)", "BIGINT");
-    ASKS("UPDATE app.kv SET (v, note) = (SELECT id, name FROM app.src WHERE name = kv.k) WHERE k = "
-         "'a'",
+    DUCKDB_SQL_HAS("UPDATE app.kv x SET v = '5' WHERE x.k IN (SELECT name FROM app.src)", "BIGINT");
+    DUCKDB_SQL_HAS("UPDATE app.kv SET (v, note) = (SELECT id, name FROM app.src WHERE name = kv.k) WHERE k = "
+                   "'a'",
         "SELECT");
-    ASKS("WITH kv AS (SELECT 1 AS v) UPDATE app.kv SET v = (SELECT 2) WHERE k = 'a'", "kl_scan_");
-    ASKS("DELETE FROM app.kv AS d USING app.src s WHERE s.name = d.k RETURNING d.k, v", "\"d#0\"");
+    DUCKDB_SQL_HAS("WITH kv AS (SELECT 1 AS v) UPDATE app.kv SET v = (SELECT 2) WHERE k = 'a'", "kl_scan_");
+    DUCKDB_SQL_HAS("DELETE FROM app.kv AS d USING app.src s WHERE s.name = d.k RETURNING d.k, v", "\"d#0\"");
     assert_int_equal(bound.plan->write->n_returning, 2);
-    ASKS("DELETE FROM app.events WHERE id IN (SELECT name FROM app.src)", "\"_seq\"");
-    ASKS("DELETE FROM app.kv WHERE EXISTS (SELECT 1 FROM app.src s WHERE s.name = kv.k)", "EXISTS");
+    DUCKDB_SQL_HAS("DELETE FROM app.events WHERE id IN (SELECT name FROM app.src)", "\"_seq\"");
+    DUCKDB_SQL_HAS("DELETE FROM app.kv WHERE EXISTS (SELECT 1 FROM app.src s WHERE s.name = kv.k)", "EXISTS");
 }
 
 /* Checks that expanding * fails if nested queries produce too many columns or too many levels. */
@@ -598,7 +600,7 @@ static void nested_stars(void **state) {
     }
     kl_buf_puts(&sql, " INSERT INTO app.kv SELECT * FROM a13");
     kl_buf_u8(&sql, 0);
-    AUTO_REFUSED(sql.data, KL_E_UNSUPPORTED, "list the columns explicitly");
+    AUTO_REJECTED(sql.data, KL_E_UNSUPPORTED, "list the columns explicitly");
     kl_buf_clear(&sql);
     kl_buf_puts(&sql, "SELECT q.*, 1 AS x FROM (SELECT id FROM app.src) q");
     for (int i = 0; i < 40; i++) {
@@ -610,7 +612,7 @@ static void nested_stars(void **state) {
     struct kl_buf all = {0};
     kl_buf_printf(&all, "INSERT INTO app.kv %.*s", KL_FMT(kl_buf_view(&sql)));
     kl_buf_u8(&all, 0);
-    AUTO_REFUSED(all.data, KL_E_UNSUPPORTED, "list the columns explicitly");
+    AUTO_REJECTED(all.data, KL_E_UNSUPPORTED, "list the columns explicitly");
     kl_buf_deinit(&sql);
     /* A UNION with many branches has a single column list, so it is accepted. */
     kl_buf_clear(&all);
@@ -620,36 +622,36 @@ static void nested_stars(void **state) {
     }
     kl_buf_puts(&all, ") q");
     kl_buf_u8(&all, 0);
-    ASKS(all.data, "\"q#0\".\"v\"");
+    DUCKDB_SQL_HAS(all.data, "\"q#0\".\"v\"");
     kl_buf_deinit(&all);
 }
 
 /* Checks the errors of write statements that contain a subquery, FROM or USING. */
-static void query_refusals(void **state) {
+static void invalid_source_queries(void **state) {
     tables();
-    AUTO_REFUSED("UPDATE app.kv SET v = s.id FROM app.src s", KL_E_INVALID_SQL, "UPDATE requires a WHERE clause");
-    AUTO_REFUSED("DELETE FROM app.kv USING app.src s", KL_E_INVALID_SQL, "DELETE requires a WHERE clause");
-    AUTO_REFUSED("DELETE FROM app.kv USING app.src s WHERE s.name = kv.k RETURNING s.id", KL_E_EXEC,
+    AUTO_REJECTED("UPDATE app.kv SET v = s.id FROM app.src s", KL_E_INVALID_SQL, "UPDATE requires a WHERE clause");
+    AUTO_REJECTED("DELETE FROM app.kv USING app.src s", KL_E_INVALID_SQL, "DELETE requires a WHERE clause");
+    AUTO_REJECTED("DELETE FROM app.kv USING app.src s WHERE s.name = kv.k RETURNING s.id", KL_E_EXEC,
         "missing FROM-clause entry for table \"s\"");
     assert_string_equal(db.err.hint, "RETURNING can only refer to columns of the target table.");
-    AUTO_REFUSED("UPDATE app.kv SET (v, note) = (SELECT 1) WHERE k = 'a'", KL_E_INVALID_SQL,
+    AUTO_REJECTED("UPDATE app.kv SET (v, note) = (SELECT 1) WHERE k = 'a'", KL_E_INVALID_SQL,
         "number of columns does not match number of values");
-    AUTO_REFUSED("INSERT INTO app.kv (k) VALUES ((SELECT 'a')), (DEFAULT)", KL_E_UNSUPPORTED,
+    AUTO_REJECTED("INSERT INTO app.kv (k) VALUES ((SELECT 'a')), (DEFAULT)", KL_E_UNSUPPORTED,
         "DEFAULT is not supported in a VALUES list that contains a subquery");
-    AUTO_REFUSED("WITH RECURSIVE x AS (SELECT * FROM x) INSERT INTO app.kv SELECT * FROM x", KL_E_UNSUPPORTED,
+    AUTO_REJECTED("WITH RECURSIVE x AS (SELECT * FROM x) INSERT INTO app.kv SELECT * FROM x", KL_E_UNSUPPORTED,
         "list the columns explicitly");
-    AUTO_REFUSED("UPDATE app.kv SET v = (SELECT 1) WHERE _deleted = true", KL_E_UNSUPPORTED, "_deleted");
-    AUTO_REFUSED("UPDATE app.kv SET v = 1 FROM app.kv WHERE true", KL_E_INVALID_SQL,
+    AUTO_REJECTED("UPDATE app.kv SET v = (SELECT 1) WHERE _deleted = true", KL_E_UNSUPPORTED, "_deleted");
+    AUTO_REJECTED("UPDATE app.kv SET v = 1 FROM app.kv WHERE true", KL_E_INVALID_SQL,
         "table name \"kv\" specified more than once");
-    AUTO_REFUSED("DELETE FROM app.kv AS x USING app.src s JOIN app.kv AS x ON true WHERE true", KL_E_INVALID_SQL,
+    AUTO_REJECTED("DELETE FROM app.kv AS x USING app.src s JOIN app.kv AS x ON true WHERE true", KL_E_INVALID_SQL,
         "table name \"x\" specified more than once");
-    ASKS("DELETE FROM app.kv AS x USING app.src s JOIN app.kv ON true WHERE x.v = kv.v", "\"kv#2\"");
-    AUTO_REFUSED(
+    DUCKDB_SQL_HAS("DELETE FROM app.kv AS x USING app.src s JOIN app.kv ON true WHERE x.v = kv.v", "\"kv#2\"");
+    AUTO_REJECTED(
         "UPDATE app.events SET d = (SELECT 'x') WHERE id = 'a'", KL_E_EXEC, "UPDATE not supported for STREAM tables");
-    AUTO_REFUSED("INSERT INTO app.kv SELECT user_id FROM system.nothing", KL_E_NOT_FOUND, "");
+    AUTO_REJECTED("INSERT INTO app.kv SELECT user_id FROM system.nothing", KL_E_NOT_FOUND, "");
     /* The native executor alone does not support these statements. */
-    REFUSED("DELETE FROM app.kv WHERE k IN (SELECT name FROM app.src)", KL_E_UNSUPPORTED, "WHERE of DELETE");
-    REFUSED("UPDATE app.kv SET v = 1 FROM app.src WHERE true", KL_E_UNSUPPORTED, "FROM");
+    REJECTED("DELETE FROM app.kv WHERE k IN (SELECT name FROM app.src)", KL_E_UNSUPPORTED, "WHERE of DELETE");
+    REJECTED("UPDATE app.kv SET v = 1 FROM app.src WHERE true", KL_E_UNSUPPORTED, "FROM");
 }
 
 /* Checks that the error position points to the offending token in the original statement. */
@@ -685,21 +687,21 @@ static void roles(void **state) {
     RUN("CREATE TABLE app.public (id BIGINT PRIMARY KEY, v BIGINT) WITH (ACCESS_LEVEL='public')");
     db_as("u", KL_ROLE_USER);
     /* The target table requires write permission, regardless of what the statement reads. */
-    AUTO_REFUSED("INSERT INTO app.public SELECT 1, 2", KL_E_PERMISSION_DENIED, "");
-    AUTO_REFUSED("UPDATE app.public SET v = s.id FROM app.src s WHERE true", KL_E_PERMISSION_DENIED, "");
-    AUTO_REFUSED("TRUNCATE app.public", KL_E_PERMISSION_DENIED, "");
+    AUTO_REJECTED("INSERT INTO app.public SELECT 1, 2", KL_E_PERMISSION_DENIED, "");
+    AUTO_REJECTED("UPDATE app.public SET v = s.id FROM app.src s WHERE true", KL_E_PERMISSION_DENIED, "");
+    AUTO_REJECTED("TRUNCATE app.public", KL_E_PERMISSION_DENIED, "");
     /* Every source table requires read permission. */
-    AUTO_REFUSED("INSERT INTO app.src (id) SELECT id FROM app.private", KL_E_PERMISSION_DENIED, "");
-    AUTO_REFUSED("INSERT INTO app.src (id) SELECT * FROM app.private", KL_E_PERMISSION_DENIED, "");
-    AUTO_REFUSED("INSERT INTO app.src (id) VALUES ((SELECT max(id) FROM app.private))", KL_E_PERMISSION_DENIED, "");
-    AUTO_REFUSED("UPDATE app.kv SET v = p.v FROM app.private p WHERE true", KL_E_PERMISSION_DENIED, "");
-    AUTO_REFUSED("DELETE FROM app.kv USING app.private p WHERE true", KL_E_PERMISSION_DENIED, "");
-    AUTO_REFUSED("DELETE FROM app.kv WHERE v IN (SELECT v FROM app.private)", KL_E_PERMISSION_DENIED, "");
-    AUTO_REFUSED("WITH x AS (SELECT * FROM app.private) DELETE FROM app.kv WHERE v IN (SELECT v "
-                 "FROM x)",
+    AUTO_REJECTED("INSERT INTO app.src (id) SELECT id FROM app.private", KL_E_PERMISSION_DENIED, "");
+    AUTO_REJECTED("INSERT INTO app.src (id) SELECT * FROM app.private", KL_E_PERMISSION_DENIED, "");
+    AUTO_REJECTED("INSERT INTO app.src (id) VALUES ((SELECT max(id) FROM app.private))", KL_E_PERMISSION_DENIED, "");
+    AUTO_REJECTED("UPDATE app.kv SET v = p.v FROM app.private p WHERE true", KL_E_PERMISSION_DENIED, "");
+    AUTO_REJECTED("DELETE FROM app.kv USING app.private p WHERE true", KL_E_PERMISSION_DENIED, "");
+    AUTO_REJECTED("DELETE FROM app.kv WHERE v IN (SELECT v FROM app.private)", KL_E_PERMISSION_DENIED, "");
+    AUTO_REJECTED("WITH x AS (SELECT * FROM app.private) DELETE FROM app.kv WHERE v IN (SELECT v "
+                  "FROM x)",
         KL_E_PERMISSION_DENIED, "");
-    AUTO_REFUSED("INSERT INTO app.src (id) SELECT 1 FROM system.users", KL_E_PERMISSION_DENIED, "");
-    ASKS("INSERT INTO app.src SELECT id, 'x', max(v) FROM app.public GROUP BY id", "kl_scan_0");
+    AUTO_REJECTED("INSERT INTO app.src (id) SELECT 1 FROM system.users", KL_E_PERMISSION_DENIED, "");
+    DUCKDB_SQL_HAS("INSERT INTO app.src SELECT id, 'x', max(v) FROM app.public GROUP BY id", "kl_scan_0");
 }
 
 /* Checks that TRUNCATE is planned as an unfiltered DELETE, and that unsupported forms are rejected. */
@@ -720,9 +722,9 @@ static void truncates(void **state) {
     WRITES("TRUNCATE app.src", "3");
     WRITES("DELETE FROM app.src WHERE true", "0");
     assert_false(bound.plan->truncate);
-    REFUSED("TRUNCATE app.src, app.kv", KL_E_UNSUPPORTED, "TRUNCATE of several tables");
-    REFUSED("TRUNCATE app.nothing", KL_E_NOT_FOUND, "Table not found");
-    REFUSED("TRUNCATE system.users", KL_E_EXEC, "Cannot truncate system table");
+    REJECTED("TRUNCATE app.src, app.kv", KL_E_UNSUPPORTED, "TRUNCATE of several tables");
+    REJECTED("TRUNCATE app.nothing", KL_E_NOT_FOUND, "Table not found");
+    REJECTED("TRUNCATE system.users", KL_E_EXEC, "Cannot truncate system table");
 }
 
 static void assignments(void **state) {
@@ -733,10 +735,10 @@ static void assignments(void **state) {
         "2|X");
     WRITES("UPDATE app.kv SET v = DEFAULT, note = NULL WHERE k = 'a' RETURNING *", "a|7|NULL|6|false");
     WRITES("UPDATE app.kv SET (v, note) = ROW(3, DEFAULT) WHERE k = 'a' RETURNING v", "3");
-    REFUSED("UPDATE app.kv SET (v, note) = (1, 2, 3) WHERE true", KL_E_INVALID_SQL, "");
-    REFUSED(
+    REJECTED("UPDATE app.kv SET (v, note) = (1, 2, 3) WHERE true", KL_E_INVALID_SQL, "");
+    REJECTED(
         "UPDATE app.kv SET v = max(v) WHERE true", KL_E_INVALID_SQL, "aggregate functions are not allowed in UPDATE");
-    REFUSED("UPDATE app.kv SET v = excluded.v WHERE true", KL_E_EXEC, "missing FROM-clause entry");
+    REJECTED("UPDATE app.kv SET v = excluded.v WHERE true", KL_E_EXEC, "missing FROM-clause entry");
 }
 
 /* Checks that a view cannot be the target of INSERT, UPDATE, DELETE or TRUNCATE. */
@@ -753,11 +755,11 @@ static void views(void **state) {
     tables();
     assert_int_equal(kl_catalog_begin(db.catalog, db.batch, &db.err), KL_OK);
     commit_change(kl_cat_create_view(db.catalog, &def, false, 1, &id, &db.err));
-    AUTO_REFUSED("INSERT INTO app.v VALUES ('a')", KL_E_EXEC, "cannot insert into view \"v\"");
-    AUTO_REFUSED("INSERT INTO app.v SELECT name FROM app.src", KL_E_EXEC, "cannot insert into view");
-    AUTO_REFUSED("UPDATE app.v SET k = 'a' WHERE true", KL_E_EXEC, "cannot update view \"v\"");
-    AUTO_REFUSED("DELETE FROM app.v WHERE true", KL_E_EXEC, "cannot delete from view \"v\"");
-    AUTO_REFUSED("TRUNCATE app.v", KL_E_EXEC, "cannot truncate view \"v\"");
+    AUTO_REJECTED("INSERT INTO app.v VALUES ('a')", KL_E_EXEC, "cannot insert into view \"v\"");
+    AUTO_REJECTED("INSERT INTO app.v SELECT name FROM app.src", KL_E_EXEC, "cannot insert into view");
+    AUTO_REJECTED("UPDATE app.v SET k = 'a' WHERE true", KL_E_EXEC, "cannot update view \"v\"");
+    AUTO_REJECTED("DELETE FROM app.v WHERE true", KL_E_EXEC, "cannot delete from view \"v\"");
+    AUTO_REJECTED("TRUNCATE app.v", KL_E_EXEC, "cannot truncate view \"v\"");
 }
 
 static int teardown(void **state) {
@@ -769,13 +771,13 @@ int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown(returning, db_setup, teardown),
         cmocka_unit_test_setup_teardown(conflicts, db_setup, teardown),
-        cmocka_unit_test_setup_teardown(building, db_setup, teardown),
+        cmocka_unit_test_setup_teardown(unfinished_index_is_not_a_conflict_target, db_setup, teardown),
         cmocka_unit_test_setup_teardown(collapsed_lists, db_setup, teardown),
         cmocka_unit_test_setup_teardown(checks, db_setup, teardown),
         cmocka_unit_test_setup_teardown(from_query, db_setup, teardown),
-        cmocka_unit_test_setup_teardown(asks_duckdb, db_setup, teardown),
+        cmocka_unit_test_setup_teardown(source_queries_for_duckdb, db_setup, teardown),
         cmocka_unit_test_setup_teardown(nested_stars, db_setup, teardown),
-        cmocka_unit_test_setup_teardown(query_refusals, db_setup, teardown),
+        cmocka_unit_test_setup_teardown(invalid_source_queries, db_setup, teardown),
         cmocka_unit_test_setup_teardown(positions, db_setup, teardown),
         cmocka_unit_test_setup_teardown(roles, db_setup, teardown),
         cmocka_unit_test_setup_teardown(truncates, db_setup, teardown),

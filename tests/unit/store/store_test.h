@@ -104,7 +104,7 @@ static inline struct kl_val random_value(struct kl_type t, struct kl_arena *a, s
 
 /* Returns a directory path below KL_TEST_TMP that is unique to `name` and this process, after removing anything that
  * exists there. The next call overwrites the returned string. */
-static inline const char *fresh_folder(const char *name) {
+static inline const char *clean_test_dir(const char *name) {
     static char path[512];
     snprintf(path, sizeof(path), "%s/store-%s-%d", KL_TEST_TMP, name, (int)getpid());
     kl_dir_remove(path);

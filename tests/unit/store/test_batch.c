@@ -214,15 +214,15 @@ static struct kl_slice numbered_key(char out[9], char first, int64_t seq) {
  * first. */
 static void write_numbered(struct kl_batch *b, const struct numbered *x, const struct kl_snowflake_block *seqs) {
     char key[9], value[9];
-    struct kl_slice name = numbered_key(key, 'a', seqs != NULL ? kl_seq_taken(x->seq, seqs) : x->seq), place;
+    struct kl_slice name = numbered_key(key, 'a', seqs != NULL ? kl_seq_resolve(x->seq, seqs) : x->seq), entry;
     struct kl_row_head head = {
         .schema_version = 300, .tombstone = x->tombstone, .seq = x->seq, .origin_seq = x->origin, .prev_seq = x->prev};
     struct kl_val v = kl_val_i64(x->seq % 1000);
     struct kl_buf row = {0};
     if (seqs != NULL) {
-        head.seq = kl_seq_taken(x->seq, seqs);
-        head.origin_seq = kl_seq_taken(x->origin, seqs);
-        head.prev_seq = kl_seq_taken(x->prev, seqs);
+        head.seq = kl_seq_resolve(x->seq, seqs);
+        head.origin_seq = kl_seq_resolve(x->origin, seqs);
+        head.prev_seq = kl_seq_resolve(x->prev, seqs);
     }
     switch (x->kind) {
     case PUT_ROW:
@@ -234,8 +234,8 @@ static void write_numbered(struct kl_batch *b, const struct numbered *x, const s
         kl_batch_del_seq(b, KL_CF_ROW, name);
         return;
     case PUT_PK:
-        place = numbered_key(value, 1, head.seq);
-        kl_batch_put_seq(b, KL_CF_PK, kl_slice(&"abcdefgh"[x->prev % 8], 1), place, KL_SEQ_IN_VALUE);
+        entry = numbered_key(value, 1, head.seq);
+        kl_batch_put_seq(b, KL_CF_PK, kl_slice(&"abcdefgh"[x->prev % 8], 1), entry, KL_SEQ_IN_VALUE);
         return;
     case PUT_ENTRY:
         kl_batch_put_seq(b, KL_CF_IDX, name, KL_SLICE_NONE, KL_SEQ_IN_KEY);
@@ -244,8 +244,8 @@ static void write_numbered(struct kl_batch *b, const struct numbered *x, const s
         kl_batch_del_seq(b, KL_CF_IDX, name);
         return;
     case PUT_TEXT: /* data that only resembles a provisional sequence number must not be rewritten */
-        place = numbered_key(value, 1, x->seq);
-        kl_batch_put(b, KL_CF_IDX, place, place);
+        entry = numbered_key(value, 1, x->seq);
+        kl_batch_put(b, KL_CF_IDX, entry, entry);
         return;
     default:
         kl_batch_del_range(
@@ -280,14 +280,15 @@ static void assert_same(struct kl_store *a, struct kl_store *b, enum kl_cf cf) {
 
 /* Applies a random list of operations to both stores: to `appended` through kl_batch_append, and to `plain` one at a
  * time. `real` holds final sequence numbers that the operations may refer to. */
-static void take_random(
-    struct kl_store *taken, struct kl_store *plain, struct kl_snowflake *ids, int64_t *real, size_t n_real) {
+static void apply_random_ops(
+    struct kl_store *appended, struct kl_store *plain, struct kl_snowflake *ids, int64_t *real, size_t n_real) {
     struct numbered ops[60];
     size_t n = 1 + below(KL_LEN(ops));
-    struct kl_batch *own = kl_batch_new(taken), *to = kl_batch_new(taken), *one = kl_batch_new(plain);
+    struct kl_batch *provisional = kl_batch_new(appended), *to = kl_batch_new(appended), *one = kl_batch_new(plain);
     for (size_t i = 0; i < n; i++) {
-        int64_t known = real[below(n_real)], earlier = i > 0 && below(2) ? KL_OWN_SEQ + (int64_t)below(i) : known;
-        ops[i] = (struct numbered){.kind = below(KINDS), .tombstone = below(2), .seq = KL_OWN_SEQ + (int64_t)i};
+        int64_t known = real[below(n_real)],
+                earlier = i > 0 && below(2) ? KL_PROVISIONAL_SEQ + (int64_t)below(i) : known;
+        ops[i] = (struct numbered){.kind = below(KINDS), .tombstone = below(2), .seq = KL_PROVISIONAL_SEQ + (int64_t)i};
         if (ops[i].kind == DEL_RANGE) {
             int64_t other = real[below(n_real)];
             ops[i].seq = KL_MIN(known, other);
@@ -300,14 +301,14 @@ static void take_random(
         } else {
             ops[i].origin = ops[i].seq;
         }
-        write_numbered(own, &ops[i], NULL);
+        write_numbered(provisional, &ops[i], NULL);
     }
     if (below(2)) {
-        kl_batch_sort(own);
+        kl_batch_sort(provisional);
     }
     struct kl_snowflake_block seqs = kl_snowflake_block(ids, (uint32_t)n);
-    kl_batch_take(to, own, &seqs);
-    commit_one(taken, to);
+    kl_batch_append(to, provisional, &seqs);
+    commit_one(appended, to);
     for (size_t i = 0; i < n; i++) {
         if (ops[i].kind == DEL_RANGE) {
             delete_keys(plain, one, &ops[i]);
@@ -317,7 +318,7 @@ static void take_random(
         commit_one(plain, one);
     }
     real[below(n_real)] = kl_snowflake_at(&seqs, (uint32_t)below(n));
-    kl_batch_free(own);
+    kl_batch_free(provisional);
     kl_batch_free(to);
     kl_batch_free(one);
 }
@@ -325,13 +326,13 @@ static void take_random(
 /* Checks that appending a batch with provisional sequence numbers and range deletions is equivalent to applying its
  * operations individually. */
 static void test_numbers_and_ranges(void **state) {
-    char folders[2][600];
+    char dirs[2][600];
     struct kl_store *stores[2];
     struct kl_snowflake ids;
     int64_t real[8];
     for (int i = 0; i < 2; i++) {
-        snprintf(folders[i], sizeof(folders[i]), "%s-%d", fresh_folder("numbers"), i);
-        stores[i] = open_store(folders[i]);
+        snprintf(dirs[i], sizeof(dirs[i]), "%s-%d", clean_test_dir("numbers"), i);
+        stores[i] = open_store(dirs[i]);
     }
     kl_layout_init(&numbered_layout, 300, &numbered_col, 1);
     kl_snowflake_init(&ids, 3);
@@ -339,7 +340,7 @@ static void test_numbers_and_ranges(void **state) {
         real[i] = kl_snowflake_next(&ids);
     }
     for (int i = 0; i < 300; i++) {
-        take_random(stores[0], stores[1], &ids, real, KL_LEN(real));
+        apply_random_ops(stores[0], stores[1], &ids, real, KL_LEN(real));
         assert_same(stores[0], stores[1], KL_CF_ROW);
         assert_same(stores[0], stores[1], KL_CF_PK);
         assert_same(stores[0], stores[1], KL_CF_IDX);
@@ -347,7 +348,7 @@ static void test_numbers_and_ranges(void **state) {
     kl_layout_deinit(&numbered_layout);
     for (int i = 0; i < 2; i++) {
         kl_store_close(stores[i]);
-        kl_dir_remove(folders[i]);
+        kl_dir_remove(dirs[i]);
     }
 }
 
@@ -416,8 +417,8 @@ static void test_large_values(void **state) {
 
 int main(void) {
     seed_from_env();
-    const char *folder = fresh_folder("batch");
-    store = open_store(folder);
+    const char *store_dir = clean_test_dir("batch");
+    store = open_store(store_dir);
     batch = kl_batch_new(store);
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_against_model),
@@ -430,6 +431,6 @@ int main(void) {
     kl_batch_free(batch);
     kl_batch_free(NULL);
     kl_store_close(store);
-    kl_dir_remove(folder);
+    kl_dir_remove(store_dir);
     return failures;
 }

@@ -8,7 +8,7 @@
 
 #define KEYS 10500 /* keys in each of two column families; enough for a bulk commit */
 
-static const char *folder;
+static const char *store_dir;
 static const char *self;
 
 static struct kl_scope scope_of(const char *user) {
@@ -26,9 +26,9 @@ static void commit_bulk(struct kl_store *s, struct kl_batch *from, const struct 
         fail_msg("%s", err.msg);
     }
     if (large) {
-        kl_batch_take_bulk(to, bulk);
+        kl_batch_append_bulk(to, bulk);
     } else {
-        kl_batch_take(to, from, seqs);
+        kl_batch_append(to, from, seqs);
     }
     commit_one(s, to);
     kl_bulk_free(bulk);
@@ -112,12 +112,12 @@ static uint64_t digest(struct kl_store *s, struct kl_snapshot *snap) {
 
 /* Applies the same batches to two stores, with and without bulk commits, and compares the contents. Also checks that
  * older snapshots do not change. */
-static void test_like_one_write(void **state) {
+static void test_bulk_commit_matches_ordinary_commit(void **state) {
     char other[600];
     int64_t known[200];
     struct kl_snowflake ids;
-    snprintf(other, sizeof(other), "%s-other", folder);
-    struct kl_store *bulk = open_store(folder), *plain = open_store(other);
+    snprintf(other, sizeof(other), "%s-other", store_dir);
+    struct kl_store *bulk = open_store(store_dir), *plain = open_store(other);
     kl_layout_init(&layout, 1, &col, 1);
     kl_snowflake_init(&ids, 3);
     for (size_t i = 0; i < KL_LEN(known); i++) {
@@ -130,12 +130,12 @@ static void test_like_one_write(void **state) {
         struct kl_snapshot *before = kl_snapshot_take(bulk);
         uint64_t was = digest(bulk, before);
         for (uint32_t i = 0; i < n; i++) {
-            add_random(from, KL_OWN_SEQ + i, known, KL_LEN(known));
+            add_random(from, KL_PROVISIONAL_SEQ + i, known, KL_LEN(known));
         }
         kl_batch_sort(from);
         struct kl_snowflake_block seqs = kl_snowflake_block(&ids, n);
         commit_bulk(bulk, from, &seqs, large);
-        kl_batch_take(to, from, &seqs);
+        kl_batch_append(to, from, &seqs);
         commit_one(plain, to);
         assert_same(plain, bulk);
         assert_true(digest(bulk, before) == was);
@@ -147,7 +147,7 @@ static void test_like_one_write(void **state) {
         kl_batch_free(to);
     }
     kl_store_close(bulk);
-    bulk = open_store(folder);
+    bulk = open_store(store_dir);
     assert_same(plain, bulk);
     kl_layout_deinit(&layout);
     kl_store_close(plain);
@@ -182,7 +182,7 @@ static enum kl_rc commit_version(struct kl_store *s, uint32_t version, struct kl
     enum kl_rc rc = kl_bulk_new(from, &none, &bulk, err);
     if (rc == KL_OK) {
         kl_batch_put(to, KL_CF_META, KL_S("version"), value);
-        kl_batch_take_bulk(to, bulk);
+        kl_batch_append_bulk(to, bulk);
         rc = kl_store_commit(s, &to, 1, true, err);
     }
     kl_bulk_free(bulk);
@@ -223,7 +223,7 @@ struct reading {
 
 /* Reader thread. Counts reads that return an older version than a previous read, and snapshots that contain more than
  * one version. */
-static void *read_meanwhile(void *arg) {
+static void *concurrent_reader(void *arg) {
     struct reading *r = arg;
     struct kl_key key;
     uint32_t last = 0;
@@ -248,7 +248,7 @@ static void *read_meanwhile(void *arg) {
 }
 
 /* Writer thread. Performs small commits concurrently with the bulk commits. */
-static void *write_meanwhile(void *arg) {
+static void *concurrent_writer(void *arg) {
     struct reading *r = arg;
     struct kl_batch *b = kl_batch_new(r->store);
     while (!r->stop) {
@@ -265,12 +265,12 @@ static void *write_meanwhile(void *arg) {
 
 /* Checks that concurrent readers never see part of a bulk commit or a decreasing version. */
 static void test_readers_see_all_or_nothing(void **state) {
-    struct reading r = {.store = open_store(folder)};
+    struct reading r = {.store = open_store(store_dir)};
     struct kl_err err = {0};
     pthread_t threads[3];
-    pthread_create(&threads[0], NULL, read_meanwhile, &r);
-    pthread_create(&threads[1], NULL, read_meanwhile, &r);
-    pthread_create(&threads[2], NULL, write_meanwhile, &r);
+    pthread_create(&threads[0], NULL, concurrent_reader, &r);
+    pthread_create(&threads[1], NULL, concurrent_reader, &r);
+    pthread_create(&threads[2], NULL, concurrent_writer, &r);
     for (uint32_t version = 1; version <= 8; version++) {
         if (commit_version(r.store, version, &err) != KL_OK) {
             fail_msg("%s", err.msg);
@@ -323,7 +323,7 @@ static uint32_t run_and_kill(uint32_t first, const char *fault, uint32_t after) 
         dup2(fds[1], STDOUT_FILENO);
         close(fds[0]);
         close(fds[1]);
-        execl("/proc/self/exe", self, "child", folder, first_text, fault, (char *)NULL);
+        execl("/proc/self/exe", self, "child", store_dir, first_text, fault, (char *)NULL);
         _exit(127);
     }
     close(fds[1]);
@@ -344,8 +344,8 @@ static uint32_t run_and_kill(uint32_t first, const char *fault, uint32_t after) 
     return last;
 }
 
-static uint32_t expect_whole(uint32_t acknowledged) {
-    struct kl_store *s = open_store(folder);
+static uint32_t expect_complete_version(uint32_t acknowledged) {
+    struct kl_store *s = open_store(store_dir);
     uint32_t version = get_version(s, NULL, KL_CF_META, KL_S("version"));
     assert_true(version == acknowledged || version == acknowledged + 1);
     assert_int_equal(scan_version(s, NULL, KL_CF_PK), version);
@@ -359,7 +359,7 @@ static uint32_t expect_whole(uint32_t acknowledged) {
 static void test_killed(void **state) {
     uint32_t version = 0;
     for (int i = 0; i < 4; i++) {
-        version = expect_whole(run_and_kill(version + 1, "", (uint32_t)below(3)));
+        version = expect_complete_version(run_and_kill(version + 1, "", (uint32_t)below(3)));
     }
     static const char *const faults[] = {"bulk.take:1!", "bulk.take:3!", "bulk.take:4!", "bulk.take:7!", "bulk.end:1!"};
     for (size_t i = 0; i < KL_LEN(faults); i++) {
@@ -368,7 +368,7 @@ static void test_killed(void **state) {
         if (i % 2 == 0) { /* crash again while recovery is completing the commit */
             run_and_kill(version + 2, "bulk.again:1!", UINT32_MAX);
         }
-        assert_int_equal(expect_whole(last), version + 1);
+        assert_int_equal(expect_complete_version(last), version + 1);
         version++;
     }
 }
@@ -380,7 +380,7 @@ static uint64_t find_ops(char path[600]) {
     char bulk[560];
     uint64_t number = 0;
     const struct dirent *en;
-    snprintf(bulk, sizeof(bulk), "%s/bulk", folder);
+    snprintf(bulk, sizeof(bulk), "%s/bulk", store_dir);
     DIR *dir = opendir(bulk);
     assert_non_null(dir);
     while ((en = readdir(dir)) != NULL) {
@@ -396,11 +396,11 @@ static uint64_t find_ops(char path[600]) {
 
 /* Checks that bulk commit numbers are never reused. Otherwise, a lagging log reader could find another commit's
  * operations under the number that it expects. */
-static void test_numbers_are_new(void **state) {
+static void test_bulk_numbers_are_not_reused(void **state) {
     char path[600];
     uint64_t last = 0;
     for (uint32_t version = 1; version <= 3; version++) {
-        struct kl_store *s = open_store(folder);
+        struct kl_store *s = open_store(store_dir);
         assert_ok(commit_version(s, version, NULL));
         kl_store_close(s);
         uint64_t number = find_ops(path);
@@ -414,7 +414,7 @@ static void test_numbers_are_new(void **state) {
 static void test_few_wide_values_are_large(void **state) {
     static char wide[1 << 20];
     const struct kl_scope scope = scope_of("ann");
-    struct kl_store *s = open_store(folder);
+    struct kl_store *s = open_store(store_dir);
     struct kl_batch *b = kl_batch_new(s);
     struct kl_pinned found;
     struct kl_key key;
@@ -436,7 +436,7 @@ static void test_few_wide_values_are_large(void **state) {
 
 /* Injects a fault at each stage of a bulk commit, and checks which version is visible afterward. */
 static void test_failures(void **state) {
-    struct kl_store *s = open_store(folder);
+    struct kl_store *s = open_store(store_dir);
     struct kl_err err = {0};
     assert_ok(commit_version(s, 1, &err));
     kl_fault_set("bulk.write:2"); /* the disk fills while the files are written, so nothing is committed */
@@ -454,19 +454,19 @@ static void test_failures(void **state) {
     assert_int_equal(scan_version(s, NULL, KL_CF_PK), 3);
     assert_int_equal(scan_version(s, NULL, KL_CF_ROW), 3);
     kl_store_close(s);
-    assert_int_equal(expect_whole(3), 4);
-    s = open_store(folder);
+    assert_int_equal(expect_complete_version(3), 4);
+    s = open_store(store_dir);
     kl_fault_set("store.room:2"); /* the disk is full after the files were written, so they are deleted */
     assert_int_equal(commit_version(s, 5, &err), KL_E_DISK_FULL);
     kl_fault_set("store.committed:1"); /* the commit record may be durable, so its operations must be retained */
     assert_int_equal(commit_version(s, 5, &err), KL_E_IO);
     kl_fault_set(NULL);
     kl_store_close(s);
-    assert_int_equal(expect_whole(4), 5);
+    assert_int_equal(expect_complete_version(4), 5);
 }
 
 static int clean_up(void **state) {
-    kl_dir_remove(folder);
+    kl_dir_remove(store_dir);
     return 0;
 }
 
@@ -476,12 +476,12 @@ int main(int argc, char **argv) {
     }
     seed_from_env();
     self = argv[0];
-    folder = fresh_folder("bulk");
+    store_dir = clean_test_dir("bulk");
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test_teardown(test_like_one_write, clean_up),
+        cmocka_unit_test_teardown(test_bulk_commit_matches_ordinary_commit, clean_up),
         cmocka_unit_test_teardown(test_readers_see_all_or_nothing, clean_up),
         cmocka_unit_test_teardown(test_killed, clean_up),
-        cmocka_unit_test_teardown(test_numbers_are_new, clean_up),
+        cmocka_unit_test_teardown(test_bulk_numbers_are_not_reused, clean_up),
         cmocka_unit_test_teardown(test_few_wide_values_are_large, clean_up),
         cmocka_unit_test_teardown(test_failures, clean_up),
     };

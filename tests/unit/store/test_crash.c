@@ -12,7 +12,7 @@
 #include <sys/wait.h>
 #include <time.h>
 
-static const char *folder;
+static const char *store_dir;
 static const char *self;
 
 /* Returns the number of rows in batch `n`, from 1 to 8. The rows are spread over the column families and have 20 to
@@ -25,7 +25,7 @@ static struct kl_slice row_key(uint32_t n, unsigned row, char out[16]) {
 
 static size_t row_bytes(uint32_t n, unsigned row) { return 20 + (n * 131 + row * 977) % 2980; }
 
-static void fill(struct kl_batch *b, uint32_t n) {
+static void build_batch(struct kl_batch *b, uint32_t n) {
     static char value[3000];
     kl_batch_clear(b);
     for (unsigned row = 0; row < rows_of(n); row++) {
@@ -49,7 +49,7 @@ static int child_main(const char *path, uint32_t n) {
     for (;;) {
         size_t together = 1 + n % 3; /* each commit has one to three batches */
         for (size_t i = 0; i < together; i++) {
-            fill(b[i], n + (uint32_t)i);
+            build_batch(b[i], n + (uint32_t)i);
         }
         if (kl_store_commit(s, b, together, true, NULL) != KL_OK) {
             return 3;
@@ -75,7 +75,7 @@ static uint32_t run_and_kill(uint32_t first) {
         dup2(fds[1], STDOUT_FILENO);
         close(fds[0]);
         close(fds[1]);
-        execl("/proc/self/exe", self, "child", folder, first_text, (char *)NULL);
+        execl("/proc/self/exe", self, "child", store_dir, first_text, (char *)NULL);
         _exit(127);
     }
     close(fds[1]);
@@ -97,7 +97,7 @@ static uint32_t run_and_kill(uint32_t first) {
 }
 
 /* Returns how many rows of batch `n` are in the store, and verifies the length and last byte of each. */
-static unsigned rows_there(struct kl_store *s, uint32_t n) {
+static unsigned rows_present(struct kl_store *s, uint32_t n) {
     unsigned count = 0;
     for (unsigned row = 0; row < rows_of(n); row++) {
         char key[16];
@@ -122,23 +122,23 @@ static void test_kill_during_commits(void **state) {
     int unacknowledged = 0;
     for (int round = 0; round < 12; round++) {
         uint32_t acknowledged_end = run_and_kill(next) + 1;
-        struct kl_store *s = open_store(folder);
+        struct kl_store *s = open_store(store_dir);
         for (uint32_t n = 0; n < acknowledged_end; n++) {
-            assert_int_equal(rows_there(s, n), rows_of(n));
+            assert_int_equal(rows_present(s, n), rows_of(n));
         }
         /* Each unacknowledged batch must be either complete or absent, and can be present only if all earlier batches
          * are. */
         bool ended = false;
         uint32_t commit = 1 + acknowledged_end % 3; /* number of batches in the interrupted commit */
         for (uint32_t i = 1; i < commit; i++) {
-            assert_int_equal(rows_there(s, acknowledged_end + i) > 0, rows_there(s, acknowledged_end) > 0);
+            assert_int_equal(rows_present(s, acknowledged_end + i) > 0, rows_present(s, acknowledged_end) > 0);
         }
         for (next = acknowledged_end; next < acknowledged_end + 6; next++) {
-            unsigned there = rows_there(s, next);
-            assert_true(there == 0 || there == rows_of(next));
-            assert_false(ended && there);
-            ended |= there == 0;
-            unacknowledged += there > 0;
+            unsigned present = rows_present(s, next);
+            assert_true(present == 0 || present == rows_of(next));
+            assert_false(ended && present);
+            ended |= present == 0;
+            unacknowledged += present > 0;
         }
         next = acknowledged_end;
         kl_store_close(s);
@@ -151,9 +151,9 @@ static void test_kill_during_commits(void **state) {
 enum { LOGGED = 100, LOG_ROW = 1000 };
 
 /* Creates a store with 100 synced commits of one 1 KB row each, all of which exist only in the write-ahead log. */
-static void make_log(void) {
-    kl_dir_remove(folder);
-    struct kl_store *s = open_store(folder);
+static void create_log(void) {
+    kl_dir_remove(store_dir);
+    struct kl_store *s = open_store(store_dir);
     struct kl_batch *b = kl_batch_new(s);
     for (int i = 0; i < LOGGED; i++) {
         char key[16], value[LOG_ROW];
@@ -173,7 +173,7 @@ static void make_log(void) {
 /* Opens the newest write-ahead log file and returns its descriptor. Asserts that the file is larger than `least` bytes,
  * and stores its size in *ret_size. */
 static int open_newest_log(off_t least, off_t *ret_size) {
-    DIR *dir = opendir(folder);
+    DIR *dir = opendir(store_dir);
     char path[1024] = "";
     const struct dirent *e;
     long newest = -1;
@@ -182,7 +182,7 @@ static int open_newest_log(off_t least, off_t *ret_size) {
         const char *dot = strrchr(e->d_name, '.');
         if (dot && strcmp(dot, ".log") == 0 && atol(e->d_name) > newest) {
             newest = atol(e->d_name);
-            snprintf(path, sizeof(path), "%s/%s", folder, e->d_name);
+            snprintf(path, sizeof(path), "%s/%s", store_dir, e->d_name);
         }
     }
     closedir(dir);
@@ -198,7 +198,7 @@ static int open_log(off_t *ret_size) { return open_newest_log(LOGGED * LOG_ROW, 
 
 /* Asserts that the reopened store contains exactly the first `want` rows. */
 static void expect_rows(int want) {
-    struct kl_store *s = open_store(folder);
+    struct kl_store *s = open_store(store_dir);
     struct kl_iter_options options = {.cf = KL_CF_ROW};
     struct kl_iter *it = kl_iter_new(s, &options);
     int count = 0;
@@ -213,8 +213,8 @@ static void expect_rows(int want) {
     kl_store_close(s);
 }
 
-static void expect_refusal(void) {
-    struct kl_store_options options = {.path = folder};
+static void expect_open_fails(void) {
+    struct kl_store_options options = {.path = store_dir};
     struct kl_store *s = NULL;
     struct kl_err err = {0};
     assert_int_equal(kl_store_open(&options, &s, &err), KL_E_CORRUPT);
@@ -225,7 +225,7 @@ static void expect_refusal(void) {
 static void test_torn_end_of_log(void **state) {
     off_t size;
     for (int i = 0; i < 8; i++) {
-        make_log();
+        create_log();
         int fd = open_log(&size);
         /* A record that spans a log block boundary is a few bytes longer, so keep the truncation point away from both
          * ends of a record. */
@@ -242,16 +242,16 @@ static void test_torn_end_of_log(void **state) {
  * that the commit is either complete or absent. */
 static void test_torn_commit_of_several_batches(void **state) {
     for (int i = 0; i < 12; i++) {
-        make_log();
-        struct kl_store *s = open_store(folder);
+        create_log();
+        struct kl_store *s = open_store(store_dir);
         struct kl_batch *b[3];
         for (uint32_t n = 0; n < 3; n++) {
             b[n] = kl_batch_new(s);
-            fill(b[n], n + 3);
+            build_batch(b[n], n + 3);
         }
         assert_ok(kl_store_commit(s, b, 3, true, NULL));
         for (uint32_t n = 0; n < 3; n++) {
-            assert_int_equal(rows_there(s, n + 3), rows_of(n + 3));
+            assert_int_equal(rows_present(s, n + 3), rows_of(n + 3));
             kl_batch_free(b[n]);
         }
         kl_store_close(s);
@@ -260,9 +260,9 @@ static void test_torn_commit_of_several_batches(void **state) {
         off_t cut = i < 2 ? (off_t)i : (off_t)below((uint64_t)size);
         assert_int_equal(ftruncate(fd, size - cut), 0);
         close(fd);
-        s = open_store(folder);
+        s = open_store(store_dir);
         for (uint32_t n = 3; n < 6; n++) {
-            assert_int_equal(rows_there(s, n), cut ? 0 : rows_of(n));
+            assert_int_equal(rows_present(s, n), cut ? 0 : rows_of(n));
         }
         kl_store_close(s);
     }
@@ -271,7 +271,7 @@ static void test_torn_commit_of_several_batches(void **state) {
 static void test_zeros_after_the_log(void **state) {
     static const char zeros[40000];
     off_t size;
-    make_log();
+    create_log();
     int fd = open_log(&size);
     assert_int_equal(pwrite(fd, zeros, sizeof(zeros), size), sizeof(zeros));
     close(fd);
@@ -279,17 +279,17 @@ static void test_zeros_after_the_log(void **state) {
 }
 
 /* Checks that the store fails to open if a bit is flipped in the middle of the log. */
-static void test_damage_inside_the_log_is_refused(void **state) {
+static void test_corruption_inside_the_log_is_rejected(void **state) {
     off_t size;
     for (int i = 0; i < 5; i++) {
-        make_log();
+        create_log();
         int fd = open_log(&size);
         off_t at = LOG_ROW + (off_t)below((uint64_t)size - 5 * LOG_ROW);
         char c;
         assert_int_equal(pread(fd, &c, 1, at), 1);
         c ^= 0x10;
         assert_int_equal(pwrite(fd, &c, 1, at), 1);
-        expect_refusal();
+        expect_open_fails();
         /* The failed open must not have modified anything: once the byte is restored, all rows are present. */
         c ^= 0x10;
         assert_int_equal(pwrite(fd, &c, 1, at), 1);
@@ -321,29 +321,29 @@ static void commit_everywhere(struct kl_store *s, const char *key) {
 
 /* Runs the child process for "write-out DIRECTORY FAMILY": flushes one column family between two commits, and then
  * kills itself. */
-static void write_out_and_crash(const char *path, enum kl_cf cf) {
+static void flush_and_crash(const char *path, enum kl_cf cf) {
     struct kl_store *s = open_without_log(path);
     commit_everywhere(s, "before");
-    KL_ASSERT(kl_store_write_out(s, cf, NULL) == KL_OK);
+    KL_ASSERT(kl_store_flush(s, cf, NULL) == KL_OK);
     commit_everywhere(s, "after");
     kill(getpid(), SIGKILL);
 }
 
 /* Checks that flushing one column family of a store without a log flushes all of them, so that they are consistent
  * after a crash. */
-static void test_without_a_log_all_families_are_of_one_moment(void **state) {
+static void test_flush_without_a_log_is_atomic(void **state) {
     for (int cf = 0; cf < KL_CF_COUNT; cf++) {
         char number[4];
         int status;
         snprintf(number, sizeof(number), "%d", cf);
         pid_t pid = fork();
         if (pid == 0) {
-            execl("/proc/self/exe", self, "write-out", folder, number, (char *)NULL);
+            execl("/proc/self/exe", self, "write-out", store_dir, number, (char *)NULL);
             _exit(127);
         }
         assert_int_equal(waitpid(pid, &status, 0), pid);
         assert_true(WIFSIGNALED(status) && WTERMSIG(status) == SIGKILL);
-        struct kl_store *s = open_without_log(folder);
+        struct kl_store *s = open_without_log(store_dir);
         for (int i = 0; i < KL_CF_COUNT; i++) {
             struct kl_pinned p = {0};
             assert_int_equal(kl_store_get(s, NULL, i, KL_S("before"), &p, NULL), KL_OK);
@@ -351,12 +351,12 @@ static void test_without_a_log_all_families_are_of_one_moment(void **state) {
             assert_int_equal(kl_store_get(s, NULL, i, KL_S("after"), &p, NULL), KL_E_NOT_FOUND);
         }
         kl_store_close(s);
-        kl_dir_remove(folder);
+        kl_dir_remove(store_dir);
     }
 }
 
 static int clean_up(void **state) {
-    kl_dir_remove(folder);
+    kl_dir_remove(store_dir);
     return 0;
 }
 
@@ -365,18 +365,18 @@ int main(int argc, char **argv) {
         return child_main(argv[2], (uint32_t)strtoul(argv[3], NULL, 10));
     }
     if (argc == 4 && strcmp(argv[1], "write-out") == 0) {
-        write_out_and_crash(argv[2], (enum kl_cf)strtoul(argv[3], NULL, 10));
+        flush_and_crash(argv[2], (enum kl_cf)strtoul(argv[3], NULL, 10));
     }
     seed_from_env();
     self = argv[0];
-    folder = fresh_folder("crash");
+    store_dir = clean_test_dir("crash");
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_teardown(test_kill_during_commits, clean_up),
         cmocka_unit_test_teardown(test_torn_end_of_log, clean_up),
         cmocka_unit_test_teardown(test_torn_commit_of_several_batches, clean_up),
         cmocka_unit_test_teardown(test_zeros_after_the_log, clean_up),
-        cmocka_unit_test_teardown(test_damage_inside_the_log_is_refused, clean_up),
-        cmocka_unit_test_teardown(test_without_a_log_all_families_are_of_one_moment, clean_up),
+        cmocka_unit_test_teardown(test_corruption_inside_the_log_is_rejected, clean_up),
+        cmocka_unit_test_teardown(test_flush_without_a_log_is_atomic, clean_up),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -46,7 +46,7 @@ static void test_round_trip(void **state) {
 }
 
 /* Checks that truncated keys, invalid scope kinds and oversized user IDs are reported as corrupt. */
-static void test_parse_refuses_what_is_no_key(void **state) {
+static void test_parse_rejects_malformed_keys(void **state) {
     struct kl_scope scope = user_scope(1, KL_S("someone"));
     struct kl_scope ret;
     uint32_t table;
@@ -132,7 +132,7 @@ int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_bytes_are_as_documented),
         cmocka_unit_test(test_round_trip),
-        cmocka_unit_test(test_parse_refuses_what_is_no_key),
+        cmocka_unit_test(test_parse_rejects_malformed_keys),
         cmocka_unit_test(test_rows_sort_by_table_and_seq),
         cmocka_unit_test(test_no_scope_contains_another),
         cmocka_unit_test(test_next_prefix),

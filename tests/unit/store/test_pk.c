@@ -165,7 +165,7 @@ static void test_too_long(void **state) {
     kl_buf_deinit(&buf);
 }
 
-static void test_types_that_are_no_keys(void **state) {
+static void test_unsupported_key_types(void **state) {
     static const uint8_t none[] = {KL_T_EMBEDDING, KL_T_JSON, KL_T_FILE, KL_T_INTERVAL, KL_T_NULL};
     struct kl_buf buf = {0};
     for (size_t i = 0; i < KL_LEN(none); i++) {
@@ -272,7 +272,7 @@ int main(void) {
         cmocka_unit_test(test_order_of_composites),
         cmocka_unit_test(test_bytes_are_as_documented),
         cmocka_unit_test(test_too_long),
-        cmocka_unit_test(test_types_that_are_no_keys),
+        cmocka_unit_test(test_unsupported_key_types),
         cmocka_unit_test(test_index_order_and_prefixes),
         cmocka_unit_test(test_index_bytes_are_as_documented),
         cmocka_unit_test(test_index_entry_too_long),

@@ -234,7 +234,7 @@ static void read_all(const struct kl_layout *l, struct kl_slice row, int64_t seq
 
 /* Checks that truncated or extended rows are rejected, and that random corruption never causes an out-of-bounds
  * read. */
-static void test_damaged_bytes(void **state) {
+static void test_corrupt_rows(void **state) {
     for (int i = 0; i < 2000; i++) {
         struct sample s;
         sample_init(&s);
@@ -264,25 +264,25 @@ static void test_damaged_bytes(void **state) {
     }
 }
 
-static void expect_bad_head(const char *bytes, size_t n, int64_t seq) {
+static void expect_invalid_header(const char *bytes, size_t n, int64_t seq) {
     struct kl_row_head head;
     assert_int_equal(kl_row_head(kl_slice(bytes, n), seq, &head), KL_E_CORRUPT);
 }
 
-static void test_bad_heads(void **state) {
+static void test_invalid_headers(void **state) {
     struct kl_row_head head;
     assert_ok(kl_row_head(KL_S("\1\0\5"), 10, &head));
     assert_int_equal(head.schema_version, 5);
     assert_true(head.origin_seq == 10 && head.prev_seq == 0);
-    expect_bad_head("", 0, 10);
-    expect_bad_head("\2\0\5", 3, 10); /* an unknown format version */
-    expect_bad_head("\1\4\5", 3, 10); /* an unknown flag */
-    expect_bad_head("\1\0\5", 3, -1);
-    expect_bad_head("\1\2\5\x0b\1", 5, 10); /* the origin sequence number would be negative */
-    expect_bad_head("\1\2\5\1\x0b", 5, 10);
-    expect_bad_head("\1\2\5\1", 4, 10);
-    expect_bad_head("\1\0\xff\xff\xff\xff\x1f", 7, 10); /* the schema version exceeds 32 bits */
-    expect_bad_head("\1\0\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff", 14, 10);
+    expect_invalid_header("", 0, 10);
+    expect_invalid_header("\2\0\5", 3, 10); /* an unknown format version */
+    expect_invalid_header("\1\4\5", 3, 10); /* an unknown flag */
+    expect_invalid_header("\1\0\5", 3, -1);
+    expect_invalid_header("\1\2\5\x0b\1", 5, 10); /* the origin sequence number would be negative */
+    expect_invalid_header("\1\2\5\1\x0b", 5, 10);
+    expect_invalid_header("\1\2\5\1", 4, 10);
+    expect_invalid_header("\1\0\xff\xff\xff\xff\x1f", 7, 10); /* the schema version exceeds 32 bits */
+    expect_invalid_header("\1\0\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff", 14, 10);
 }
 
 /* Checks that a row cannot be opened with the layout of a different schema version. */
@@ -342,8 +342,8 @@ int main(void) {
         cmocka_unit_test(test_tombstone_keeps_values_and_lineage),
         cmocka_unit_test(test_tombstone_of_a_row_that_was_not_read),
         cmocka_unit_test(test_bytes_are_as_documented),
-        cmocka_unit_test(test_damaged_bytes),
-        cmocka_unit_test(test_bad_heads),
+        cmocka_unit_test(test_corrupt_rows),
+        cmocka_unit_test(test_invalid_headers),
         cmocka_unit_test(test_other_schema_version),
         cmocka_unit_test(test_size_limit),
     };

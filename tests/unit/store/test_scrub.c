@@ -6,12 +6,12 @@
 #define SECRET_BYTES 64 /* the secret is random, so that compression cannot hide it from the search */
 
 static struct kl_store *store;
-static const char *folder;
+static const char *store_dir;
 static char secret[SECRET_BYTES];
 
 static int setup(void **state) {
-    folder = fresh_folder("scrub");
-    store = open_store(folder);
+    store_dir = clean_test_dir("scrub");
+    store = open_store(store_dir);
     for (size_t i = 0; i < sizeof(secret); i++) {
         secret[i] = (char)(1 + below(255));
     }
@@ -20,13 +20,13 @@ static int setup(void **state) {
 
 static int teardown(void **state) {
     kl_store_close(store);
-    return kl_dir_remove(folder) != KL_OK;
+    return kl_dir_remove(store_dir) != KL_OK;
 }
 
 static bool in_file(const char *name) {
     struct kl_buf content = {0};
     char path[2048];
-    snprintf(path, sizeof(path), "%s/%s", folder, name);
+    snprintf(path, sizeof(path), "%s/%s", store_dir, name);
     bool found = kl_file_read(path, 1 << 30, &content, NULL) == KL_OK && content.len > 0 &&
                  memmem(content.data, content.len, secret + 16, 32) != NULL;
     kl_buf_deinit(&content);
@@ -38,7 +38,7 @@ static int files_with_secret(void) {
     int n = 0;
     for (int archived = 0; archived <= 1; archived++) {
         char path[1024];
-        snprintf(path, sizeof(path), "%s%s", folder, archived ? "/archive" : "");
+        snprintf(path, sizeof(path), "%s%s", store_dir, archived ? "/archive" : "");
         DIR *dir = opendir(path);
         const struct dirent *en;
         while (dir && (en = readdir(dir))) {
@@ -87,13 +87,13 @@ static void delete_secrets(void) {
 }
 
 /* Checks that deleted data remains in the files until a scrub removes it, and that other keys survive. */
-static void nothing_stays(void **state) {
+static void scrub_removes_deleted_data(void **state) {
     struct kl_err err;
     for (int round = 0; round < 3; round++) {
         write_secrets();
         if (round > 0) { /* reopening moves the data to table files, which the manifest lists */
             kl_store_close(store);
-            store = open_store(folder);
+            store = open_store(store_dir);
         }
         assert_true(files_with_secret() > 0);
         delete_secrets();
@@ -120,7 +120,7 @@ static void waits_for_readers(void **state) {
 }
 
 /* Checks scrubbing when a table file has keys before and after the scrubbed range, but none inside it. */
-static void leaves_files_around_it(void **state) {
+static void file_spanning_the_range(void **state) {
     struct kl_err err;
     commit(KL_CF_ROW, KL_S("t1"), KL_S("stays"), false);
     commit(KL_CF_ROW, KL_S("u1"), kl_slice(secret, sizeof(secret)), false);
@@ -134,8 +134,8 @@ static void leaves_files_around_it(void **state) {
 
 int main(void) {
     seed_from_env();
-    const struct CMUnitTest tests[] = {cmocka_unit_test_setup_teardown(nothing_stays, setup, teardown),
+    const struct CMUnitTest tests[] = {cmocka_unit_test_setup_teardown(scrub_removes_deleted_data, setup, teardown),
         cmocka_unit_test_setup_teardown(waits_for_readers, setup, teardown),
-        cmocka_unit_test_setup_teardown(leaves_files_around_it, setup, teardown)};
+        cmocka_unit_test_setup_teardown(file_spanning_the_range, setup, teardown)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

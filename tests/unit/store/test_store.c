@@ -3,12 +3,12 @@
 #include <rocksdb/c.h>
 #include <unistd.h>
 
-static const char *folder;
+static const char *store_dir;
 static struct kl_store *store;
 
 static int setup(void **state) {
-    folder = fresh_folder("db");
-    store = open_store(folder);
+    store_dir = clean_test_dir("db");
+    store = open_store(store_dir);
     return 0;
 }
 
@@ -16,12 +16,12 @@ static int teardown(void **state) {
     kl_fault_set(NULL);
     kl_store_close(store);
     store = NULL;
-    return kl_dir_remove(folder) == KL_OK ? 0 : -1;
+    return kl_dir_remove(store_dir) == KL_OK ? 0 : -1;
 }
 
 static void reopen(void) {
     kl_store_close(store);
-    store = open_store(folder);
+    store = open_store(store_dir);
 }
 
 static void put(enum kl_cf cf, const char *key, const char *value) {
@@ -82,7 +82,7 @@ static void test_large_batches_together(void **state) {
 }
 
 /* Checks that a data directory that predates the column family for secondary indexes can be opened. */
-static void test_a_folder_without_the_index_family(void **state) {
+static void test_a_directory_without_the_index_family(void **state) {
     static const char *const now[] = {"default", "meta", "row", "pk", "idx", "seg", "dead", "log"};
     put(KL_CF_META, "m", "1");
     put(KL_CF_ROW, "r", "2");
@@ -91,7 +91,7 @@ static void test_a_folder_without_the_index_family(void **state) {
     const rocksdb_options_t *each[] = {o, o, o, o, o, o, o, o};
     rocksdb_column_family_handle_t *cf[KL_LEN(now)];
     char *error = NULL;
-    rocksdb_t *db = rocksdb_open_column_families(o, folder, KL_LEN(now), now, each, cf, &error);
+    rocksdb_t *db = rocksdb_open_column_families(o, store_dir, KL_LEN(now), now, each, cf, &error);
     assert_null(error);
     rocksdb_drop_column_family(db, cf[4], &error);
     assert_null(error);
@@ -100,7 +100,7 @@ static void test_a_folder_without_the_index_family(void **state) {
     }
     rocksdb_close(db);
     rocksdb_options_destroy(o);
-    store = open_store(folder);
+    store = open_store(store_dir);
     expect(KL_CF_META, "m", "1");
     expect(KL_CF_ROW, "r", "2");
     expect(KL_CF_IDX, "i", NULL);
@@ -132,7 +132,7 @@ static void test_several_batches(void **state) {
 }
 
 /* Checks that point reads and iterators on a snapshot do not see later commits. */
-static void test_snapshot_stays(void **state) {
+static void test_snapshot_isolation(void **state) {
     put(KL_CF_ROW, "a1", "old");
     struct kl_snapshot *snap = kl_snapshot_take(store);
     put(KL_CF_ROW, "a1", "new");
@@ -154,7 +154,7 @@ static void test_snapshot_stays(void **state) {
 }
 
 /* Checks that an iterator returns only keys with its prefix in both directions, including prefixes that end in 0xff. */
-static void test_iterator_keeps_to_its_prefix(void **state) {
+static void test_iterator_stays_within_its_prefix(void **state) {
     static const char *keys[] = {"a", "b", "b1", "b2", "b\xff", "b\xff\xff", "c", "\xff", "\xff\x01"};
     for (size_t i = 0; i < KL_LEN(keys); i++) {
         put(KL_CF_PK, keys[i], keys[i]);
@@ -261,8 +261,8 @@ static void test_delete_spans(void **state) {
     }
 }
 
-static void test_second_opener_is_refused(void **state) {
-    struct kl_store_options options = {.path = folder};
+static void test_second_open_fails(void **state) {
+    struct kl_store_options options = {.path = store_dir};
     struct kl_store *second = NULL;
     struct kl_err err = {0};
     assert_int_equal(kl_store_open(&options, &second, &err), KL_E_IO);
@@ -271,9 +271,9 @@ static void test_second_opener_is_refused(void **state) {
     put(KL_CF_ROW, "still", "works");
 }
 
-static void test_path_that_is_no_folder(void **state) {
+static void test_path_is_not_a_directory(void **state) {
     char path[600];
-    snprintf(path, sizeof(path), "%s/CURRENT", folder);
+    snprintf(path, sizeof(path), "%s/CURRENT", store_dir);
     struct kl_store_options options = {.path = path};
     struct kl_store *none = NULL;
     struct kl_err err = {0};
@@ -282,7 +282,7 @@ static void test_path_that_is_no_folder(void **state) {
     kl_store_close(NULL);
 }
 
-static void expect_refusal(struct kl_batch **b, size_t n) {
+static void expect_read_only(struct kl_batch **b, size_t n) {
     struct kl_err err = {0};
     assert_true(kl_store_failed(store));
     assert_int_equal(kl_store_commit(store, b, n, true, &err), KL_E_IO);
@@ -299,7 +299,7 @@ static void test_a_failed_commit_stops_writes(void **state) {
     kl_fault_set("store.commit:1");
     assert_false(kl_store_failed(store));
     assert_int_equal(kl_store_commit(store, &b, 1, true, &err), KL_E_IO);
-    expect_refusal(&b, 1);
+    expect_read_only(&b, 1);
     expect(KL_CF_ROW, "before", "1"); /* reads still work */
     kl_batch_free(b);
     reopen();
@@ -310,7 +310,7 @@ static void test_a_failed_commit_stops_writes(void **state) {
 }
 
 /* Checks that, unlike a failed commit, a full disk blocks writes only until space is available again. */
-static void test_a_full_disk_refuses_writes_until_there_is_room(void **state) {
+static void test_a_full_disk_rejects_writes_until_space_is_freed(void **state) {
     struct kl_batch *b = kl_batch_new(store);
     struct kl_err err = {0};
     kl_batch_put(b, KL_CF_ROW, KL_S("late"), KL_S("1"));
@@ -318,12 +318,12 @@ static void test_a_full_disk_refuses_writes_until_there_is_room(void **state) {
     assert_int_equal(kl_store_commit(store, &b, 1, true, &err), KL_E_DISK_FULL);
     assert_non_null(strstr(err.msg, "the disk is full"));
     assert_int_equal(remove_range(store, KL_CF_ROW, KL_S("a"), KL_S("z"), KL_SLICE_NONE, &err), KL_E_DISK_FULL);
-    assert_int_equal(kl_store_check_room(store, &err), KL_E_DISK_FULL);
+    assert_int_equal(kl_store_check_space(store, &err), KL_E_DISK_FULL);
     assert_false(kl_store_is_writable(store));
     assert_false(kl_store_failed(store));
     expect(KL_CF_ROW, "late", NULL);
     kl_fault_set(NULL);
-    assert_int_equal(kl_store_check_room(store, &err), KL_OK);
+    assert_int_equal(kl_store_check_space(store, &err), KL_OK);
     assert_int_equal(kl_store_commit(store, &b, 1, true, &err), KL_OK);
     assert_true(kl_store_is_writable(store));
     kl_batch_free(b);
@@ -338,7 +338,7 @@ static void test_a_failed_commit_of_two_batches_leaves_none(void **state) {
     kl_batch_put(b[1], KL_CF_ROW, KL_S("y"), KL_S("1"));
     kl_fault_set("store.commit:1");
     assert_int_equal(kl_store_commit(store, b, 2, true, NULL), KL_E_IO);
-    expect_refusal(b, 2);
+    expect_read_only(b, 2);
     kl_batch_free(b[0]);
     kl_batch_free(b[1]);
     reopen();
@@ -439,7 +439,7 @@ static void test_commits_from_many_threads(void **state) {
 
 /* Checks that an iterator fails with KL_E_COSTLY instead of skipping more than max_deleted deleted entries. The limit
  * keeps latency-sensitive threads from scanning everything that a large UPDATE deleted. */
-static void test_iterator_that_passes_over_few(void **state) {
+static void test_iterator_limits_skipped_deletions(void **state) {
     struct kl_batch *b = kl_batch_new(store);
     char key[16];
     for (int i = 0; i < 300; i++) {
@@ -469,7 +469,7 @@ static void test_iterator_that_passes_over_few(void **state) {
 static void test_limited_iterator_stops_reading_files(void **state) {
     struct kl_err err;
     put(KL_CF_ROW, "a", "row");
-    assert_ok(kl_store_write_out(store, KL_CF_ROW, &err));
+    assert_ok(kl_store_flush(store, KL_CF_ROW, &err));
     struct kl_iter *limited = kl_iter_new(store, &(struct kl_iter_options){.cf = KL_CF_ROW, .max_deleted = 1000});
     struct kl_iter *unlimited = kl_iter_new(store, &(struct kl_iter_options){.cf = KL_CF_ROW});
     usleep(25000); /* wait until the limited iterator's deadline has passed */
@@ -488,18 +488,18 @@ int main(void) {
     const struct CMUnitTest tests[] = {
         STORE_TEST(test_commit_get_reopen),
         STORE_TEST(test_large_batches_together),
-        STORE_TEST(test_a_folder_without_the_index_family),
+        STORE_TEST(test_a_directory_without_the_index_family),
         STORE_TEST(test_several_batches),
-        STORE_TEST(test_snapshot_stays),
-        STORE_TEST(test_iterator_keeps_to_its_prefix),
-        STORE_TEST(test_iterator_that_passes_over_few),
+        STORE_TEST(test_snapshot_isolation),
+        STORE_TEST(test_iterator_stays_within_its_prefix),
+        STORE_TEST(test_iterator_limits_skipped_deletions),
         STORE_TEST(test_limited_iterator_stops_reading_files),
         STORE_TEST(test_delete_range),
         STORE_TEST(test_delete_spans),
-        STORE_TEST(test_second_opener_is_refused),
-        STORE_TEST(test_path_that_is_no_folder),
+        STORE_TEST(test_second_open_fails),
+        STORE_TEST(test_path_is_not_a_directory),
         STORE_TEST(test_a_failed_commit_stops_writes),
-        STORE_TEST(test_a_full_disk_refuses_writes_until_there_is_room),
+        STORE_TEST(test_a_full_disk_rejects_writes_until_space_is_freed),
         STORE_TEST(test_a_failed_commit_of_two_batches_leaves_none),
         STORE_TEST(test_many_rows_survive_flushes),
         STORE_TEST(test_commits_from_many_threads),

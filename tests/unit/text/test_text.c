@@ -18,11 +18,11 @@ static int language(const char *name) {
     return ret;
 }
 
-static int compare(const char *what, const char *got, const char *want) {
+static int compare(const char *label, const char *got, const char *want) {
     if (strcmp(got, want) == 0) {
         return 0;
     }
-    print_error("%s\n  returned %s\n  expected %s\n", what, got, want);
+    print_error("%s\n  returned %s\n  expected %s\n", label, got, want);
     return 1;
 }
 
@@ -75,7 +75,7 @@ static int check_match(const char *query, const char *text, bool want) {
     return compare(query, matches(KL_TEXT_SIMPLE, KL_TEXT_FORMULA, query, text) ? "yes" : "no", want ? "yes" : "no");
 }
 
-static void as_postgresql_says(void **state) {
+static void results_match_postgresql(void **state) {
     int wrong = 0;
 #define W(syntax, lang, text, want) wrong += check_query(KL_TEXT_##syntax, lang, text, want);
 #define V(lang, text, want) wrong += check_vector(lang, text, want);
@@ -117,7 +117,7 @@ static bool searches(const char *query, const char *text) {
 }
 
 /* Checks that every prefix of a word finds the word, regardless of its stem, as search-as-you-type requires. */
-static void typing_along_always_finds(void **state) {
+static void every_prefix_finds_the_word(void **state) {
     static const char *const words[] = {"settings", "university", "organizations", "happiness", "theatre", "invoicing",
         "running", "hopping", "filing", "dying", "cafés", "Naïveté", "señoritas"};
     for (size_t i = 0; i < KL_LEN(words); i++) {
@@ -165,7 +165,7 @@ static double rank(const char *query, const char *text) {
     return ret;
 }
 
-static void bm25_orders_as_it_should(void **state) {
+static void bm25_ranks_by_frequency_and_length(void **state) {
     assert_true(rank("cat", "a cat and a cat") > rank("cat", "a cat and a dog"));
     assert_true(rank("cat", "a cat") > rank("cat", "a cat that walks along the long wall of a garden"));
     assert_true(rank("cat or dog", "a cat and a dog") > rank("cat or dog", "a cat and a cat"));
@@ -174,19 +174,19 @@ static void bm25_orders_as_it_should(void **state) {
     assert_true(fabs(rank("cat", "cat cat and dog") - 4.4 / 2.372) < 1e-9);
 }
 
-static float ts_rank(const char *query, const char *text, int how) {
+static float ts_rank(const char *query, const char *text, int normalization) {
     struct kl_text_query *q;
     struct kl_buf vector = {0};
     float ret;
     int en = language("english");
     assert_int_equal(kl_text_query_get(en, KL_TEXT_FORMULA, kl_slice_str(query), &q, NULL), KL_OK);
     assert_int_equal(kl_text_vector(en, kl_slice_str(text), NULL, &vector, NULL), KL_OK);
-    assert_int_equal(kl_text_ts_rank(q, kl_buf_view(&vector), how, NULL, &ret, NULL), KL_OK);
+    assert_int_equal(kl_text_ts_rank(q, kl_buf_view(&vector), normalization, NULL, &ret, NULL), KL_OK);
     kl_buf_deinit(&vector);
     return ret;
 }
 
-static void ts_rank_is_that_of_postgresql(void **state) {
+static void ts_rank_matches_postgresql(void **state) {
     static const char text[] = "a fat  cat sat on a mat - it ate a fat rats";
     assert_true(fabsf(ts_rank("fat & rat", text, 0) - 0.13493292f) < 1e-7f);
     assert_true(fabsf(ts_rank("fat | zzz", text, 0) - 0.037995443f) < 1e-7f);
@@ -195,10 +195,10 @@ static void ts_rank_is_that_of_postgresql(void **state) {
     assert_true(fabsf(ts_rank("fat & rat", text, 63) - 0.00038131545f) < 1e-9f);
 }
 
-static void check_highlight(const char *query, const char *text, uint32_t most, bool html, const char *want) {
+static void check_highlight(const char *query, const char *text, uint32_t max_words, bool html, const char *want) {
     struct kl_text_query *q;
     struct kl_buf out = {0};
-    struct kl_text_marks m = {KL_S("["), KL_S("]"), most, html};
+    struct kl_text_marks m = {KL_S("["), KL_S("]"), max_words, html};
     int en = language("english");
     assert_int_equal(kl_text_query_get(en, KL_TEXT_WEB, kl_slice_str(query), &q, NULL), KL_OK);
     assert_int_equal(kl_text_highlight(q, en, kl_slice_str(text), &m, NULL, &out, NULL), KL_OK);
@@ -263,7 +263,7 @@ static enum kl_rc find_word(void *ctx, struct kl_slice word, enum kl_text_part p
 
 /* Checks that the candidates include every matching text, and that they are exact for queries without phrases or
  * negation. */
-static void candidates_are_enough(void **state) {
+static void candidates_include_every_match(void **state) {
     static const char *const words[] = {"cat", "cats", "universities", "the", "invoice", "30", "organization", "rat"};
     static const char *const queries[] = {"cat", "cat rat", "cat or rat", "cat -rat", "\"cat rat\"", "organizatio*",
         "the", "univers* or 30", "-cat", "-cat or rat", "cat (rat or invoice)", "c* i* -30", "universi* cat"};
@@ -326,15 +326,15 @@ static void limits_are_errors(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(as_postgresql_says),
+        cmocka_unit_test(results_match_postgresql),
         cmocka_unit_test(addresses_are_found_whole_and_by_their_parts),
         cmocka_unit_test(scripts_without_blanks_are_found_by_any_part),
-        cmocka_unit_test(typing_along_always_finds),
+        cmocka_unit_test(every_prefix_finds_the_word),
         cmocka_unit_test(accents_do_not_matter),
-        cmocka_unit_test(bm25_orders_as_it_should),
-        cmocka_unit_test(ts_rank_is_that_of_postgresql),
+        cmocka_unit_test(bm25_ranks_by_frequency_and_length),
+        cmocka_unit_test(ts_rank_matches_postgresql),
         cmocka_unit_test(highlights_show_the_best_passage),
-        cmocka_unit_test(candidates_are_enough),
+        cmocka_unit_test(candidates_include_every_match),
         cmocka_unit_test(limits_are_errors),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

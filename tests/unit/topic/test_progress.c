@@ -81,13 +81,13 @@ static void acknowledge(struct kl_progress *p, uint64_t floor) {
     }
 }
 
-static void give_back(struct kl_progress *p, uint64_t floor) {
+static void nack(struct kl_progress *p, uint64_t floor) {
     if (model_next == floor) {
         return;
     }
     uint64_t o = floor + seeded_below(model_next - floor);
     int64_t due = now + (int64_t)seeded_below(500);
-    kl_progress_give_back(p, o, due);
+    kl_progress_nack(p, o, due);
     if (!model[o].acked) {
         model[o].due = due;
         model[o].consumer = 0;
@@ -145,7 +145,7 @@ static void no_message_is_lost_or_held_twice(void **state) {
             take(&p, floor);
             break;
         case 2:
-            give_back(&p, floor);
+            nack(&p, floor);
             break;
         case 3:
             if (seeded_below(200) == 0) {
@@ -168,7 +168,7 @@ static void no_message_is_lost_or_held_twice(void **state) {
 }
 
 /* Checks that truncated records are reported as corrupt, and that random bytes are decoded safely. */
-static void a_damaged_record_is_an_error(void **state) {
+static void a_corrupt_record_is_an_error(void **state) {
     (void)state;
     struct kl_progress p;
     kl_progress_init(&p, 7);
@@ -197,7 +197,7 @@ static void a_damaged_record_is_an_error(void **state) {
 }
 
 /* Checks that a negatively acknowledged message is redelivered exactly when its delay ends. */
-static void a_consumer_looks_again_when_a_lease_ends(void **state) {
+static void a_message_is_redelivered_when_due(void **state) {
     (void)state;
     struct kl_progress p;
     kl_progress_init(&p, 0);
@@ -205,7 +205,7 @@ static void a_consumer_looks_again_when_a_lease_ends(void **state) {
     assert_int_equal(kl_progress_next_due(&p), INT64_MAX);
     assert_int_equal(kl_progress_take(&p, 1, 2, 0, 100, got, 4), 2);
     assert_int_equal(kl_progress_count(&p, 50).in_flight, 2);
-    kl_progress_give_back(&p, 1, 40);
+    kl_progress_nack(&p, 1, 40);
     assert_int_equal(kl_progress_next_due(&p), 40);
     assert_int_equal(kl_progress_count(&p, 20).in_flight, 1);
     assert_int_equal(kl_progress_take(&p, 2, 2, 39, 200, got, 4), 0);
@@ -216,7 +216,7 @@ static void a_consumer_looks_again_when_a_lease_ends(void **state) {
     kl_progress_deinit(&p);
 }
 
-static void only_who_still_holds_a_message_can_untake_it(void **state) {
+static void only_the_lease_holder_can_undo_a_delivery(void **state) {
     (void)state;
     struct kl_progress p;
     kl_progress_init(&p, 0);
@@ -233,13 +233,13 @@ static void only_who_still_holds_a_message_can_untake_it(void **state) {
 
 /* Checks that consumers can still acknowledge or renew messages that were delivered before a restart, until another
  * consumer leases them. */
-static void work_under_way_outlives_the_server(void **state) {
+static void deliveries_stay_valid_after_a_restart(void **state) {
     (void)state;
     struct kl_progress p;
     struct kl_lease got[8];
     struct kl_err err;
     kl_progress_init(&p, 0);
-    p.forgotten = 5;
+    p.untracked_end = 5;
     kl_progress_trim(&p, 0);
     assert_int_equal(kl_progress_check(&p, 1, 5, 0, &err), KL_E_NOT_FOUND);
     assert_int_equal(kl_progress_check(&p, 1, 4, 0, &err), KL_OK);
@@ -252,7 +252,7 @@ static void work_under_way_outlives_the_server(void **state) {
 
 /* Checks that a new failure reason replaces a message's previous one, and that the number of stored reasons is
  * limited. */
-static void what_was_said_last_of_a_message_is_kept(void **state) {
+static void the_latest_failure_reason_is_stored(void **state) {
     (void)state;
     enum { N = KL_PROGRESS_REASONS_MAX + 2 };
     struct kl_progress p;
@@ -260,9 +260,9 @@ static void what_was_said_last_of_a_message_is_kept(void **state) {
     kl_progress_init(&p, 0);
     assert_int_equal(kl_progress_take(&p, 1, N, 0, 10, got, N), N);
     for (uint64_t o = 1; o < N; o++) {
-        kl_progress_blame(&p, o, KL_S("first"));
+        kl_progress_set_reason(&p, o, KL_S("first"));
     }
-    kl_progress_blame(&p, 1, KL_S("second"));
+    kl_progress_set_reason(&p, 1, KL_S("second"));
     assert_string_equal(kl_progress_reason(&p, 1), "second");
     /* this reason exceeded KL_PROGRESS_REASONS_MAX and was dropped */
     assert_string_equal(kl_progress_reason(&p, N - 1), "");
@@ -272,11 +272,11 @@ static void what_was_said_last_of_a_message_is_kept(void **state) {
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(no_message_is_lost_or_held_twice),
-        cmocka_unit_test(a_damaged_record_is_an_error),
-        cmocka_unit_test(a_consumer_looks_again_when_a_lease_ends),
-        cmocka_unit_test(only_who_still_holds_a_message_can_untake_it),
-        cmocka_unit_test(work_under_way_outlives_the_server),
-        cmocka_unit_test(what_was_said_last_of_a_message_is_kept),
+        cmocka_unit_test(a_corrupt_record_is_an_error),
+        cmocka_unit_test(a_message_is_redelivered_when_due),
+        cmocka_unit_test(only_the_lease_holder_can_undo_a_delivery),
+        cmocka_unit_test(deliveries_stay_valid_after_a_restart),
+        cmocka_unit_test(the_latest_failure_reason_is_stored),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -79,7 +79,7 @@ static struct kl_topic_options options_of(uint32_t partitions) {
     return (struct kl_topic_options){.partitions = partitions, .visibility_seconds = 60};
 }
 
-static void make_topic(const char *name, uint32_t partitions) {
+static void create_topic(const char *name, uint32_t partitions) {
     uint32_t id;
     struct kl_topic_options o = options_of(partitions);
     assert_int_equal(
@@ -113,7 +113,7 @@ static void write_row(
 
 /* The messages that the consumer received, one per line, as "partition:offset:deliveries op user key payload". */
 static struct kl_buf seen;
-static enum kl_rc see(void *ctx, const struct kl_message *m, struct kl_err *err) {
+static enum kl_rc record_message(void *ctx, const struct kl_message *m, struct kl_err *err) {
     (void)ctx;
     (void)err;
     if (m->exhausted) {
@@ -133,7 +133,7 @@ static struct kl_consume consume_as(const char *topic, const char *group, uint64
         .start = KL_START_EARLIEST,
         .limit = limit};
     kl_buf_clear(&seen);
-    OK(kl_topic_take(topics, &c, see, NULL, &world.err));
+    OK(kl_topic_take(topics, &c, record_message, NULL, &world.err));
     kl_buf_putc(&seen, 0);
     kl_topic_unref(t);
     return c;
@@ -156,7 +156,7 @@ static void a_row_becomes_a_message(void **state) {
     uint32_t id;
     make_ns("app");
     make_table("app", "notes", &id);
-    make_topic("events", 1);
+    create_topic("events", 1);
     add_source("events", (struct kl_topic_source){.table_id = id, .op = KL_CHANGE_INSERT, .filter = "body <> 'no'"});
     add_source("events", (struct kl_topic_source){.table_id = id, .op = KL_CHANGE_UPDATE, .payload = KL_PAYLOAD_DIFF});
     add_source("events", (struct kl_topic_source){.table_id = id, .op = KL_CHANGE_DELETE, .payload = KL_PAYLOAD_KEY});
@@ -185,7 +185,7 @@ static void a_transaction_reuses_the_conditions_that_a_writer_compiled(void **st
     const char *text = "body <> 'no'";
     make_ns("app");
     make_table("app", "notes", &id);
-    make_topic("events", 1);
+    create_topic("events", 1);
     add_source("events", (struct kl_topic_source){.table_id = id, .op = KL_CHANGE_INSERT, .filter = text});
     struct kl_table *t = get_table("app", "notes");
     struct kl_topic__condition *shared = kl_topic__condition_get(topics, t, text, false, &world.err);
@@ -215,12 +215,12 @@ static void a_transaction_reuses_the_conditions_that_a_writer_compiled(void **st
 
 /* Checks that only unacknowledged messages are redelivered after a restart, and that consumer groups are
  * independent. */
-static void what_is_acknowledged_does_not_come_again(void **state) {
+static void acknowledged_messages_are_not_redelivered(void **state) {
     (void)state;
     uint32_t id;
     make_ns("app");
     make_table("app", "notes", &id);
-    make_topic("events", 1);
+    create_topic("events", 1);
     add_source("events", (struct kl_topic_source){.table_id = id, .op = KL_CHANGE_INSERT, .payload = KL_PAYLOAD_KEY});
     struct kl_table *t = get_table("app", "notes");
     for (int i = 0; i < 5; i++) {
@@ -247,7 +247,7 @@ static void messages_outlive_their_table(void **state) {
     uint32_t id;
     make_ns("app");
     make_table("app", "notes", &id);
-    make_topic("events", 1);
+    create_topic("events", 1);
     add_source("events", (struct kl_topic_source){.table_id = id, .op = KL_CHANGE_INSERT});
     struct kl_table *t = get_table("app", "notes");
     write_row(t, KL_CHANGE_INSERT, "ann", 1, "old", NULL);
@@ -271,7 +271,7 @@ static void one_users_messages_stay_in_order(void **state) {
     uint32_t id;
     make_ns("app");
     make_table("app", "notes", &id);
-    make_topic("events", 7);
+    create_topic("events", 7);
     add_source("events", (struct kl_topic_source){.table_id = id, .op = KL_CHANGE_INSERT, .payload = KL_PAYLOAD_KEY});
     struct kl_table *t = get_table("app", "notes");
     for (int i = 0; i < 400; i++) {
@@ -303,9 +303,10 @@ static void one_users_messages_stay_in_order(void **state) {
 static void a_failed_commit_leaves_no_gap(void **state) {
     (void)state;
     make_ns("app");
-    make_topic("events", 1);
+    create_topic("events", 1);
     struct kl_topic *t = get_topic("events");
-    struct kl_topic_op told, op = {.kind = KL_TOPIC_PUBLISH, .topic = t, .value = KL_S("{\"n\":1}"), .told = &told};
+    struct kl_topic_op result,
+        op = {.kind = KL_TOPIC_PUBLISH, .topic = t, .value = KL_S("{\"n\":1}"), .result = &result};
     OK(kl_publisher_add(publisher, &op, &world.err));
     OK(kl_publish(publisher, NULL, 0, world.batch, &world.err));
     kl_batch_clear(world.batch);
@@ -313,21 +314,21 @@ static void a_failed_commit_leaves_no_gap(void **state) {
     OK(kl_publisher_add(publisher, &op, &world.err));
     op.value = KL_S("rolled back");
     OK(kl_publisher_add(publisher, &op, &world.err));
-    kl_publisher_cut(publisher, 1);
+    kl_publisher_truncate(publisher, 1);
     commit_changes(NULL, 0);
-    assert_int_equal(told.offset, 0);
+    assert_int_equal(result.offset, 0);
     consume_as("events", "g", 1, 10);
     assert_string_equal(seen.data, "0:0:1 publish   {\"n\":1}\n");
     kl_topic_unref(t);
 }
 
 /* Checks that messages remain decodable if the first commit that would have stored their table's schema failed. */
-static void a_failed_commit_takes_no_schema_along(void **state) {
+static void a_failed_commit_does_not_lose_the_schema(void **state) {
     (void)state;
     uint32_t id;
     make_ns("app");
     make_table("app", "notes", &id);
-    make_topic("events", 1);
+    create_topic("events", 1);
     add_source("events", (struct kl_topic_source){.table_id = id, .op = KL_CHANGE_INSERT});
     struct kl_table *t = get_table("app", "notes");
     struct kl_buf row_buf = {0};
@@ -348,18 +349,18 @@ static void a_failed_commit_takes_no_schema_along(void **state) {
 static void only_one_commit_acknowledges_a_claimed_message(void **state) {
     (void)state;
     make_ns("app");
-    make_topic("events", 1);
+    create_topic("events", 1);
     struct kl_topic *t = get_topic("events");
     struct kl_topic_op op = {.kind = KL_TOPIC_PUBLISH, .topic = t, .value = KL_S("1")};
     OK(kl_publisher_add(publisher, &op, &world.err));
     commit_changes(NULL, 0);
     consume_as("events", "g", 1, 10);
-    op = (struct kl_topic_op){.kind = KL_TOPIC_ACK, .topic = t, .group = KL_S("g"), .consumer = 1, .once = true};
+    op = (struct kl_topic_op){.kind = KL_TOPIC_ACK, .topic = t, .group = KL_S("g"), .consumer = 1, .exclusive = true};
     OK(kl_topic_claim(topics, &op, &world.err));
     assert_int_equal(kl_topic_claim(topics, &op, &world.err), KL_E_EXEC);
     op.claimed = true;
     OK(kl_publisher_add(publisher, &op, &world.err));
-    kl_publisher_cut(publisher, 0); /* simulates a rollback of the statement */
+    kl_publisher_truncate(publisher, 0); /* simulates a rollback of the statement */
     OK(kl_topic_claim(topics, &op, &world.err));
     OK(kl_publisher_add(publisher, &op, &world.err));
     commit_changes(NULL, 0);
@@ -369,10 +370,10 @@ static void only_one_commit_acknowledges_a_claimed_message(void **state) {
 
 /* Checks that a pending acknowledgment survives another publisher's failed commit, even though that failure discards
  * the leases of all groups of the topic. */
-static void another_commit_that_fails_takes_no_acknowledgement_along(void **state) {
+static void an_unrelated_failed_commit_loses_no_acknowledgment(void **state) {
     (void)state;
     make_ns("app");
-    make_topic("events", 1);
+    create_topic("events", 1);
     for (int i = 0; i < 3; i++) {
         struct kl_topic *t = get_topic("events");
         OK(kl_publisher_add(
@@ -384,7 +385,7 @@ static void another_commit_that_fails_takes_no_acknowledgement_along(void **stat
     acknowledge("events", "g", 1, 0);
     struct kl_topic *t = get_topic("events");
     struct kl_topic_op op = {
-        .kind = KL_TOPIC_ACK, .topic = t, .group = KL_S("g"), .consumer = 1, .offset = 1, .once = true};
+        .kind = KL_TOPIC_ACK, .topic = t, .group = KL_S("g"), .consumer = 1, .offset = 1, .exclusive = true};
     OK(kl_topic_claim(topics, &op, &world.err));
     op.claimed = true;
     OK(kl_publisher_add(publisher, &op, &world.err));
@@ -402,20 +403,22 @@ static void another_commit_that_fails_takes_no_acknowledgement_along(void **stat
     assert_string_equal(seen.data, "0:2:1 publish   1\n");
 }
 
-static enum kl_rc keep_beginning(void *ctx, struct kl_err *err) {
+static enum kl_rc store_start_position(void *ctx, struct kl_err *err) {
     const struct kl_consume *c = ctx;
     const struct kl_topic_op op = {.kind = KL_TOPIC_KEEP, .topic = c->topic, .group = c->group};
     return c->began ? commit_ops(NULL, &op, 1, err) : KL_OK;
 }
 
-static void a_group_of_an_empty_topic_begins_once(void **state) {
+/* Checks that only the first consume creates the group, even if the topic is empty and the server restarts. */
+static void a_group_of_an_empty_topic_is_created_once(void **state) {
     (void)state;
     make_ns("app");
-    make_topic("events", 1);
+    create_topic("events", 1);
     for (int i = 0; i < 3; i++) {
         struct kl_topic *t = get_topic("events");
-        struct kl_consume c = {.topic = t, .group = KL_S("g"), .consumer = 1, .limit = 1, .commit = keep_beginning};
-        OK(kl_topic_take(topics, &c, see, &c, &world.err));
+        struct kl_consume c = {
+            .topic = t, .group = KL_S("g"), .consumer = 1, .limit = 1, .commit = store_start_position};
+        OK(kl_topic_take(topics, &c, record_message, &c, &world.err));
         assert_int_equal(c.began, i == 0);
         kl_topic_unref(t);
         if (i == 1) {
@@ -433,10 +436,10 @@ static struct kl_slice message_key(const struct kl_topic *t, uint64_t offset, st
 }
 
 /* Checks that several acknowledgments for one group and partition in the same commit write a single record. */
-static void acknowledgements_of_a_commit_write_one_record(void **state) {
+static void acknowledgments_of_a_commit_write_one_record(void **state) {
     (void)state;
     make_ns("app");
-    make_topic("events", 1);
+    create_topic("events", 1);
     struct kl_topic *t = get_topic("events");
     struct kl_topic_op op = {.kind = KL_TOPIC_PUBLISH, .topic = t, .value = KL_S("1")};
     for (int i = 0; i < 4; i++) {
@@ -461,10 +464,10 @@ static void acknowledgements_of_a_commit_write_one_record(void **state) {
 
 /* Checks that a consume request releases the messages that it leased from the first partition if the group's record for
  * the second partition is corrupt. */
-static void who_gets_an_error_holds_nothing(void **state) {
+static void a_failed_consume_releases_its_leases(void **state) {
     (void)state;
     make_ns("app");
-    make_topic("events", 2);
+    create_topic("events", 2);
     struct kl_topic *t = get_topic("events");
     struct kl_topic_op op = {.kind = KL_TOPIC_PUBLISH, .topic = t, .key = KL_S("d"), .value = KL_S("1")};
     OK(kl_publisher_add(publisher, &op, &world.err));
@@ -483,15 +486,15 @@ static void who_gets_an_error_holds_nothing(void **state) {
         .partition = -1,
         .start = KL_START_EARLIEST,
         .limit = 10};
-    assert_int_equal(kl_topic_take(topics, &c, see, NULL, &world.err), KL_E_CORRUPT);
+    assert_int_equal(kl_topic_take(topics, &c, record_message, NULL, &world.err), KL_E_CORRUPT);
     c.partition = 0;
     c.consumer = 3;
-    OK(kl_topic_take(topics, &c, see, NULL, &world.err));
+    OK(kl_topic_take(topics, &c, record_message, NULL, &world.err));
     assert_int_equal(c.count, 1);
     op = (struct kl_topic_op){.kind = KL_TOPIC_SEEK, .topic = t, .group = KL_S("g"), .partition = 1};
     OK(commit_ops(NULL, &op, 1, &world.err));
     c.partition = 1;
-    OK(kl_topic_take(topics, &c, see, NULL, &world.err));
+    OK(kl_topic_take(topics, &c, record_message, NULL, &world.err));
     kl_buf_deinit(&key);
     kl_topic_unref(t);
 }
@@ -502,10 +505,10 @@ static void count_groups(void *ctx, const struct kl_topic_group *g) {
 }
 
 /* Checks that corrupt messages do not prevent listing groups, reading statistics or searching by time. */
-static void a_damaged_message_hides_no_group(void **state) {
+static void a_corrupt_message_does_not_hide_groups(void **state) {
     (void)state;
     make_ns("app");
-    make_topic("events", 1);
+    create_topic("events", 1);
     struct kl_topic *t = get_topic("events");
     struct kl_topic_op op = {.kind = KL_TOPIC_PUBLISH, .topic = t, .value = KL_S("1")};
     struct kl_buf key = {0};
@@ -535,13 +538,13 @@ static void a_damaged_message_hides_no_group(void **state) {
 }
 
 /* Checks that groups that exist only on disk count toward the limit on consumer groups. */
-static void groups_of_before_the_restart_count(void **state) {
+static void stored_groups_count_toward_the_limit(void **state) {
     (void)state;
     make_ns("app");
-    make_topic("events", 1);
+    create_topic("events", 1);
     struct kl_topic *t = get_topic("events");
     struct kl_buf key = {0};
-    for (int i = 0; i < KL_GROUP_PLACES_MAX; i++) {
+    for (int i = 0; i < KL_GROUP_PARTITIONS_MAX; i++) {
         kl_buf_clear(&key);
         kl_buf_u8(&key, KL_META_TOPIC_GROUP);
         kl_buf_be32(&key, t->id);
@@ -552,12 +555,12 @@ static void groups_of_before_the_restart_count(void **state) {
     OK(kl_store_commit(world.store, &world.batch, 1, false, &world.err));
     kl_batch_clear(world.batch);
     struct kl_consume c = {.topic = t, .group = KL_S("g7"), .consumer = 1, .partition = -1, .limit = 1};
-    OK(kl_topic_take(topics, &c, see, NULL, &world.err));
+    OK(kl_topic_take(topics, &c, record_message, NULL, &world.err));
     c.group = KL_S("new");
-    assert_int_equal(kl_topic_take(topics, &c, see, NULL, &world.err), KL_E_TOO_LARGE);
+    assert_int_equal(kl_topic_take(topics, &c, record_message, NULL, &world.err), KL_E_TOO_LARGE);
     struct kl_topic_op op = {.kind = KL_TOPIC_FORGET, .topic = t, .group = KL_S("g7")};
     OK(commit_ops(NULL, &op, 1, &world.err));
-    OK(kl_topic_take(topics, &c, see, NULL, &world.err));
+    OK(kl_topic_take(topics, &c, record_message, NULL, &world.err));
     kl_buf_deinit(&key);
     kl_topic_unref(t);
 }
@@ -566,7 +569,7 @@ static void groups_of_before_the_restart_count(void **state) {
 static void a_time_is_found_while_messages_are_removed(void **state) {
     (void)state;
     make_ns("app");
-    make_topic("events", 1);
+    create_topic("events", 1);
     struct kl_topic *t = get_topic("events");
     struct kl_topic_op op = {.kind = KL_TOPIC_PUBLISH, .topic = t, .value = KL_S("1")};
     for (int i = 0; i < 10; i++) {
@@ -584,10 +587,10 @@ static void a_time_is_found_while_messages_are_removed(void **state) {
 }
 
 /* Checks retention by size, and that offsets survive a restart after all messages are trimmed. */
-static void retention_removes_what_is_old_or_too_much(void **state) {
+static void retention_removes_the_oldest_messages(void **state) {
     (void)state;
     make_ns("app");
-    make_topic("events", 1);
+    create_topic("events", 1);
     struct kl_topic *t = get_topic("events");
     char value[1000];
     memset(value, 'x', sizeof(value));
@@ -627,11 +630,12 @@ static void publish(const char *topic, const char *key, const char *value) {
     kl_topic_unref(t);
 }
 
-static void look(const char *topic, int partition, enum kl_topic_start start, size_t limit, const char *expected) {
+static void expect_peek(
+    const char *topic, int partition, enum kl_topic_start start, size_t limit, const char *expected) {
     struct kl_topic *t = get_topic(topic);
     struct kl_consume c = {.topic = t, .consumer = 1, .partition = partition, .start = start, .limit = limit};
     kl_buf_clear(&seen);
-    OK(kl_topic_take(topics, &c, see, NULL, &world.err));
+    OK(kl_topic_take(topics, &c, record_message, NULL, &world.err));
     kl_buf_putc(&seen, 0);
     assert_string_equal(seen.data, expected);
     kl_topic_unref(t);
@@ -639,10 +643,10 @@ static void look(const char *topic, int partition, enum kl_topic_start start, si
 
 /* Checks that reading without a group merges the partitions by time. The key determines the partition on every
  * platform: "a" maps to 1 and "d" to 0. */
-static void who_looks_sees_all_partitions_in_the_order_of_time(void **state) {
+static void reading_without_a_group_merges_partitions_by_time(void **state) {
     (void)state;
     make_ns("app");
-    make_topic("events", 2);
+    create_topic("events", 2);
     for (int i = 0; i < 3; i++) {
         publish("events", "a", "x");
         usleep(2000); /* gives the next message a later timestamp */
@@ -656,10 +660,10 @@ static void who_looks_sees_all_partitions_in_the_order_of_time(void **state) {
         assert_int_equal(at[i].end, 3);
     }
     kl_topic_unref(t);
-    look("events", -1, KL_START_EARLIEST, 3, "1:0:1 publish  a x\n0:0:1 publish  d y\n1:1:1 publish  a x\n");
-    look("events", -1, KL_START_NEWEST, 3, "0:1:1 publish  d y\n1:2:1 publish  a x\n0:2:1 publish  d y\n");
-    look("events", 1, KL_START_NEWEST, 2, "1:1:1 publish  a x\n1:2:1 publish  a x\n");
-    look("events", 0, KL_START_LATEST, 2, "");
+    expect_peek("events", -1, KL_START_EARLIEST, 3, "1:0:1 publish  a x\n0:0:1 publish  d y\n1:1:1 publish  a x\n");
+    expect_peek("events", -1, KL_START_NEWEST, 3, "0:1:1 publish  d y\n1:2:1 publish  a x\n0:2:1 publish  d y\n");
+    expect_peek("events", 1, KL_START_NEWEST, 2, "1:1:1 publish  a x\n1:2:1 publish  a x\n");
+    expect_peek("events", 0, KL_START_LATEST, 2, "");
 }
 
 static unsigned woken;
@@ -670,10 +674,10 @@ static void count_wake(struct kl_topic_waiter *w) {
 
 /* Checks that a commit wakes only the waiters for its partition or for any partition, and that dropping the topic wakes
  * the rest. */
-static void a_commit_wakes_who_waits_for_its_partition(void **state) {
+static void a_commit_wakes_the_waiters_of_its_partition(void **state) {
     (void)state;
     make_ns("app");
-    make_topic("events", 2);
+    create_topic("events", 2);
     publish("events", "a", "x");
     struct kl_topic *t = get_topic("events");
     struct kl_topic_position at;
@@ -700,7 +704,7 @@ static void an_erased_user_leaves_no_message(void **state) {
     uint32_t id;
     make_ns("app");
     make_table("app", "notes", &id);
-    make_topic("events", 1);
+    create_topic("events", 1);
     add_source("events", (struct kl_topic_source){.table_id = id, .op = KL_CHANGE_INSERT, .payload = KL_PAYLOAD_KEY});
     struct kl_table *t = get_table("app", "notes");
     write_row(t, KL_CHANGE_INSERT, "ann", 1, "secret", NULL);
@@ -718,7 +722,7 @@ static void bad_input_is_an_error(void **state) {
     (void)state;
     uint32_t id;
     make_ns("app");
-    make_topic("events", 2);
+    create_topic("events", 2);
     struct kl_topic_options none = options_of(0), many = options_of(100000);
     assert_int_equal(CHANGE(kl_cat_create_topic(world.catalog, KL_S("app"), KL_S("a"), &none, 1, &id, &world.err)),
         KL_E_INVALID_SQL);
@@ -731,13 +735,13 @@ static void bad_input_is_an_error(void **state) {
     assert_err("Topic 'app.events' already exists");
     struct kl_topic *t = get_topic("events");
     struct kl_consume c = {.topic = t, .group = KL_S("g"), .consumer = 1, .partition = 2, .limit = 1};
-    assert_int_equal(kl_topic_take(topics, &c, see, NULL, &world.err), KL_E_NOT_FOUND);
+    assert_int_equal(kl_topic_take(topics, &c, record_message, NULL, &world.err), KL_E_NOT_FOUND);
     assert_err("topic \"app.events\" has no partition 2: its partitions are 0 to 1");
     static char name[10240];
     memset(name, 'g', sizeof(name));
     c.group = kl_slice(name, sizeof(name));
     c.partition = 0;
-    assert_int_equal(kl_topic_take(topics, &c, see, NULL, &world.err), KL_E_INVALID_INPUT);
+    assert_int_equal(kl_topic_take(topics, &c, record_message, NULL, &world.err), KL_E_INVALID_INPUT);
     struct kl_topic_op op = {.kind = KL_TOPIC_ACK, .topic = t, .group = KL_S("unknown"), .consumer = 1};
     assert_int_equal(kl_topic_check(topics, &op, &world.err), KL_E_NOT_FOUND);
     assert_err("group \"unknown\" has not consumed any messages yet");
@@ -748,22 +752,22 @@ int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown(a_row_becomes_a_message, setup, teardown),
         cmocka_unit_test_setup_teardown(a_transaction_reuses_the_conditions_that_a_writer_compiled, setup, teardown),
-        cmocka_unit_test_setup_teardown(what_is_acknowledged_does_not_come_again, setup, teardown),
+        cmocka_unit_test_setup_teardown(acknowledged_messages_are_not_redelivered, setup, teardown),
         cmocka_unit_test_setup_teardown(messages_outlive_their_table, setup, teardown),
         cmocka_unit_test_setup_teardown(one_users_messages_stay_in_order, setup, teardown),
         cmocka_unit_test_setup_teardown(a_failed_commit_leaves_no_gap, setup, teardown),
-        cmocka_unit_test_setup_teardown(a_failed_commit_takes_no_schema_along, setup, teardown),
+        cmocka_unit_test_setup_teardown(a_failed_commit_does_not_lose_the_schema, setup, teardown),
         cmocka_unit_test_setup_teardown(only_one_commit_acknowledges_a_claimed_message, setup, teardown),
-        cmocka_unit_test_setup_teardown(another_commit_that_fails_takes_no_acknowledgement_along, setup, teardown),
-        cmocka_unit_test_setup_teardown(a_group_of_an_empty_topic_begins_once, setup, teardown),
-        cmocka_unit_test_setup_teardown(acknowledgements_of_a_commit_write_one_record, setup, teardown),
-        cmocka_unit_test_setup_teardown(who_gets_an_error_holds_nothing, setup, teardown),
-        cmocka_unit_test_setup_teardown(a_damaged_message_hides_no_group, setup, teardown),
-        cmocka_unit_test_setup_teardown(groups_of_before_the_restart_count, setup, teardown),
+        cmocka_unit_test_setup_teardown(an_unrelated_failed_commit_loses_no_acknowledgment, setup, teardown),
+        cmocka_unit_test_setup_teardown(a_group_of_an_empty_topic_is_created_once, setup, teardown),
+        cmocka_unit_test_setup_teardown(acknowledgments_of_a_commit_write_one_record, setup, teardown),
+        cmocka_unit_test_setup_teardown(a_failed_consume_releases_its_leases, setup, teardown),
+        cmocka_unit_test_setup_teardown(a_corrupt_message_does_not_hide_groups, setup, teardown),
+        cmocka_unit_test_setup_teardown(stored_groups_count_toward_the_limit, setup, teardown),
         cmocka_unit_test_setup_teardown(a_time_is_found_while_messages_are_removed, setup, teardown),
-        cmocka_unit_test_setup_teardown(retention_removes_what_is_old_or_too_much, setup, teardown),
-        cmocka_unit_test_setup_teardown(who_looks_sees_all_partitions_in_the_order_of_time, setup, teardown),
-        cmocka_unit_test_setup_teardown(a_commit_wakes_who_waits_for_its_partition, setup, teardown),
+        cmocka_unit_test_setup_teardown(retention_removes_the_oldest_messages, setup, teardown),
+        cmocka_unit_test_setup_teardown(reading_without_a_group_merges_partitions_by_time, setup, teardown),
+        cmocka_unit_test_setup_teardown(a_commit_wakes_the_waiters_of_its_partition, setup, teardown),
         cmocka_unit_test_setup_teardown(an_erased_user_leaves_no_message, setup, teardown),
         cmocka_unit_test_setup_teardown(bad_input_is_an_error, setup, teardown),
     };

@@ -11,9 +11,9 @@ static struct kl_val unknown(const char *text) {
 
 static struct kl_val single(float f) { return (struct kl_val){.type = KL_T_FLOAT, .d = (double)f}; }
 
-static void casts_how(struct kl_val v, struct kl_type to, enum kl_cast how, const char *want) {
+static void casts_in_mode(struct kl_val v, struct kl_type to, enum kl_cast mode, const char *want) {
     struct kl_val out;
-    if (kl_val_cast(&v, to, how, &arena, &out, &last_err) != KL_OK) {
+    if (kl_val_cast(&v, to, mode, &arena, &out, &last_err) != KL_OK) {
         fail_msg("%s to %u: %s", TEXT_OF(&v), to.id, last_err.msg);
     }
     assert_int_equal(out.type, to.id);
@@ -22,13 +22,13 @@ static void casts_how(struct kl_val v, struct kl_type to, enum kl_cast how, cons
 }
 
 static void casts(struct kl_val v, struct kl_type to, const char *want) {
-    casts_how(v, to, KL_CAST_ASSIGN, want);
-    casts_how(v, to, KL_CAST_EXPLICIT, want);
+    casts_in_mode(v, to, KL_CAST_ASSIGN, want);
+    casts_in_mode(v, to, KL_CAST_EXPLICIT, want);
 }
 
-static void fails_how(struct kl_val v, struct kl_type to, enum kl_cast how, const char *message) {
+static void fails_in_mode(struct kl_val v, struct kl_type to, enum kl_cast mode, const char *message) {
     struct kl_val out = {.type = 99};
-    enum kl_rc rc = kl_val_cast(&v, to, how, &arena, &out, &last_err);
+    enum kl_rc rc = kl_val_cast(&v, to, mode, &arena, &out, &last_err);
     if (rc != KL_E_TYPE) {
         fail_msg("%s to %u gave %d", TEXT_OF(&v), to.id, rc);
     }
@@ -37,8 +37,8 @@ static void fails_how(struct kl_val v, struct kl_type to, enum kl_cast how, cons
 }
 
 static void fails(struct kl_val v, struct kl_type to, const char *message) {
-    fails_how(v, to, KL_CAST_ASSIGN, message);
-    fails_how(v, to, KL_CAST_EXPLICIT, message);
+    fails_in_mode(v, to, KL_CAST_ASSIGN, message);
+    fails_in_mode(v, to, KL_CAST_EXPLICIT, message);
 }
 
 /* Checks rounding and range errors in casts to integer types, and which of them must be explicit. */
@@ -60,13 +60,14 @@ static void test_to_integers(void **state) {
     fails(kl_val_decimal((__int128)INT64_MAX * 10 + 5, 1), KL_TYPE(BIGINT), "bigint out of range");
     casts(unknown(" 42 "), KL_TYPE(INT), "42");
     fails(unknown("4x"), KL_TYPE(INT), "invalid input syntax for type integer: \"4x\"");
-    casts_how(kl_val_bool(true), KL_TYPE(INT), KL_CAST_EXPLICIT, "1");
-    fails_how(
+    casts_in_mode(kl_val_bool(true), KL_TYPE(INT), KL_CAST_EXPLICIT, "1");
+    fails_in_mode(
         kl_val_bool(true), KL_TYPE(INT), KL_CAST_ASSIGN, "a value of type boolean cannot be assigned to type integer");
-    casts_how(kl_val_text(KL_S("42")), KL_TYPE(INT), KL_CAST_EXPLICIT, "42");
-    fails_how(kl_val_text(KL_S("42")), KL_TYPE(INT), KL_CAST_ASSIGN,
+    casts_in_mode(kl_val_text(KL_S("42")), KL_TYPE(INT), KL_CAST_EXPLICIT, "42");
+    fails_in_mode(kl_val_text(KL_S("42")), KL_TYPE(INT), KL_CAST_ASSIGN,
         "a value of type text cannot be assigned to type integer");
-    fails_how(kl_val_int(KL_T_TIMESTAMP, 1), KL_TYPE(BIGINT), KL_CAST_EXPLICIT, "cannot cast type timestamp to bigint");
+    fails_in_mode(
+        kl_val_int(KL_T_TIMESTAMP, 1), KL_TYPE(BIGINT), KL_CAST_EXPLICIT, "cannot cast type timestamp to bigint");
 }
 
 /* Checks precision, rounding and range errors in casts to FLOAT, DOUBLE and DECIMAL. */
@@ -96,7 +97,7 @@ static void test_to_floats_and_decimals(void **state) {
     fails(kl_val_double(INFINITY), dec(5, 0), "cannot convert infinity to decimal");
     fails(kl_val_double(1e300), KL_TYPE(DECIMAL), "decimal out of range: at most 38 digits");
     casts(unknown("1.005"), dec(5, 2), "1.01");
-    casts_how(parse(KL_TYPE(JSON), " 1.5 "), KL_TYPE(DOUBLE), KL_CAST_EXPLICIT, "1.5");
+    casts_in_mode(parse(KL_TYPE(JSON), " 1.5 "), KL_TYPE(DOUBLE), KL_CAST_EXPLICIT, "1.5");
 }
 
 /* Checks casts to TEXT, JSON and FILE. */
@@ -108,11 +109,11 @@ static void test_to_text_and_json(void **state) {
     casts(parse(KL_TYPE(UUID), "3F0C1E9A0B1C4D2E8F30112233445566"), KL_TYPE(TEXT),
         "3f0c1e9a-0b1c-4d2e-8f30-112233445566");
     casts(parse(KL_TYPE(JSON), "[1]"), KL_TYPE(TEXT), "[1]");
-    casts_how(parse(KL_TYPE(BYTES), "ab"), KL_TYPE(TEXT), KL_CAST_EXPLICIT, "\\x6162");
-    casts_how(parse(KL_TYPE(BYTES), ""), KL_TYPE(TEXT), KL_CAST_EXPLICIT, "\\x");
-    fails_how(parse(KL_TYPE(BYTES), "ab"), KL_TYPE(TEXT), KL_CAST_ASSIGN,
+    casts_in_mode(parse(KL_TYPE(BYTES), "ab"), KL_TYPE(TEXT), KL_CAST_EXPLICIT, "\\x6162");
+    casts_in_mode(parse(KL_TYPE(BYTES), ""), KL_TYPE(TEXT), KL_CAST_EXPLICIT, "\\x");
+    fails_in_mode(parse(KL_TYPE(BYTES), "ab"), KL_TYPE(TEXT), KL_CAST_ASSIGN,
         "a value of type bytes cannot be assigned to type text");
-    casts_how(parse(emb(2), "[1,2]"), KL_TYPE(TEXT), KL_CAST_EXPLICIT, "[1,2]");
+    casts_in_mode(parse(emb(2), "[1,2]"), KL_TYPE(TEXT), KL_CAST_EXPLICIT, "[1,2]");
     casts(unknown("x"), KL_TYPE(TEXT), "x");
     casts(unknown("{\"a\": 1}"), KL_TYPE(JSON), "{\"a\": 1}");
     fails(unknown("{a}"), KL_TYPE(JSON), "invalid input syntax for type json: \"{a}\"");
@@ -122,19 +123,19 @@ static void test_to_text_and_json(void **state) {
     casts(kl_val_bool(false), KL_TYPE(JSON), "false");
     casts(kl_val_double(1e20), KL_TYPE(JSON), "1e+20");
     fails(kl_val_double(NAN), KL_TYPE(JSON), "JSON cannot represent NaN or infinity");
-    casts_how(parse(emb(2), "[1,2]"), KL_TYPE(JSON), KL_CAST_EXPLICIT, "[1,2]");
+    casts_in_mode(parse(emb(2), "[1,2]"), KL_TYPE(JSON), KL_CAST_EXPLICIT, "[1,2]");
     casts(kl_val_text(KL_S("{\"id\":\"1\"}")), KL_TYPE(FILE), "{\"id\":\"1\"}");
     casts(parse(KL_TYPE(JSON), "{}"), KL_TYPE(FILE), "{}");
-    fails_how(kl_val_i64(1), KL_TYPE(FILE), KL_CAST_EXPLICIT, "cannot cast type bigint to file");
+    fails_in_mode(kl_val_i64(1), KL_TYPE(FILE), KL_CAST_EXPLICIT, "cannot cast type bigint to file");
 }
 
 static void test_booleans(void **state) {
     casts(unknown("yes"), KL_TYPE(BOOLEAN), "true");
-    casts_how(kl_val_i64(0), KL_TYPE(BOOLEAN), KL_CAST_EXPLICIT, "false");
-    casts_how(kl_val_i64(-7), KL_TYPE(BOOLEAN), KL_CAST_EXPLICIT, "true");
-    fails_how(
+    casts_in_mode(kl_val_i64(0), KL_TYPE(BOOLEAN), KL_CAST_EXPLICIT, "false");
+    casts_in_mode(kl_val_i64(-7), KL_TYPE(BOOLEAN), KL_CAST_EXPLICIT, "true");
+    fails_in_mode(
         kl_val_i64(1), KL_TYPE(BOOLEAN), KL_CAST_ASSIGN, "a value of type bigint cannot be assigned to type boolean");
-    fails_how(kl_val_double(1), KL_TYPE(BOOLEAN), KL_CAST_EXPLICIT, "cannot cast type double to boolean");
+    fails_in_mode(kl_val_double(1), KL_TYPE(BOOLEAN), KL_CAST_EXPLICIT, "cannot cast type double to boolean");
 }
 
 /* Checks casts among the date and time types, and from integers and strings to them. */
@@ -146,7 +147,7 @@ static void test_temporals(void **state) {
     casts(date, KL_TYPE(TIMESTAMP), "2026-02-03 00:00:00");
     casts(date, KL_TYPE(DATETIME), "2026-02-03 00:00:00+00");
     casts(parse(KL_TYPE(DATE), "9999-12-31"), KL_TYPE(TIMESTAMP), "9999-12-31 00:00:00");
-    fails_how(date, KL_TYPE(TIME), KL_CAST_EXPLICIT, "cannot cast type date to time");
+    fails_in_mode(date, KL_TYPE(TIME), KL_CAST_EXPLICIT, "cannot cast type date to time");
     casts(parse(KL_TYPE(TIME), "10:00"), KL_TYPE(INTERVAL), "10:00:00");
     casts(parse(KL_TYPE(INTERVAL), "-1 hours"), KL_TYPE(TIME), "23:00:00");
     casts(parse(KL_TYPE(INTERVAL), "49 hours"), KL_TYPE(TIME), "01:00:00");
@@ -160,13 +161,13 @@ static void test_temporals(void **state) {
     fails(kl_val_i64(3000000), KL_TYPE(DATE), "date out of range");
     fails(kl_val_i64(-1), KL_TYPE(TIME), "time out of range");
     casts(unknown("2026-01-01T10:00:00Z"), KL_TYPE(TIMESTAMP), "2026-01-01 10:00:00");
-    fails_how(kl_val_text(KL_S("2026-01-01")), KL_TYPE(DATE), KL_CAST_ASSIGN,
+    fails_in_mode(kl_val_text(KL_S("2026-01-01")), KL_TYPE(DATE), KL_CAST_ASSIGN,
         "a value of type text cannot be assigned to type date");
-    casts_how(kl_val_text(KL_S("1 day")), KL_TYPE(INTERVAL), KL_CAST_EXPLICIT, "1 day");
+    casts_in_mode(kl_val_text(KL_S("1 day")), KL_TYPE(INTERVAL), KL_CAST_EXPLICIT, "1 day");
 }
 
 /* Checks casts to UUID, BYTES and EMBEDDING, including the JSON forms of byte arrays. */
-static void test_blocks(void **state) {
+static void test_binary_types(void **state) {
     casts(kl_val_text(KL_S("3f0c1e9a0b1c4d2e8f30112233445566")), KL_TYPE(UUID), "3f0c1e9a-0b1c-4d2e-8f30-112233445566");
     casts(unknown("\\xDEAD"), KL_TYPE(BYTES), "\\xdead");
     casts(unknown("[1]"), KL_TYPE(BYTES), "\\x5b315d"); /* an untyped literal is taken as raw bytes, not as JSON */
@@ -189,7 +190,7 @@ static void test_blocks(void **state) {
     casts(parse(emb(0), "[1,2]"), emb(2), "[1,2]");
     fails(parse(emb(0), "[1,2]"), emb(3), "Embedding dimension mismatch: expected 3, got 2");
     fails(parse(KL_TYPE(JSON), "[1,2]"), emb(3), "Embedding dimension mismatch: expected 3, got 2");
-    fails_how(kl_val_text(KL_S("[1,2]")), emb(2), KL_CAST_ASSIGN,
+    fails_in_mode(kl_val_text(KL_S("[1,2]")), emb(2), KL_CAST_ASSIGN,
         "a value of type text cannot be assigned to type embedding");
 }
 
@@ -240,11 +241,11 @@ static void test_matrix(void **state) {
 /* Checks that casting a BIGINT to another type and back is lossless if that type can represent the value. */
 static void test_round_trips(void **state) {
     for (int i = 0; i < 50000; i++) {
-        struct kl_val v = kl_val_i64((int64_t)rnd() >> below(64)), there, back;
+        struct kl_val v = kl_val_i64((int64_t)rnd() >> below(64)), converted, back;
         static const uint8_t through[] = {
             KL_T_DECIMAL, KL_T_TEXT, KL_T_JSON, KL_T_DOUBLE, KL_T_FLOAT, KL_T_INT, KL_T_SMALLINT};
         struct kl_type to = {.id = through[below(KL_LEN(through))]}, from = KL_TYPE(BIGINT);
-        enum kl_rc rc = kl_val_cast(&v, to, KL_CAST_EXPLICIT, &arena, &there, NULL);
+        enum kl_rc rc = kl_val_cast(&v, to, KL_CAST_EXPLICIT, &arena, &converted, NULL);
         bool fits = true;
         if (to.id == KL_T_INT) {
             fits = v.i == (int32_t)v.i;
@@ -259,14 +260,14 @@ static void test_round_trips(void **state) {
             exact = INT64_C(1) << 24;
         }
         if (fits && v.i <= exact && v.i >= -exact) {
-            assert_int_equal(kl_val_cast(&there, from, KL_CAST_EXPLICIT, &arena, &back, NULL), KL_OK);
+            assert_int_equal(kl_val_cast(&converted, from, KL_CAST_EXPLICIT, &arena, &back, NULL), KL_OK);
             assert_true(back.i == v.i);
         }
         kl_arena_reset(&arena);
     }
 }
 
-static void meets(struct kl_type a, struct kl_type b, struct kl_type want) {
+static void expect_common_type(struct kl_type a, struct kl_type b, struct kl_type want) {
     struct kl_type t;
     assert_true(kl_type_common(a, b, &t));
     assert_memory_equal(&t, &want, sizeof(t));
@@ -274,7 +275,7 @@ static void meets(struct kl_type a, struct kl_type b, struct kl_type want) {
     assert_memory_equal(&t, &want, sizeof(t));
 }
 
-static void never_meets(struct kl_type a, struct kl_type b) {
+static void expect_no_common_type(struct kl_type a, struct kl_type b) {
     struct kl_type t;
     assert_false(kl_type_common(a, b, &t));
     assert_false(kl_type_common(b, a, &t));
@@ -284,32 +285,32 @@ static void never_meets(struct kl_type a, struct kl_type b) {
 static void test_common(void **state) {
     for (size_t i = 0; i < KL_LEN(all_ids); i++) {
         struct kl_type t = {.id = all_ids[i]};
-        meets(t, t, t);
-        meets(t, KL_TYPE(NULL), t);
+        expect_common_type(t, t, t);
+        expect_common_type(t, KL_TYPE(NULL), t);
     }
-    meets(KL_TYPE(NULL), KL_TYPE(NULL), KL_TYPE(NULL));
-    meets(KL_TYPE(SMALLINT), KL_TYPE(BIGINT), KL_TYPE(BIGINT));
-    meets(KL_TYPE(SMALLINT), KL_TYPE(INT), KL_TYPE(INT));
-    meets(KL_TYPE(FLOAT), KL_TYPE(INT), KL_TYPE(DOUBLE));
-    meets(KL_TYPE(FLOAT), KL_TYPE(DOUBLE), KL_TYPE(DOUBLE));
-    meets(dec(10, 2), KL_TYPE(DOUBLE), KL_TYPE(DOUBLE));
-    meets(dec(10, 2), KL_TYPE(INT), dec(12, 2));
-    meets(dec(10, 2), dec(8, 4), dec(12, 4));
-    meets(dec(38, 2), dec(38, 30), dec(38, 30));
-    meets(dec(10, 2), KL_TYPE(DECIMAL), KL_TYPE(DECIMAL));
-    meets(KL_TYPE(TEXT), KL_TYPE(JSON), KL_TYPE(TEXT));
-    meets(KL_TYPE(FILE), KL_TYPE(JSON), KL_TYPE(TEXT));
-    meets(KL_TYPE(DATE), KL_TYPE(TIMESTAMP), KL_TYPE(TIMESTAMP));
-    meets(KL_TYPE(DATE), KL_TYPE(DATETIME), KL_TYPE(DATETIME));
-    meets(KL_TYPE(TIMESTAMP), KL_TYPE(DATETIME), KL_TYPE(DATETIME));
-    meets(KL_TYPE(TIME), KL_TYPE(INTERVAL), KL_TYPE(INTERVAL));
-    meets(emb(3), emb(0), emb(3));
-    never_meets(emb(3), emb(4));
-    never_meets(KL_TYPE(TEXT), KL_TYPE(INT));
-    never_meets(KL_TYPE(BOOLEAN), KL_TYPE(INT));
-    never_meets(KL_TYPE(UUID), KL_TYPE(TEXT));
-    never_meets(KL_TYPE(TIME), KL_TYPE(DATE));
-    never_meets(KL_TYPE(BYTES), KL_TYPE(TEXT));
+    expect_common_type(KL_TYPE(NULL), KL_TYPE(NULL), KL_TYPE(NULL));
+    expect_common_type(KL_TYPE(SMALLINT), KL_TYPE(BIGINT), KL_TYPE(BIGINT));
+    expect_common_type(KL_TYPE(SMALLINT), KL_TYPE(INT), KL_TYPE(INT));
+    expect_common_type(KL_TYPE(FLOAT), KL_TYPE(INT), KL_TYPE(DOUBLE));
+    expect_common_type(KL_TYPE(FLOAT), KL_TYPE(DOUBLE), KL_TYPE(DOUBLE));
+    expect_common_type(dec(10, 2), KL_TYPE(DOUBLE), KL_TYPE(DOUBLE));
+    expect_common_type(dec(10, 2), KL_TYPE(INT), dec(12, 2));
+    expect_common_type(dec(10, 2), dec(8, 4), dec(12, 4));
+    expect_common_type(dec(38, 2), dec(38, 30), dec(38, 30));
+    expect_common_type(dec(10, 2), KL_TYPE(DECIMAL), KL_TYPE(DECIMAL));
+    expect_common_type(KL_TYPE(TEXT), KL_TYPE(JSON), KL_TYPE(TEXT));
+    expect_common_type(KL_TYPE(FILE), KL_TYPE(JSON), KL_TYPE(TEXT));
+    expect_common_type(KL_TYPE(DATE), KL_TYPE(TIMESTAMP), KL_TYPE(TIMESTAMP));
+    expect_common_type(KL_TYPE(DATE), KL_TYPE(DATETIME), KL_TYPE(DATETIME));
+    expect_common_type(KL_TYPE(TIMESTAMP), KL_TYPE(DATETIME), KL_TYPE(DATETIME));
+    expect_common_type(KL_TYPE(TIME), KL_TYPE(INTERVAL), KL_TYPE(INTERVAL));
+    expect_common_type(emb(3), emb(0), emb(3));
+    expect_no_common_type(emb(3), emb(4));
+    expect_no_common_type(KL_TYPE(TEXT), KL_TYPE(INT));
+    expect_no_common_type(KL_TYPE(BOOLEAN), KL_TYPE(INT));
+    expect_no_common_type(KL_TYPE(UUID), KL_TYPE(TEXT));
+    expect_no_common_type(KL_TYPE(TIME), KL_TYPE(DATE));
+    expect_no_common_type(KL_TYPE(BYTES), KL_TYPE(TEXT));
 }
 
 int main(void) {
@@ -320,7 +321,7 @@ int main(void) {
         cmocka_unit_test(test_to_text_and_json),
         cmocka_unit_test(test_booleans),
         cmocka_unit_test(test_temporals),
-        cmocka_unit_test(test_blocks),
+        cmocka_unit_test(test_binary_types),
         cmocka_unit_test(test_matrix),
         cmocka_unit_test(test_round_trips),
         cmocka_unit_test(test_common),

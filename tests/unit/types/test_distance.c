@@ -10,7 +10,7 @@
 #include <cmocka.h>
 
 /* Returns the expected distance between `a` and `b`, computed in double precision. */
-static double wanted(enum kl_metric m, const float *a, const float *b, size_t n) {
+static double reference_distance(enum kl_metric m, const float *a, const float *b, size_t n) {
     double ab = 0, aa = 0, bb = 0, dd = 0;
     for (size_t i = 0; i < n; i++) {
         ab += (double)a[i] * b[i];
@@ -28,8 +28,8 @@ static double wanted(enum kl_metric m, const float *a, const float *b, size_t n)
 }
 
 /* Checks each metric on random vectors with varying lengths and byte offsets. */
-static void every_length_and_place(void **state) {
-    static char room[2][4096];
+static void every_length_and_alignment(void **state) {
+    static char buffers[2][4096];
     (void)state;
     for (size_t n = 1; n <= 200; n++) {
         float a[200], b[200];
@@ -37,11 +37,11 @@ static void every_length_and_place(void **state) {
             a[i] = (float)drand48() - 0.5F;
             b[i] = (float)drand48() - 0.5F;
         }
-        char *x = room[0] + n % 5, *y = room[1] + n % 7;
+        char *x = buffers[0] + n % 5, *y = buffers[1] + n % 7;
         memcpy(x, a, n * sizeof(float));
         memcpy(y, b, n * sizeof(float));
         for (enum kl_metric m = KL_METRIC_COSINE; m <= KL_METRIC_DOT; m++) {
-            double is = kl_distance(m, x, y, n), want = wanted(m, a, b, n);
+            double is = kl_distance(m, x, y, n), want = reference_distance(m, a, b, n);
             if (fabs(is - want) > 1e-5) {
                 fail_msg("metric %d of %zu floats is %g, not %g", m, n, is, want);
             }
@@ -49,7 +49,7 @@ static void every_length_and_place(void **state) {
     }
 }
 
-static void squares_beyond_floats(void **state) {
+static void squares_outside_the_float_range(void **state) {
     static const float sizes[] = {1e-30F, 1e-20F, 1, 1e15F, 1e25F};
     (void)state;
     for (size_t i = 0; i < KL_LEN(sizes); i++) {
@@ -64,6 +64,6 @@ static void squares_beyond_floats(void **state) {
 
 int main(void) {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(every_length_and_place), cmocka_unit_test(squares_beyond_floats)};
+        cmocka_unit_test(every_length_and_alignment), cmocka_unit_test(squares_outside_the_float_range)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -14,7 +14,7 @@ static void shows(const char *text, const char *wants) {
     kl_buf_deinit(&out);
 }
 
-static void test_texts(void **state) {
+static void test_parse_and_print(void **state) {
     static const char *const same[] = {"0.0.0.0", "192.168.1.5", "192.168.1.5/24", "10.0.0.0/8", "0.0.0.0/0",
         "::", "::1", "2001:db8::/32", "2001:db8::5/64", "::ffff:1.2.3.4", "1:2:3:4:5:6:7:8", "::/0"};
     for (size_t i = 0; i < KL_LEN(same); i++) {
@@ -26,7 +26,7 @@ static void test_texts(void **state) {
     shows("2001:0DB8:0:0:0:0:0:1/128", "2001:db8::1");
 }
 
-static void test_refusals(void **state) {
+static void test_invalid_input(void **state) {
     static const char *const bad[] = {"", " ", "x", "10.1", "1.2.3.4.5", "1.2.3.256", "1.2.3.4/33", "1.2.3.4/", "/8",
         "1..2.3", "1.2.3.4/-1", "1.2.3.4/8x", "10/16", "1::2::3", "::1/129", "fe80::1%eth0", "::1/",
         "12345::", "00000000000000000000000000000000000000000000000::1"};
@@ -65,7 +65,7 @@ static void test_casts(void **state) {
 }
 
 /* Checks that printing is safe for arbitrary bytes, which a corrupt row may contain. */
-static void test_wild_bytes(void **state) {
+static void test_arbitrary_bytes(void **state) {
     seed_init();
     for (int i = 0; i < 20000; i++) {
         char bytes[40];
@@ -89,7 +89,7 @@ static void test_wild_bytes(void **state) {
 }
 
 int main(void) {
-    const struct CMUnitTest tests[] = {cmocka_unit_test(test_texts), cmocka_unit_test(test_refusals),
-        cmocka_unit_test(test_order), cmocka_unit_test(test_casts), cmocka_unit_test(test_wild_bytes)};
+    const struct CMUnitTest tests[] = {cmocka_unit_test(test_parse_and_print), cmocka_unit_test(test_invalid_input),
+        cmocka_unit_test(test_order), cmocka_unit_test(test_casts), cmocka_unit_test(test_arbitrary_bytes)};
     return cmocka_run_group_tests(tests, setup, teardown);
 }

@@ -47,7 +47,7 @@ static void test_notations(void **state) {
 }
 
 /* Checks the errors for invalid syntax and for fields that are out of range. */
-static void test_refusals(void **state) {
+static void test_invalid_input(void **state) {
     static const char *const syntax[] = {"", "  ", "day", "5 parsecs", "1 day ago 2", "1:", "ago", "P", "PT", "P1",
         "P1H", "PT1Y", "1 2 days", "--1 day", "1..5 days", "1 day,", "@", "5 5", "1 hour 2 hours", "1 day 2 days",
         "1:00 2 minutes", "1.5 s 20 ms", "1:00 2:00", "1-2 3 months"};
@@ -101,7 +101,7 @@ int main(void) {
     seed_init();
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_notations),
-        cmocka_unit_test(test_refusals),
+        cmocka_unit_test(test_invalid_input),
         cmocka_unit_test(test_round_trips),
     };
     return cmocka_run_group_tests(tests, setup, teardown);

@@ -79,7 +79,7 @@ static void test_exact(void **state) {
 }
 
 /* Checks the ordering of booleans, strings, bytes, UUIDs, temporal values and embeddings. */
-static void test_others(void **state) {
+static void test_non_numeric_types(void **state) {
     less(kl_val_bool(false), kl_val_bool(true));
     less(kl_val_text(KL_S("Z")), kl_val_text(KL_S("a")));
     less(kl_val_text(KL_S("a")), kl_val_text(KL_S("ab")));
@@ -180,7 +180,7 @@ int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_exact),
         cmocka_unit_test(test_zeros),
-        cmocka_unit_test(test_others),
+        cmocka_unit_test(test_non_numeric_types),
         cmocka_unit_test(test_same),
         cmocka_unit_test(test_laws),
         cmocka_unit_test(test_model),

@@ -78,7 +78,7 @@ static void test_date_and_time_text(void **state) {
 }
 
 /* Checks the errors for invalid syntax, out-of-range fields and infinity. */
-static void test_refusals(void **state) {
+static void test_invalid_input(void **state) {
     static const char *const syntax[] = {"", " ", "foo", "2026", "2026-01", "2026-01-01T", "2026-01-01 10",
         "01/02/2026", "2026-01-01 10:", "2026-01-01 10:00:", "2026-01-01 10:00:00.", "2026-01-01 10:00:00 CEST",
         "2026-01-01x", "2026-01-01 10:00:00+", "2026-01-01 10:00:00+1:2:3", "26-01-01", "2026-01-011",
@@ -109,7 +109,7 @@ static int64_t fixed_now(void *ctx) { return *(int64_t *)ctx; }
 
 static int64_t fixed_mono(void *ctx) { return 0; }
 
-static void test_words(void **state) {
+static void test_special_words(void **state) {
     int64_t now = parse(KL_TYPE(TIMESTAMP), "2026-03-01 12:34:56.789").i;
     struct kl_clock_ops ops = {fixed_now, fixed_mono, &now};
     kl_clock_set_ops(&ops);
@@ -178,7 +178,7 @@ static void test_add(void **state) {
 
 /* Checks that printing does not overflow its buffer for out-of-range values, which corrupt data on disk could
  * contain. */
-static void test_wild_values(void **state) {
+static void test_out_of_range_values(void **state) {
     static const uint8_t ids[] = {KL_T_TIMESTAMP, KL_T_DATETIME, KL_T_DATE, KL_T_TIME};
     static const int64_t wild[] = {INT64_MIN, INT64_MAX, INT32_MIN, INT32_MAX, -1, DAY * 5};
     for (size_t i = 0; i < KL_LEN(ids); i++) {
@@ -195,11 +195,11 @@ int main(void) {
         cmocka_unit_test(test_calendar),
         cmocka_unit_test(test_timestamp_text),
         cmocka_unit_test(test_date_and_time_text),
-        cmocka_unit_test(test_refusals),
-        cmocka_unit_test(test_words),
+        cmocka_unit_test(test_invalid_input),
+        cmocka_unit_test(test_special_words),
         cmocka_unit_test(test_round_trips),
         cmocka_unit_test(test_add),
-        cmocka_unit_test(test_wild_values),
+        cmocka_unit_test(test_out_of_range_values),
     };
     return cmocka_run_group_tests(tests, setup, teardown);
 }

@@ -10,7 +10,7 @@ static struct kl_type named(const char *name) {
     return t;
 }
 
-static void no_type(const char *name, const char *message) {
+static void expect_invalid_type(const char *name, const char *message) {
     struct kl_type t;
     enum kl_rc rc = kl_type_parse(kl_slice_str(name), &t, &last_err);
     if (rc != KL_E_INVALID_SQL) {
@@ -74,27 +74,28 @@ static void test_modifiers(void **state) {
 }
 
 /* Checks the errors for unknown types and invalid modifiers. */
-static void test_refusals(void **state) {
+static void test_invalid_names(void **state) {
     static const char *const unknown[] = {"TINYINT", "INT UNSIGNED", "UNSIGNED INT", "money", "VARCHAR(20", "int[]",
         "point", "blob2", "hyper text", "a.b", "int)", "int(1)(2)"};
     for (size_t i = 0; i < KL_LEN(unknown); i++) {
         char want[100];
         snprintf(want, sizeof(want), "Unsupported data type: %s", unknown[i]);
-        no_type(unknown[i], want);
+        expect_invalid_type(unknown[i], want);
     }
-    no_type("", "Unsupported data type: ");
-    no_type("()", "Unsupported data type: ()");
-    no_type("EMBEDDING", "EMBEDDING type requires exactly one dimension parameter, e.g., EMBEDDING(384)");
-    no_type("EMBEDDING(1,2)", "EMBEDDING type requires exactly one dimension parameter, e.g., EMBEDDING(384)");
-    no_type("EMBEDDING(abc)", "EMBEDDING dimension must be a positive integer, got 'abc'");
-    no_type("EMBEDDING(-3)", "EMBEDDING dimension must be a positive integer, got '-3'");
-    no_type("EMBEDDING(0)", "EMBEDDING dimension must be at least 1");
-    no_type("EMBEDDING(8193)", "EMBEDDING dimension must be at most 8192 (found 8193)");
-    no_type("DECIMAL(0)", "DECIMAL precision must be between 1 and 38");
-    no_type("DECIMAL(39,2)", "DECIMAL precision must be between 1 and 38");
-    no_type("DECIMAL(5,6)", "DECIMAL scale must be between 0 and the precision 5");
-    no_type("DECIMAL(5,-1)", "DECIMAL precision must be between 1 and 38");
-    no_type("DECIMAL(1,2,3)", "DECIMAL precision must be between 1 and 38");
+    expect_invalid_type("", "Unsupported data type: ");
+    expect_invalid_type("()", "Unsupported data type: ()");
+    expect_invalid_type("EMBEDDING", "EMBEDDING type requires exactly one dimension parameter, e.g., EMBEDDING(384)");
+    expect_invalid_type(
+        "EMBEDDING(1,2)", "EMBEDDING type requires exactly one dimension parameter, e.g., EMBEDDING(384)");
+    expect_invalid_type("EMBEDDING(abc)", "EMBEDDING dimension must be a positive integer, got 'abc'");
+    expect_invalid_type("EMBEDDING(-3)", "EMBEDDING dimension must be a positive integer, got '-3'");
+    expect_invalid_type("EMBEDDING(0)", "EMBEDDING dimension must be at least 1");
+    expect_invalid_type("EMBEDDING(8193)", "EMBEDDING dimension must be at most 8192 (found 8193)");
+    expect_invalid_type("DECIMAL(0)", "DECIMAL precision must be between 1 and 38");
+    expect_invalid_type("DECIMAL(39,2)", "DECIMAL precision must be between 1 and 38");
+    expect_invalid_type("DECIMAL(5,6)", "DECIMAL scale must be between 0 and the precision 5");
+    expect_invalid_type("DECIMAL(5,-1)", "DECIMAL precision must be between 1 and 38");
+    expect_invalid_type("DECIMAL(1,2,3)", "DECIMAL precision must be between 1 and 38");
     char name[4000];
     memset(name, 'x', sizeof(name));
     struct kl_type t;
@@ -104,7 +105,7 @@ static void test_refusals(void **state) {
 
 /* Asserts the SQL and JSON names of `t`, and that each name parses back to `t` unless it is only a substitute
  * (TEXT). */
-static void shown(struct kl_type t, const char *sql, const char *json) {
+static void expect_names(struct kl_type t, const char *sql, const char *json) {
     struct kl_buf b;
     kl_buf_init(&b, 0);
     kl_type_sql_name(t, &b);
@@ -125,26 +126,26 @@ static void shown(struct kl_type t, const char *sql, const char *json) {
 }
 
 /* Checks the SQL and JSON names of each type. */
-static void test_shown(void **state) {
-    shown(KL_TYPE(BOOLEAN), "BOOLEAN", "\"Boolean\"");
-    shown(KL_TYPE(SMALLINT), "SMALLINT", "\"SmallInt\"");
-    shown(KL_TYPE(INT), "INT", "\"Int\"");
-    shown(KL_TYPE(BIGINT), "BIGINT", "\"BigInt\"");
-    shown(KL_TYPE(FLOAT), "FLOAT", "\"Float\"");
-    shown(KL_TYPE(DOUBLE), "DOUBLE", "\"Double\"");
-    shown(KL_TYPE(TEXT), "TEXT", "\"Text\"");
-    shown(KL_TYPE(TIMESTAMP), "TIMESTAMP", "\"Timestamp\"");
-    shown(KL_TYPE(DATE), "DATE", "\"Date\"");
-    shown(KL_TYPE(DATETIME), "DATETIME", "\"DateTime\"");
-    shown(KL_TYPE(TIME), "TIME", "\"Time\"");
-    shown(KL_TYPE(JSON), "JSON", "\"Json\"");
-    shown(KL_TYPE(BYTES), "BYTES", "\"Bytes\"");
-    shown(KL_TYPE(UUID), "UUID", "\"Uuid\"");
-    shown(KL_TYPE(FILE), "FILE", "\"File\"");
-    shown(KL_TYPE(INTERVAL), "INTERVAL", "\"Text\"");
-    shown(KL_TYPE(NULL), "TEXT", "\"Text\"");
-    shown(dec(10, 2), "DECIMAL(10, 2)", "{\"Decimal\":{\"precision\":10,\"scale\":2}}");
-    shown(emb(384), "EMBEDDING(384)", "{\"Embedding\":384}");
+static void test_printed_names(void **state) {
+    expect_names(KL_TYPE(BOOLEAN), "BOOLEAN", "\"Boolean\"");
+    expect_names(KL_TYPE(SMALLINT), "SMALLINT", "\"SmallInt\"");
+    expect_names(KL_TYPE(INT), "INT", "\"Int\"");
+    expect_names(KL_TYPE(BIGINT), "BIGINT", "\"BigInt\"");
+    expect_names(KL_TYPE(FLOAT), "FLOAT", "\"Float\"");
+    expect_names(KL_TYPE(DOUBLE), "DOUBLE", "\"Double\"");
+    expect_names(KL_TYPE(TEXT), "TEXT", "\"Text\"");
+    expect_names(KL_TYPE(TIMESTAMP), "TIMESTAMP", "\"Timestamp\"");
+    expect_names(KL_TYPE(DATE), "DATE", "\"Date\"");
+    expect_names(KL_TYPE(DATETIME), "DATETIME", "\"DateTime\"");
+    expect_names(KL_TYPE(TIME), "TIME", "\"Time\"");
+    expect_names(KL_TYPE(JSON), "JSON", "\"Json\"");
+    expect_names(KL_TYPE(BYTES), "BYTES", "\"Bytes\"");
+    expect_names(KL_TYPE(UUID), "UUID", "\"Uuid\"");
+    expect_names(KL_TYPE(FILE), "FILE", "\"File\"");
+    expect_names(KL_TYPE(INTERVAL), "INTERVAL", "\"Text\"");
+    expect_names(KL_TYPE(NULL), "TEXT", "\"Text\"");
+    expect_names(dec(10, 2), "DECIMAL(10, 2)", "{\"Decimal\":{\"precision\":10,\"scale\":2}}");
+    expect_names(emb(384), "EMBEDDING(384)", "{\"Embedding\":384}");
 }
 
 /* Checks that JSON type names allow whitespace and any key order, and that malformed ones are rejected. */
@@ -170,8 +171,8 @@ int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_spellings),
         cmocka_unit_test(test_modifiers),
-        cmocka_unit_test(test_refusals),
-        cmocka_unit_test(test_shown),
+        cmocka_unit_test(test_invalid_names),
+        cmocka_unit_test(test_printed_names),
         cmocka_unit_test(test_json_names),
     };
     return cmocka_run_group_tests(tests, setup, teardown);

@@ -157,7 +157,7 @@ static void test_embeddings(void **state) {
 }
 
 /* Checks the validation of TEXT, JSON and FILE input, and that parsed strings borrow the input. */
-static void test_texts(void **state) {
+static void test_strings(void **state) {
     reads(KL_TYPE(TEXT), "  h\xc3\xa9llo ", "  h\xc3\xa9llo ");
     reads(KL_TYPE(JSON), " {\"a\":[1,2]} ", " {\"a\":[1,2]} ");
     refused(KL_TYPE(TEXT), "a\xff", KL_E_TYPE, "string is not valid UTF-8");
@@ -410,7 +410,7 @@ int main(void) {
         cmocka_unit_test(test_bytes),
         cmocka_unit_test(test_floats_of_decimals),
         cmocka_unit_test(test_embeddings),
-        cmocka_unit_test(test_texts),
+        cmocka_unit_test(test_strings),
         cmocka_unit_test(test_json_cells),
         cmocka_unit_test(test_sql_literals),
         cmocka_unit_test(test_round_trips),

@@ -24,7 +24,7 @@ static void known_bytes(void **state) {
 }
 
 /* Checks that server frames with each length encoding are parsed correctly when they arrive in two pieces. */
-static void every_length_and_cut(void **state) {
+static void every_length_and_split(void **state) {
     static const size_t lengths[] = {0, 1, 125, 126, 127, 65535, 65536, 70000};
     char *payload = kl_xmalloc(70000);
     for (size_t i = 0; i < 70000; i++) {
@@ -54,7 +54,7 @@ static void every_length_and_cut(void **state) {
 }
 
 /* Checks that the server's parser decodes the masked frames that a client writes. */
-static void a_server_reads_them(void **state) {
+static void server_parses_client_frames(void **state) {
     static const size_t lengths[] = {0, 1, 125, 126, 65535, 65536};
     static const uint8_t mask[4] = {1, 2, 3, 4};
     char *payload = kl_xcalloc(1, 65536);
@@ -73,7 +73,7 @@ static void a_server_reads_them(void **state) {
 }
 
 /* Checks that a client rejects invalid server frames with a reason. */
-static void refusals(void **state) {
+static void invalid_frames_are_rejected(void **state) {
     static const struct kl_slice bad[] = {
         KL_S("\xC1\x00"),                                 /* RSV1 is set, but compression was not negotiated */
         KL_S("\x83\x00"),                                 /* reserved opcode */
@@ -98,9 +98,9 @@ static void refusals(void **state) {
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(known_bytes),
-        cmocka_unit_test(every_length_and_cut),
-        cmocka_unit_test(a_server_reads_them),
-        cmocka_unit_test(refusals),
+        cmocka_unit_test(every_length_and_split),
+        cmocka_unit_test(server_parses_client_frames),
+        cmocka_unit_test(invalid_frames_are_rejected),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

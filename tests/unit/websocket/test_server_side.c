@@ -62,7 +62,7 @@ static void run(struct kl_slice in, size_t step, struct kl_buf *out, uint16_t *c
                 kl_buf_putc(out, ')');
             }
         }
-        kl_ws_settle(&p);
+        kl_ws_release_buffers(&p);
         free(piece);
     }
     *code = p.close_code;
@@ -150,7 +150,7 @@ static void lengths(void **state) {
     }
 }
 
-static void above_the_limit_is_thrown_away(void **state) {
+static void oversized_messages_are_discarded(void **state) {
     struct kl_buf b = {0};
     char text[LIMIT + 1];
     memset(text, 'x', sizeof text);
@@ -164,7 +164,7 @@ static void above_the_limit_is_thrown_away(void **state) {
     expect(&b, "L()T(ok)I()L()T(ok)", 0);
 }
 
-static void without_end_is_cut_off(void **state) {
+static void endless_messages_close_the_connection(void **state) {
     struct kl_buf b = {0};
     char text[LIMIT];
     memset(text, 'x', sizeof text);
@@ -206,25 +206,26 @@ static void closes(void **state) {
     expect(&b, "X()", 1007);
 }
 
-static void broken(const void *bytes, size_t n, unsigned code) {
+static void expect_violation(const void *bytes, size_t n, unsigned code) {
     struct kl_buf b = {0};
     kl_buf_append(&b, bytes, n);
     expect(&b, "X()", code);
 }
 
 /* Checks the close code for each kind of protocol violation and for invalid UTF-8. */
-static void broken_rules(void **state) {
+static void protocol_violations(void **state) {
     struct kl_buf b = {0};
-    broken("\x81\x05hello", 7, 1002);    /* a client frame must be masked */
-    broken("\xC1\x80\0\0\0\0", 6, 1002); /* RSV1 is set, but compression was not negotiated */
-    broken("\x83\x80\0\0\0\0", 6, 1002); /* reserved opcodes */
-    broken("\x8B\x80\0\0\0\0", 6, 1002);
-    broken("\x80\x80\0\0\0\0", 6, 1002);       /* continuation without a first fragment */
-    broken("\x09\x80\0\0\0\0", 6, 1002);       /* fragmented ping */
-    broken("\x89\xFE\0\x7E\0\0\0\0", 8, 1002); /* ping longer than 125 bytes */
-    broken("\x81\xFE\0\x05\0\0\0\0", 8, 1002); /* lengths that do not use the shortest encoding */
-    broken("\x81\xFF\0\0\0\0\0\0\xFF\xFF\0\0\0\0", 14, 1002);
-    broken("\x81\xFF\x80\0\0\0\0\0\0\0\0\0\0\0", 14, 1002); /* the most significant bit of the length is set */
+    expect_violation("\x81\x05hello", 7, 1002);    /* a client frame must be masked */
+    expect_violation("\xC1\x80\0\0\0\0", 6, 1002); /* RSV1 is set, but compression was not negotiated */
+    expect_violation("\x83\x80\0\0\0\0", 6, 1002); /* reserved opcodes */
+    expect_violation("\x8B\x80\0\0\0\0", 6, 1002);
+    expect_violation("\x80\x80\0\0\0\0", 6, 1002);       /* continuation without a first fragment */
+    expect_violation("\x09\x80\0\0\0\0", 6, 1002);       /* fragmented ping */
+    expect_violation("\x89\xFE\0\x7E\0\0\0\0", 8, 1002); /* ping longer than 125 bytes */
+    expect_violation("\x81\xFE\0\x05\0\0\0\0", 8, 1002); /* lengths that do not use the shortest encoding */
+    expect_violation("\x81\xFF\0\0\0\0\0\0\xFF\xFF\0\0\0\0", 14, 1002);
+    expect_violation(
+        "\x81\xFF\x80\0\0\0\0\0\0\0\0\0\0\0", 14, 1002); /* the most significant bit of the length is set */
     put(&b, KL_WS_TEXT, "a", 1);
     put(&b, FIN | KL_WS_TEXT, "b", 1);
     expect(&b, "X()", 1002);
@@ -247,11 +248,11 @@ static void idle_holds_no_memory(void **state) {
     struct kl_slice in = kl_buf_view(&b);
     assert_int_equal(kl_ws_feed(&p, &in), KL_WS_ON_TEXT);
     assert_int_equal(kl_ws_feed(&p, &in), KL_WS_ON_PING);
-    assert_true(kl_ws_settle(&p));
+    assert_true(kl_ws_release_buffers(&p));
     assert_null(p.message.data);
     assert_null(p.control.data);
     assert_int_equal(kl_ws_feed(&p, &in), KL_WS_NEED_MORE);
-    assert_false(kl_ws_settle(&p));
+    assert_false(kl_ws_release_buffers(&p));
     assert_int_equal(p.message.len, 4); /* the incomplete message is still buffered */
     kl_ws_parser_deinit(&p);
     kl_buf_deinit(&b);
@@ -298,10 +299,10 @@ int main(void) {
         cmocka_unit_test(a_character_split_between_fragments),
         cmocka_unit_test(text_fails_early),
         cmocka_unit_test(lengths),
-        cmocka_unit_test(above_the_limit_is_thrown_away),
-        cmocka_unit_test(without_end_is_cut_off),
+        cmocka_unit_test(oversized_messages_are_discarded),
+        cmocka_unit_test(endless_messages_close_the_connection),
         cmocka_unit_test(closes),
-        cmocka_unit_test(broken_rules),
+        cmocka_unit_test(protocol_violations),
         cmocka_unit_test(idle_holds_no_memory),
         cmocka_unit_test(headers),
         cmocka_unit_test(close_frames),

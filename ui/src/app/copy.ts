@@ -5,14 +5,14 @@ export async function copyText(text: string): Promise<void> {
   if (navigator.clipboard) {
     return navigator.clipboard.writeText(text);
   }
-  const give = (event: ClipboardEvent) => {
+  const onCopy = (event: ClipboardEvent) => {
     event.clipboardData!.setData('text/plain', text);
     event.preventDefault();
     event.stopImmediatePropagation();
   };
-  addEventListener('copy', give, { capture: true, once: true });
+  addEventListener('copy', onCopy, { capture: true, once: true });
   if (!document.execCommand('copy')) {
-    removeEventListener('copy', give, { capture: true });
+    removeEventListener('copy', onCopy, { capture: true });
     throw new Error('the browser denied access to the clipboard');
   }
 }

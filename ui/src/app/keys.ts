@@ -6,7 +6,7 @@ export interface Key {
   /** The key, combination or two-key sequence: `r`, `?`, `Ctrl+K`, `Alt+ArrowUp`, `g s`. On a Mac, ⌘ counts as Ctrl. */
   keys: string;
   /** Short description for the help dialog. */
-  does: string;
+  label: string;
   /** The handler. Omit it if the focused element handles the key; the shortcut is then only listed in the help. */
   run?: () => void;
   /** If true, the shortcut also works while an input field has the focus. */
@@ -50,11 +50,11 @@ function isTyping(event: KeyboardEvent): boolean {
 }
 
 /** Returns true if a modal dialog is open, which disables the shortcuts of the page. */
-const isCovered = () => document.querySelector('dialog:modal') !== null;
+const isModalOpen = () => document.querySelector('dialog:modal') !== null;
 
 addEventListener('keydown', (event) => {
   const name = nameOf(event);
-  if (event.defaultPrevented || isCovered()) {
+  if (event.defaultPrevented || isModalOpen()) {
     return;
   }
   const typing = isTyping(event);
@@ -87,10 +87,10 @@ export function useKeys(title: string, keys: Key[]): void {
 }
 
 /** Returns the labels of a shortcut for the current platform, one per key press. */
-export function shownKeys(keys: string): string[] {
-  const signs: Record<string, string> = {
+export function keyLabels(keys: string): string[] {
+  const symbols: Record<string, string> = {
     Ctrl: isMac ? '⌘' : 'Ctrl', Alt: isMac ? '⌥' : 'Alt', Shift: isMac ? '⇧' : 'Shift', Enter: '↵', Escape: 'Esc',
     ArrowUp: '↑', ArrowDown: '↓', ArrowLeft: '←', ArrowRight: '→', ' ': 'Space',
   };
-  return keys.split(' ').map((key) => key.split('+').map((part) => signs[part] ?? part).join(isMac ? '' : ' '));
+  return keys.split(' ').map((key) => key.split('+').map((part) => symbols[part] ?? part).join(isMac ? '' : ' '));
 }

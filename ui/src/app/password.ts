@@ -3,8 +3,8 @@
  * always contains a lowercase letter, an uppercase letter, a digit and a hyphen, to satisfy password rules.
  */
 export function newPassword(): string {
-  const signs = 'abcdefghjkmnpqrstuvwxyzABCDEFGHJKLMNPQRSTUVWXYZ23456789';
+  const alphabet = 'abcdefghjkmnpqrstuvwxyzABCDEFGHJKLMNPQRSTUVWXYZ23456789';
   const random = crypto.getRandomValues(new Uint32Array(20));
-  const text = Array.from(random, (n) => signs[n % signs.length]).join('').replace(/(.{5})(?=.)/g, '$1-');
+  const text = Array.from(random, (n) => alphabet[n % alphabet.length]).join('').replace(/(.{5})(?=.)/g, '$1-');
   return /[a-z]/.test(text) && /[A-Z]/.test(text) && /\d/.test(text) ? text : newPassword();
 }

@@ -29,16 +29,16 @@ export const isBackFromProvider = () => new URLSearchParams(location.search).has
  */
 export function endLogin() {
   const query = new URLSearchParams(location.search);
-  const begun = JSON.parse(sessionStorage.getItem(KEY) ?? '{}') as Record<string, string>;
+  const pending = JSON.parse(sessionStorage.getItem(KEY) ?? '{}') as Record<string, string>;
   const code = query.get('code');
   sessionStorage.removeItem(KEY);
   history.replaceState(null, '', location.pathname);
-  if (query.get('state') !== begun.state) {
+  if (query.get('state') !== pending.state) {
     throw new Error('the login was not started in this tab; try again');
   }
   if (!code) {
     throw new Error(`the provider rejected the login: ${query.get('error_description') ?? query.get('error')}`);
   }
-  const { page, provider, verifier } = begun;
+  const { page, provider, verifier } = pending;
   return { page, body: { provider, redirect_uri, code, iss: query.get('iss'), code_verifier: verifier } };
 }

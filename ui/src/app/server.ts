@@ -6,29 +6,29 @@ import { createClient, type AuthProvider, type Client, type KalamError } from '@
 export const base = new URL('..', document.baseURI).href.replace(/\/$/, '');
 
 /** Set while the server is unreachable, to the start of the outage and the time of the next health check. */
-export const away = signal<{ since: number; next: number } | undefined>();
+export const outage = signal<{ since: number; next: number } | undefined>();
 /** Incremented when the server recovers and after each action, which makes all components reload their data. */
-export const returns = signal(0);
+export const refreshes = signal(0);
 
 /** The client for all requests. Using it lets the console detect an outage. */
 export let client: Client;
 
 /** A request that takes longer triggers a health check, because a lost network or a hung server causes no error. */
-const PATIENCE_MS = 8000;
-const HEALTH_MS = 4000;
+const SLOW_RESPONSE_MS = 8000;
+const HEALTH_TIMEOUT_MS = 4000;
 
 /** Awaits a response, and starts a health check if it is late or fails with a network error. */
-export async function heard<T>(answer: Promise<T>): Promise<T> {
-  const late = setTimeout(() => void look(), PATIENCE_MS);
+export async function monitor<T>(response: Promise<T>): Promise<T> {
+  const timer = setTimeout(() => void checkHealth(), SLOW_RESPONSE_MS);
   try {
-    return await answer;
+    return await response;
   } catch (error) {
     if ((error as KalamError).code === 'NETWORK') {
-      void look();
+      void checkHealth();
     }
     throw error;
   } finally {
-    clearTimeout(late);
+    clearTimeout(timer);
   }
 }
 const READS = /^\s*(select|show|describe|explain|values|table)\b/i;
@@ -37,8 +37,8 @@ const READS = /^\s*(select|show|describe|explain|values|table)\b/i;
  * Wraps a query method with outage detection. If a write fails with a network error, its outcome is unknown and a retry
  * could apply it twice, so a warning is appended to the error message.
  */
-const noticing = <Call extends (...of: never[]) => Promise<unknown>>(call: Call) =>
-  ((...of) => heard(call(...of)).catch((error: KalamError) => {
+const withMonitor = <Call extends (...of: never[]) => Promise<unknown>>(call: Call) =>
+  ((...of) => monitor(call(...of)).catch((error: KalamError) => {
     if (error.code === 'NETWORK' && !READS.test(String(of[0]))) {
       error.message += '. The statement may have been applied. Check before you retry.';
     }
@@ -46,27 +46,27 @@ const noticing = <Call extends (...of: never[]) => Promise<unknown>>(call: Call)
   })) as Call;
 
 export function connect(authProvider: AuthProvider): void {
-  const made = createClient({ url: base, authProvider, onDisconnect: () => void look() });
-  client = { ...made, query: noticing(made.query), sql: noticing(made.sql) };
+  const created = createClient({ url: base, authProvider, onDisconnect: () => void checkHealth() });
+  client = { ...created, query: withMonitor(created.query), sql: withMonitor(created.sql) };
 }
 
 const WAIT_MS = [500, 1000, 2000, 4000, 8000];
-let looking: Promise<void> | undefined;
+let healthCheck: Promise<void> | undefined;
 
-const isHere = () => fetch(`${base}/health`, { cache: 'no-store', signal: AbortSignal.timeout(HEALTH_MS) })
+const isReachable = () => fetch(`${base}/health`, { cache: 'no-store', signal: AbortSignal.timeout(HEALTH_TIMEOUT_MS) })
   .then(({ status }) => status < 502, () => false);
 
 /** Polls the health endpoint with backoff and resolves when the server responds. Sets `outage` in the meantime. */
-export function look(): Promise<void> {
-  return looking ??= (async () => {
-    for (let i = 0; !(await isHere()); i++) {
+export function checkHealth(): Promise<void> {
+  return healthCheck ??= (async () => {
+    for (let i = 0; !(await isReachable()); i++) {
       const wait = WAIT_MS[Math.min(i, WAIT_MS.length - 1)]!;
-      away.value = { since: away.value?.since ?? Date.now(), next: Date.now() + wait };
+      outage.value = { since: outage.value?.since ?? Date.now(), next: Date.now() + wait };
       await new Promise((done) => setTimeout(done, wait));
     }
-    if (away.value) {
-      away.value = undefined;
-      returns.value++;
+    if (outage.value) {
+      outage.value = undefined;
+      refreshes.value++;
     }
-  })().finally(() => (looking = undefined));
+  })().finally(() => (healthCheck = undefined));
 }

@@ -15,7 +15,7 @@ export type Session =
   | { state: 'starting' }
   /** The server needs its initial setup, because no administrator has a password yet. */
   | { state: 'new' }
-  | { state: 'out'; why?: string }
+  | { state: 'out'; reason?: string }
   /** Logged in. `ended` is true if the session has expired and the user must log in again. */
   | { state: 'in'; user: User; ended?: boolean };
 
@@ -26,7 +26,7 @@ export const providers = signal<string[]>([]);
 
 /** Name of the last user. It prefills the login form, and a token refresh is attempted at startup only if it is set. */
 const lastUser = stored('user', '');
-export const nameOfLast = () => lastUser.value;
+export const lastUserName = () => lastUser.value;
 
 const tabs = new BroadcastChannel('kalamdb');
 let token: string | undefined;
@@ -35,7 +35,7 @@ let loggedIn: (() => void) | undefined;
 const servers = createServers(base);
 const call = <T>(path: string, body?: unknown) => post<T>(servers, `/v1/api/auth/${path}`, body, { token });
 
-function enter({ user, access_token }: LoginResponse): void {
+function startSession({ user, access_token }: LoginResponse): void {
   const { value } = session;
   token = access_token;
   lastUser.value = nameOfAccount({ user_id: user.id, email: user.email });
@@ -48,9 +48,9 @@ function enter({ user, access_token }: LoginResponse): void {
   loggedIn?.();
 }
 
-async function renew(): Promise<void> {
+async function refreshToken(): Promise<void> {
   token = undefined;
-  enter(await call<LoginResponse>('refresh'));
+  startSession(await call<LoginResponse>('refresh'));
 }
 
 /**
@@ -60,24 +60,24 @@ async function renew(): Promise<void> {
 async function credentials(): Promise<AuthCredentials> {
   if (!token) {
     try {
-      await renew();
+      await refreshToken();
     } catch (error) {
       const { value } = session;
       if ((error as KalamError).status !== 401 || value.state !== 'in') {
         throw error;
       }
       session.value = { ...value, ended: true };
-      void askStatus();
+      void fetchStatus();
       await new Promise<void>((done) => (loggedIn = done));
     }
   }
-  const fresh = token!;
+  const next = token!;
   token = undefined;
-  return Auth.jwt(fresh);
+  return Auth.jwt(next);
 }
 
 export async function logIn(user: string, password: string): Promise<void> {
-  enter(await call<LoginResponse>('login', { user, password }));
+  startSession(await call<LoginResponse>('login', { user, password }));
 }
 
 /** Starts a login by navigating to the identity provider. */
@@ -90,9 +90,9 @@ export async function setUp(user: string, password: string, rootPassword: string
   await call('setup', { user, password, root_password: rootPassword });
 }
 
-export async function changePassword(old: string, fresh: string): Promise<void> {
-  await renew(); // the previous token was handed over to the client
-  enter(await call<LoginResponse>('password', { old_password: old, new_password: fresh }));
+export async function changePassword(old: string, next: string): Promise<void> {
+  await refreshToken(); // the previous token was handed over to the client
+  startSession(await call<LoginResponse>('password', { old_password: old, new_password: next }));
 }
 
 /** Logs out in all tabs. The other tabs are notified first, so that they do not send requests with a revoked token. */
@@ -105,11 +105,11 @@ export async function logOut(): Promise<void> {
 tabs.onmessage = () => location.reload();
 
 /** Returns the single-use login code that `kalam ui` puts in the URL, if there is one. */
-const codeInAddress = () => /^#code=(\w+)$/.exec(location.hash)?.[1];
-addEventListener('hashchange', () => codeInAddress() && location.reload()); // code pasted into an open tab
+const codeInUrl = () => /^#code=(\w+)$/.exec(location.hash)?.[1];
+addEventListener('hashchange', () => codeInUrl() && location.reload()); // code pasted into an open tab
 
 /** Loads the list of identity providers, and returns true if the server needs its initial setup. */
-async function askStatus(): Promise<boolean> {
+async function fetchStatus(): Promise<boolean> {
   const status: { needs_setup?: boolean; providers?: { name: string }[] } =
     await fetch(`${base}/v1/api/auth/status`).then((r) => r.json(), () => ({}));
   providers.value = status.providers?.map(({ name }) => name) ?? [];
@@ -117,33 +117,33 @@ async function askStatus(): Promise<boolean> {
 }
 
 export async function start(): Promise<void> {
-  const code = codeInAddress();
+  const code = codeInUrl();
   const back = isBackFromProvider();
-  let why: string | undefined;
+  let reason: string | undefined;
   connect(credentials);
   try {
     if (code) {
       go('#/', { replace: true }); // keeps the code out of the browser history
-      return enter(await call<LoginResponse>('login', { code }));
+      return startSession(await call<LoginResponse>('login', { code }));
     }
     if (back) {
       const { page, body } = endLogin();
       go(page || '#/', { replace: true });
-      return enter(await call<LoginResponse>('exchange', body));
+      return startSession(await call<LoginResponse>('exchange', body));
     }
     if (lastUser.value) {
-      return await renew();
+      return await refreshToken();
     }
   } catch (error) {
     const { status, message } = error as KalamError;
     if (status !== 401 || back) {
-      session.value = { state: 'out', why: message };
-      void askStatus();
+      session.value = { state: 'out', reason: message };
+      void fetchStatus();
       return;
     }
-    why = code && message;
+    reason = code && message;
   }
-  session.value = (await askStatus()) ? { state: 'new' } : { state: 'out', why };
+  session.value = (await fetchStatus()) ? { state: 'new' } : { state: 'out', reason };
 }
 
 /** Returns true if the user has the dba or system role, which can see server-wide data. */

@@ -3,22 +3,22 @@ import { effect, signal, type Signal } from '@preact/signals';
 
 const PREFIX = 'kalamdb.';
 
-function read<T>(name: string, otherwise: T, storage: Storage): T {
+function read<T>(name: string, fallback: T, storage: Storage): T {
   try {
-    return JSON.parse(storage.getItem(PREFIX + name)!) ?? otherwise;
+    return JSON.parse(storage.getItem(PREFIX + name)!) ?? fallback;
   } catch {
-    return otherwise;
+    return fallback;
   }
 }
 
 /**
  * Returns a signal whose value persists across reloads. It is shared by all tabs, unless `storage` is sessionStorage.
  */
-export function stored<T>(name: string, otherwise: T, storage = localStorage): Signal<T> {
-  const value = signal(read(name, otherwise, storage));
+export function stored<T>(name: string, fallback: T, storage = localStorage): Signal<T> {
+  const value = signal(read(name, fallback, storage));
   addEventListener('storage', ({ key, storageArea: area }) => {
     if (key === PREFIX + name && area === storage) {
-      value.value = read(name, otherwise, storage);
+      value.value = read(name, fallback, storage);
     }
   });
   effect(() => {

@@ -3,7 +3,7 @@
 import { signal } from '@preact/signals';
 import type { DataType } from '@kalamdb/client';
 import { useEffect } from 'preact/hooks';
-import { client, returns } from '../app/server.js';
+import { client, refreshes } from '../app/server.js';
 import { isAdmin } from '../app/session.js';
 
 export interface TableColumn {
@@ -30,7 +30,7 @@ export interface Table {
 
 export const tables = signal<Table[] | undefined>();
 
-interface Listed {
+interface TableRow {
   namespace_id: string;
   table_name: string;
   table_type: string;
@@ -44,16 +44,16 @@ interface Listed {
   }[];
 }
 
-function toDefault(value: Listed['columns'][number]['default_value']): string | undefined {
+function toDefault(value: TableRow['columns'][number]['default_value']): string | undefined {
   if (typeof value !== 'object' || value === null) {
     return undefined;
   }
-  const [kind, what] = Object.entries(value)[0]!;
-  return kind === 'FunctionCall' ? `${(what as { name: string }).name}()` : String(what);
+  const [kind, content] = Object.entries(value)[0]!;
+  return kind === 'FunctionCall' ? `${(content as { name: string }).name}()` : String(content);
 }
 
 export async function readCatalog(): Promise<void> {
-  const found = await client.sql<Listed>('SHOW TABLES');
+  const found = await client.sql<TableRow>('SHOW TABLES');
   const next = found.map(({ namespace_id, table_name, table_type, options, columns }): Table => ({
     namespace: namespace_id,
     name: table_name,
@@ -77,9 +77,9 @@ export async function readCatalog(): Promise<void> {
 export const isSystem = ({ kind, namespace }: Pick<Table, 'kind' | 'namespace'>) =>
   kind === 'system' || namespace === 'dba';
 
-const renew = () => void (document.hidden || !tables.peek() || readCatalog().catch(() => undefined));
-document.addEventListener('visibilitychange', renew);
-returns.subscribe(renew);
+const refresh = () => void (document.hidden || !tables.peek() || readCatalog().catch(() => undefined));
+document.addEventListener('visibilitychange', refresh);
+refreshes.subscribe(refresh);
 
 const WATCH_MS = 5000;
 const VERSION = "SELECT metric_value FROM system.stats WHERE metric_name = 'catalog_version'";
@@ -90,7 +90,7 @@ const VERSION = "SELECT metric_value FROM system.stats WHERE metric_name = 'cata
 export function useCatalog(): void {
   useEffect(() => {
     let version: unknown;
-    const look = async () => {
+    const poll = async () => {
       const [now] = isAdmin() && !document.hidden ? await client.sql<{ metric_value: string }>(VERSION) : [];
       if (now && now.metric_value !== version) {
         await readCatalog();
@@ -98,7 +98,7 @@ export function useCatalog(): void {
       }
     };
     void readCatalog().catch(() => undefined);
-    const timer = setInterval(() => void look().catch(() => undefined), WATCH_MS);
+    const timer = setInterval(() => void poll().catch(() => undefined), WATCH_MS);
     return () => clearInterval(timer);
   }, []);
 }

@@ -14,12 +14,12 @@ export interface LiveRow {
 const isSame = (a: Cell, b: Cell) => a === b || (typeof a === 'object' && JSON.stringify(a) === JSON.stringify(b));
 
 /** Returns the change times of a row after `values` replace `old`. Columns that differ get the current time. */
-export function writtenNow(columns: readonly Column[], values: Row, old?: LiveRow): LiveRow['written'] {
-  const fresh = columns.filter(({ name }) => !old || !isSame(old.values[name], values[name]));
-  return { ...old?.written, ...Object.fromEntries(fresh.map(({ name }) => [name, Date.now()])) };
+export function changeTimes(columns: readonly Column[], values: Row, old?: LiveRow): LiveRow['written'] {
+  const modified = columns.filter(({ name }) => !old || !isSame(old.values[name], values[name]));
+  return { ...old?.written, ...Object.fromEntries(modified.map(({ name }) => [name, Date.now()])) };
 }
 
-export interface Followed {
+export interface LiveState {
   columns: readonly Column[];
   rows: readonly LiveRow[];
   /** Number of change events received so far; `at` is the time of the latest one. */
@@ -29,30 +29,30 @@ export interface Followed {
   error?: KalamError;
 }
 
-export interface Following {
+export interface LiveHandle {
   stop(): void;
 }
 
 /** Subscribes to a live query. Calls `onUpdate` at most once per animation frame, and `event` for every message. */
 export function follow(
-  query: LiveQuery, told: (now: Followed) => void, event?: (event: LiveEvent) => void,
-): Following {
+  query: LiveQuery, onUpdate: (now: LiveState) => void, event?: (event: LiveEvent) => void,
+): LiveHandle {
   const last = new Map<string, LiveRow>();
-  const now: Followed = { columns: [], rows: [], changes: 0, at: 0, state: 'loading' };
+  const now: LiveState = { columns: [], rows: [], changes: 0, at: 0, state: 'loading' };
   let frame = 0;
 
   const rows = createRows<LiveRow>((values, schema, key) => {
     const old = last.get(key);
-    const written = now.state === 'live' ? writtenNow(schema, values, old) : old?.written ?? {};
+    const written = now.state === 'live' ? changeTimes(schema, values, old) : old?.written ?? {};
     const row = { key, values, written };
     last.set(key, row);
     return row;
   });
 
-  function tell(): void {
+  function notify(): void {
     frame ||= requestAnimationFrame(() => {
       frame = 0;
-      told({ ...now });
+      onUpdate({ ...now });
     });
   }
 
@@ -73,11 +73,11 @@ export function follow(
       now.rows = rows.list();
       now.state = 'live';
       if (last.size > 2 * now.rows.length + 1000) { // evicts rows that have left the result
-        const there = new Set(now.rows.map(({ key }) => key));
-        last.forEach((_, key) => there.has(key) || last.delete(key));
+        const present = new Set(now.rows.map(({ key }) => key));
+        last.forEach((_, key) => present.has(key) || last.delete(key));
       }
     }
-    tell();
+    notify();
   });
   subscription.ready.catch(() => undefined); // the error also arrives as an event
 

@@ -7,7 +7,7 @@ export const types = [
 ];
 
 /** Functions specific to KalamDB, each with the argument list that completion displays. */
-export const own: Record<string, string> = {
+export const kalamFunctions: Record<string, string> = {
   HYBRID: "(text @@ 'words', embedding <=> '[…]')", HIGHLIGHT: '(text)', RANK: '()', SNOWFLAKE_ID: '()', UUID_V7: '()',
   ULID: '()', FILE: "('name')", FILE_URL: '(file)', vector_search: "('table', 'column', '[…]', 10)",
 };

@@ -3,7 +3,7 @@
 import { signal } from '@preact/signals';
 import type { KalamError } from '@kalamdb/client';
 import { useEffect, useRef, useState } from 'preact/hooks';
-import { client, returns } from '../app/server.js';
+import { client, refreshes } from '../app/server.js';
 
 export interface Loaded<T> {
   /** The last successful result. It is retained during a reload and after an error. */
@@ -40,13 +40,13 @@ export function useLoad<T>(
   const [count, setCount] = useState(0);
   const latest = useRef(load);
   latest.current = load;
-  const follows = options.live === true && live.value;
+  const polls = options.live === true && live.value;
 
   useEffect(() => {
     const stop = new AbortController();
     let timer: ReturnType<typeof setTimeout> | undefined;
 
-    async function once(): Promise<void> {
+    async function runLoad(): Promise<void> {
       const start = performance.now();
       setState((old) => ({ ...old, loading: true }));
       try {
@@ -59,7 +59,7 @@ export function useLoad<T>(
           setState((old) => ({ ...old, loading: false, error: error as KalamError }));
         }
       }
-      if (follows && !stop.signal.aborted) {
+      if (polls && !stop.signal.aborted) {
         timer = setTimeout(next, options.everyMs ?? (performance.now() - start > SLOW_MS ? SLOW_EVERY_MS : EVERY_MS));
       }
     }
@@ -67,16 +67,16 @@ export function useLoad<T>(
       if (document.hidden) {
         document.addEventListener('visibilitychange', next, { once: true, signal: stop.signal });
       } else {
-        void once();
+        void runLoad();
       }
     }
 
-    void once();
+    void runLoad();
     return () => {
       stop.abort();
       clearTimeout(timer);
     };
-  }, [...deps, follows, count, returns.value, reloads.value]);
+  }, [...deps, polls, count, refreshes.value, reloads.value]);
 
   return { ...state, again: () => setCount((n) => n + 1) };
 }

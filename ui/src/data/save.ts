@@ -14,12 +14,12 @@ export const toCsv = (lines: readonly (string | null)[][]) =>
   lines.map((line) => `${line.map(cell).join()}\r\n`).join('');
 
 /** Prevents CSV injection. Prefixes a string with an apostrophe if a spreadsheet would interpret it as a formula. */
-export const unformula = (text: string | null) =>
+export const escapeFormula = (text: string | null) =>
   (text && /^[=+@\t\r-]/.test(text) && !/^[+-]?[\d.]+(e[+-]?\d+)?$/i.test(text) ? `'${text}` : text);
 
 /** Downloads rows as a CSV file with a header line. */
 export function saveCsv<T extends object>(name: string, rows: readonly T[]): void {
   const toText = (value: unknown) => (value instanceof Date ? value.toISOString() : (value ?? null) && String(value));
-  const lines = rows.map((row) => Object.values(row).map((value) => unformula(toText(value))));
+  const lines = rows.map((row) => Object.values(row).map((value) => escapeFormula(toText(value))));
   save(`${name}.csv`, 'text/csv', toCsv([Object.keys(rows[0] ?? {}), ...lines]));
 }

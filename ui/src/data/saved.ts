@@ -12,12 +12,12 @@ export interface Saved {
 }
 
 const ROW = 'console';
-const here = stored<Saved[]>('sql.saved', []);
+const localQueries = stored<Saved[]>('sql.saved', []);
 export const saved = signal<Saved[]>([]);
 
 export async function loadSaved(): Promise<void> {
   if (!isAdmin()) {
-    saved.value = here.value;
+    saved.value = localQueries.value;
   } else if (tables.value?.some(({ namespace, name }) => namespace === 'dba' && name === 'favorites')) {
     const [row] = await client.sql<{ payload: { queries: Saved[] } }>(
       'SELECT payload FROM dba.favorites WHERE id = $1', [ROW]);
@@ -25,7 +25,7 @@ export async function loadSaved(): Promise<void> {
   }
 }
 
-async function keep(next: Saved[]): Promise<void> {
+async function store(next: Saved[]): Promise<void> {
   if (isAdmin()) {
     await client.query(
       "CREATE TABLE IF NOT EXISTS dba.favorites (id TEXT PRIMARY KEY, payload JSON) WITH (TYPE = 'USER')");
@@ -33,12 +33,12 @@ async function keep(next: Saved[]): Promise<void> {
       'ON CONFLICT (id) DO UPDATE SET payload = EXCLUDED.payload', [ROW, JSON.stringify({ queries: next })]);
     void readCatalog().catch(() => undefined);
   } else {
-    here.value = next;
+    localQueries.value = next;
   }
   saved.value = next;
 }
 
 /** Saves a query, replacing any saved query with the same name. */
 export const save = (query: Saved) =>
-  keep([...saved.value.filter(({ name }) => name !== query.name), query].sort((a, b) => a.name.localeCompare(b.name)));
-export const forget = (name: string) => keep(saved.value.filter((query) => query.name !== name));
+  store([...saved.value.filter(({ name }) => name !== query.name), query].sort((a, b) => a.name.localeCompare(b.name)));
+export const removeSaved = (name: string) => store(saved.value.filter((query) => query.name !== name));

@@ -19,13 +19,13 @@ export interface SlowRun {
 export interface SlowStatement {
   sql: string;
   /** Duration of the slowest execution, in milliseconds. */
-  most: number;
+  maxMs: number;
   runs: number;
 }
 
 const LINE = /^statement took (\d+) ms: user (.*?), rows (\d+), request [^,]*, ([^:]*): (.*)$/s;
 
-export function runOf({ message }: SlowLine): SlowRun | undefined {
+export function parseSlowRun({ message }: SlowLine): SlowRun | undefined {
   const [, ms, user, rows, end, sql] = LINE.exec(message) ?? [];
   return sql === undefined ? undefined : { ms: Number(ms), user: user!, rows: Number(rows), end: end!, sql };
 }
@@ -34,10 +34,10 @@ export function runOf({ message }: SlowLine): SlowRun | undefined {
 export function slowest(runs: readonly Pick<SlowRun, 'ms' | 'sql'>[]): SlowStatement[] {
   const found = new Map<string, SlowStatement>();
   for (const { ms, sql } of runs) {
-    const { most = 0, runs: before = 0 } = found.get(sql) ?? {};
-    found.set(sql, { sql, most: Math.max(most, ms), runs: before + 1 });
+    const { maxMs = 0, runs: before = 0 } = found.get(sql) ?? {};
+    found.set(sql, { sql, maxMs: Math.max(maxMs, ms), runs: before + 1 });
   }
-  return [...found.values()].sort((a, b) => b.most - a.most);
+  return [...found.values()].sort((a, b) => b.maxMs - a.maxMs);
 }
 
 export const hasPlan = (sql: string) => /^\s*(select|with|values|insert|update|delete)\b/i.test(sql);

@@ -1,30 +1,30 @@
 // Builds the SQL statements that start background jobs.
 import { quoteText } from './catalog.js';
-import type { Job } from './work.js';
+import type { Job } from './jobs.js';
 
 /**
  * Returns the statement that starts a job. `target` is a table, a namespace, a user, or `t FOR USER 'name'` for one
  * user's rows of a table. The remaining arguments apply to backups and restores.
  */
-export function statementOf(type: string, what: string, path = '', storage = '', moment = ''): string {
+export function jobSql(type: string, target: string, path = '', storage = '', time = ''): string {
   switch (type) {
     case 'flush':
     case 'compact':
-      return `STORAGE ${type.toUpperCase()} TABLE ${what}`;
+      return `STORAGE ${type.toUpperCase()} TABLE ${target}`;
     default: {
-      const place = `${storage && `STORAGE ${quoteText(storage)} `}${quoteText(path)}`;
+      const source = `${storage && `STORAGE ${quoteText(storage)} `}${quoteText(path)}`;
       const [verb, of = 'database'] = type.split('_');
-      return `${verb} ${of} `.toUpperCase() + `${what && `${what} `}${type === 'backup' ? 'TO' : 'FROM'} ${place}${
-        moment && ` TO TIMESTAMP ${quoteText(moment)}`}`;
+      return `${verb} ${of} `.toUpperCase() + `${target && `${target} `}${type === 'backup' ? 'TO' : 'FROM'} ${source}${
+        time && ` TO TIMESTAMP ${quoteText(time)}`}`;
     }
   }
 }
 
 /** Returns the statement that repeats a flush, compaction or backup job, or undefined for other jobs. */
-export function againOf({ job_type: type, parameters }: Job): string | undefined {
+export function rerunSql({ job_type: type, parameters }: Job): string | undefined {
   const { table_id: table, namespace = '', path, storage } = (parameters ?? {}) as Record<string, string | undefined>;
   if ((type === 'flush' || type === 'compact') && table) {
-    return statementOf(type, table);
+    return jobSql(type, table);
   }
-  return type === 'backup' && path ? statementOf(type, namespace ?? '', path, storage) : undefined;
+  return type === 'backup' && path ? jobSql(type, namespace ?? '', path, storage) : undefined;
 }

@@ -5,32 +5,32 @@ import { useCommands } from '../app/commands.js';
 import { useKeys } from '../app/keys.js';
 import { pages, type PageInfo } from '../app/pages.js';
 import { go, href, route } from '../app/route.js';
-import { client, heard, look, returns } from '../app/server.js';
+import { client, monitor, checkHealth, refreshes } from '../app/server.js';
 import { isAdmin, isUser, logOut, session } from '../app/session.js';
 import { theme, type Theme } from '../app/settings.js';
 import { live, useLoad } from '../data/load.js';
 import { userName } from '../data/users.js';
-import { count } from '../data/words.js';
+import { count } from '../data/format.js';
 import { Button } from '../parts/controls.js';
 import { Menu } from '../parts/Dialog.js';
 import { Icon, Logo } from '../parts/Icon.js';
-import { Bars, Empty, Trouble } from '../parts/States.js';
-import { Away } from './Away.js';
+import { Skeleton, Empty, ErrorState } from '../parts/States.js';
+import { OutageBanner } from './OutageBanner.js';
 import { Help, showHelp } from './Help.js';
 import { Login } from './Login.js';
 import { drawer } from './Page.js';
-import { askPassword, Password } from './Password.js';
+import { openPassword, Password } from './Password.js';
 import { openPalette, Palette } from './Palette.js';
 
 const visible = () => pages.filter((page) => !page.admin || isAdmin());
 
 /** Loads the sidebar's badge counts (running jobs and active subscriptions), keyed by page path. */
 function useCounts(): Partial<Record<string, number>> {
-  const { value = [] } = useLoad(async (signal) => (isAdmin() ? client.sql<{ name: string; n: string }>(COUNTED, [],
+  const { value = [] } = useLoad(async (signal) => (isAdmin() ? client.sql<{ name: string; n: string }>(COUNTS_SQL, [],
     { signal }) : []), [], { live: true });
   return Object.fromEntries(value.map(({ name, n }) => [name === 'jobs_running' ? 'jobs' : 'live', Number(n)]));
 }
-const COUNTED = 'SELECT metric_name AS name, metric_value AS n FROM system.stats ' +
+const COUNTS_SQL = 'SELECT metric_name AS name, metric_value AS n FROM system.stats ' +
   "WHERE metric_name IN ('active_subscriptions', 'jobs_running')";
 
 function Navigation({ current }: { current?: PageInfo }) {
@@ -48,7 +48,7 @@ function Navigation({ current }: { current?: PageInfo }) {
         </a>
       ))}
       <span class="grow" />
-      <Who />
+      <UserMenu />
     </nav>
   );
 }
@@ -60,7 +60,7 @@ const themes: Record<Theme, { icon: 'half' | 'sun' | 'moon'; next: Theme; title:
 };
 const nextTheme = () => (theme.value = themes[theme.value].next);
 
-function Who() {
+function UserMenu() {
   const { value } = session;
   if (value.state !== 'in') {
     return null;
@@ -74,7 +74,7 @@ function Who() {
       <Menu
         title="More" icon="more" bare items={[
           { title: 'Shortcuts', icon: 'key', note: '?', run: showHelp },
-          { title: 'Change password', icon: 'edit', run: askPassword },
+          { title: 'Change password', icon: 'edit', run: openPassword },
           { title: 'Log out', icon: 'leave', run: () => void logOut() },
         ]}
       />
@@ -83,7 +83,7 @@ function Who() {
 }
 
 /** Palette commands that open a creation form on another page. The current page registers its own command. */
-const fresh = [
+const createCommands = [
   { title: 'New table', at: 'data' }, { title: 'New user', at: 'users' }, { title: 'New topic', at: 'topics' },
 ];
 
@@ -96,30 +96,30 @@ function Loader({ page }: { page: PageInfo }) {
   /**
    * Confines a rendering error to this page, such as one caused by a response from a proxy or another server version.
    */
-  const [broken, mend] = useErrorBoundary();
+  const [renderError, resetError] = useErrorBoundary();
   const Page = loaded.get(page);
   const load = () => {
     setError(undefined);
-    heard(page.load()).then(({ default: found }) => {
+    monitor(page.load()).then(({ default: found }) => {
       loaded.set(page, found);
       shown((n) => n + 1);
     }, (reason) => {
       setError(reason);
-      void look();
+      void checkHealth();
     });
   };
-  useEffect(() => void (Page || load()), [page, returns.value]);
-  if (broken) {
-    return <main class="page"><Trouble error={broken as Error} again={mend} /></main>;
+  useEffect(() => void (Page || load()), [page, refreshes.value]);
+  if (renderError) {
+    return <main class="page"><ErrorState error={renderError as Error} again={resetError} /></main>;
   }
-  return Page ? <Page /> : <main class="page">{error ? <Trouble error={error} again={load} /> : <Bars />}</main>;
+  return Page ? <Page /> : <main class="page">{error ? <ErrorState error={error} again={load} /> : <Skeleton />}</main>;
 }
 
-function Missing({ path }: { path: string }) {
-  const isOthers = pages.some((page) => page.path === path);
+function NotFound({ path }: { path: string }) {
+  const isRestricted = pages.some((page) => page.path === path);
   return (
     <main class="page">
-      <Empty title={isOthers ? 'This page requires the dba or system role' : 'Page not found'}>
+      <Empty title={isRestricted ? 'This page requires the dba or system role' : 'Page not found'}>
         <p><a href="#/">Go to the home page</a></p>
       </Empty>
     </main>
@@ -137,16 +137,16 @@ export function Frame() {
     document.title = page ? `${page.title} · KalamDB` : 'KalamDB';
   }, [page]);
   useKeys('Global', [
-    { keys: 'Ctrl+K', does: 'Open the command palette', run: openPalette, always: true },
-    { keys: '?', does: 'Show shortcuts', run: showHelp },
-    ...all.map(({ key, title, path: to }) => ({ keys: `g ${key}`, does: title, run: () => go(href(to)) })),
+    { keys: 'Ctrl+K', label: 'Open the command palette', run: openPalette, always: true },
+    { keys: '?', label: 'Show shortcuts', run: showHelp },
+    ...all.map(({ key, title, path: to }) => ({ keys: `g ${key}`, label: title, run: () => go(href(to)) })),
   ]);
   useCommands(() => [
     ...all.map(({ title, icon, key, path: to }) =>
       ({ title, icon, note: 'page', keys: `g ${key}`, run: () => go(href(to)) })),
-    ...fresh.filter(({ at }) => all.some((one) => one.path === at && one !== page) && !isUser())
+    ...createCommands.filter(({ at }) => all.some((one) => one.path === at && one !== page) && !isUser())
       .map(({ title, at }) => ({ title, icon: 'plus' as const, run: () => go(`${href(at)}?new`) })),
-    { title: 'Change password', icon: 'edit', run: askPassword },
+    { title: 'Change password', icon: 'edit', run: openPassword },
     { title: 'Switch theme', icon: 'half', note: 'system, light, dark', run: nextTheme },
     { title: 'Log out', icon: 'leave', run: () => void logOut() },
   ]);
@@ -156,9 +156,9 @@ export function Frame() {
     <div class="frame">
       <Navigation current={page} />
       {drawer.value && <div class="veil" onClick={() => (drawer.value = false)} />}
-      <div class="beside">
-        <Away />
-        {page ? <Loader key={page.path} page={page} /> : <Missing path={path} />}
+      <div class="main-area">
+        <OutageBanner />
+        {page ? <Loader key={page.path} page={page} /> : <NotFound path={path} />}
       </div>
       <Palette />
       <Help />

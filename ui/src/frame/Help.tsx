@@ -20,7 +20,7 @@ export function Help() {
             <dl>
               {keys.map((key) => (
                 <div key={key.keys}>
-                  <dt>{key.does}</dt>
+                  <dt>{key.label}</dt>
                   <dd><span class="said">{key.keys}</span><Keys of={key.keys} /></dd>
                 </div>
               ))}

@@ -3,7 +3,7 @@ import type { ComponentChildren } from 'preact';
 import { useState } from 'preact/hooks';
 import { newPassword } from '../app/password.js';
 import { canUseProviders } from '../app/provider.js';
-import { logIn, logInAt, logOut, nameOfLast, providers, session, setUp } from '../app/session.js';
+import { logIn, logInAt, logOut, lastUserName, providers, session, setUp } from '../app/session.js';
 import { Button, Field } from '../parts/controls.js';
 import { Dialog } from '../parts/Dialog.js';
 import { useSubmit } from '../parts/Form.js';
@@ -98,7 +98,7 @@ export function Login({ ended }: { ended?: boolean }) {
       <Dialog title="Session expired" close={() => void logOut()}>
         <div class="login">
           <p class="quiet">Log in to continue.</p>
-          <LoginForm name={nameOfLast()} />
+          <LoginForm name={lastUserName()} />
           <Providers />
         </div>
       </Dialog>
@@ -106,14 +106,14 @@ export function Login({ ended }: { ended?: boolean }) {
   }
   const isNew = value.state === 'new' && !hasAccount;
   return (
-    <main class="door">
+    <main class="login-page">
       <div class="login">
         <Logo />
         <h1>{isNew ? 'Welcome to KalamDB' : 'KalamDB'}</h1>
         <p class="quiet">
-          {isNew ? 'Create the first administrator account.' : value.state === 'out' && value.why || location.host}
+          {isNew ? 'Create the first administrator account.' : value.state === 'out' && value.reason || location.host}
         </p>
-        {isNew ? <SetupForm /> : <LoginForm name={nameOfLast()} />}
+        {isNew ? <SetupForm /> : <LoginForm name={lastUserName()} />}
         {isNew ? <Button onClick={() => setHasAccount(true)}>I have an account</Button> : <Providers />}
       </div>
     </main>

@@ -3,7 +3,7 @@ import { signal } from '@preact/signals';
 import type { ComponentChildren } from 'preact';
 import { useMemo } from 'preact/hooks';
 import { useKeys } from '../app/keys.js';
-import { returns } from '../app/server.js';
+import { refreshes } from '../app/server.js';
 import { live, reloads } from '../data/load.js';
 import { Button, Keys, Switch } from '../parts/controls.js';
 import { Icon } from '../parts/Icon.js';
@@ -15,7 +15,7 @@ export const drawer = signal(false);
 
 /** Shows how long ago the data was loaded, while the Live switch is off. */
 function Age() {
-  const at = useMemo(() => new Date(), [reloads.value, returns.value]);
+  const at = useMemo(() => new Date(), [reloads.value, refreshes.value]);
   return <span class="age quiet num">updated <Ago at={at} /></span>;
 }
 
@@ -32,8 +32,8 @@ export function Page({ title, actions, tools, follows, fill, children }: {
   children: ComponentChildren;
 }) {
   useKeys('Page', [
-    { keys: 'r', does: 'Refresh', run: () => reloads.value++ },
-    ...(follows ? [{ keys: '.', does: 'Toggle Live', run: () => (live.value = !live.value) }] : []),
+    { keys: 'r', label: 'Refresh', run: () => reloads.value++ },
+    ...(follows ? [{ keys: '.', label: 'Toggle Live', run: () => (live.value = !live.value) }] : []),
   ]);
   return (
     <main class={fill ? 'page fill' : 'page'}>

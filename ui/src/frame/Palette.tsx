@@ -12,7 +12,7 @@ import { fullName, isSystem, readCatalog, tables } from '../data/catalog.js';
 import { useLoad } from '../data/load.js';
 import { loadSaved, saved } from '../data/saved.js';
 import { useUsers } from '../data/users.js';
-import { titleOf, type Job } from '../data/work.js';
+import { titleOf, type Job } from '../data/jobs.js';
 import { Keys } from '../parts/controls.js';
 import { Dialog } from '../parts/Dialog.js';
 import { Icon } from '../parts/Icon.js';
@@ -21,7 +21,7 @@ const open = signal(false);
 export const openPalette = () => void (open.value = true);
 
 /** Returns commands that open tables, saved queries, users and jobs, or open a flush statement without running it. */
-function useThings(): Command[] {
+function useObjectCommands(): Command[] {
   const users = useUsers();
   useLoad(async () => {
     await (tables.peek() || readCatalog());
@@ -55,14 +55,14 @@ const recent = stored<string[]>('recent', []);
 const RECENT_MAX = 5;
 /** Returns a stable identifier for a command, which omits the job status because that changes. */
 const nameOf = ({ title, note = '' }: Command) => `${title} ${note.replace(/,.*/, '')}`;
-function begin(commands: Command[]): Command[] {
+function initialCommands(commands: Command[]): Command[] {
   const last = recent.value.flatMap((name) => commands.find((one) => nameOf(one) === name) ?? []);
   const others = commands.filter((one) => !last.includes(one));
   return [...last, ...others.filter(({ keys }) => keys), ...others.filter(({ keys }) => !keys)].slice(0, SHOWN);
 }
 
 /** Scores how well `text` matches the search words. Returns 0 if a word is missing; word prefixes score higher. */
-function fit(text: string, words: string[]): number {
+function matchScore(text: string, words: string[]): number {
   let sum = 1;
   for (const word of words) {
     const at = text.indexOf(word);
@@ -81,12 +81,12 @@ function fit(text: string, words: string[]): number {
 function search(commands: Command[], typed: string): Command[] {
   const words = typed.toLowerCase().split(/\s+/).filter(Boolean);
   if (words.length === 0) {
-    return begin(commands);
+    return initialCommands(commands);
   }
   return commands
-    .map((command) => ({ command, fits: fit(`${command.title} ${command.note ?? ''}`.toLowerCase(), words) }))
-    .filter(({ fits }) => fits > 0)
-    .sort((a, b) => b.fits - a.fits)
+    .map((command) => ({ command, score: matchScore(`${command.title} ${command.note ?? ''}`.toLowerCase(), words) }))
+    .filter(({ score }) => score > 0)
+    .sort((a, b) => b.score - a.score)
     .slice(0, SHOWN)
     .map(({ command }) => command);
 }
@@ -95,7 +95,7 @@ function Finder({ close }: { close: () => void }) {
   const [typed, setTyped] = useState('');
   const [at, setAt] = useState(0);
   const list = useRef<HTMLUListElement>(null);
-  const found = search([...allCommands(), ...useThings()], typed);
+  const found = search([...allCommands(), ...useObjectCommands()], typed);
 
   useEffect(() => list.current?.children[at]?.scrollIntoView({ block: 'nearest' }), [at]);
 

@@ -6,20 +6,20 @@ import { Field } from '../parts/controls.js';
 import { Form } from '../parts/Form.js';
 
 const open = signal(false);
-export const askPassword = () => (open.value = true);
+export const openPassword = () => (open.value = true);
 
 function Change({ close }: { close: () => void }) {
   const [old, setOld] = useState('');
-  const [fresh, setFresh] = useState('');
+  const [next, setNext] = useState('');
   return (
     <Form
-      title="Change password" send={() => changePassword(old, fresh)} close={close} ready={old !== '' && fresh !== ''}
+      title="Change password" send={() => changePassword(old, next)} close={close} ready={old !== '' && next !== ''}
     >
       <Field
         label="Current password" type="password" autocomplete="current-password" required value={old} set={setOld}
       />
       <Field
-        label="New password" type="password" autocomplete="new-password" required value={fresh} set={setFresh}
+        label="New password" type="password" autocomplete="new-password" required value={next} set={setNext}
         hint="Your other sessions will be logged out"
       />
     </Form>

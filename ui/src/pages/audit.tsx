@@ -7,9 +7,9 @@ import { targetName, userName, useUserId } from '../data/users.js';
 import { Page } from '../frame/Page.js';
 import { Button, Choice } from '../parts/controls.js';
 import { Empty, States } from '../parts/States.js';
-import { Facts, Filter, Panel, Table } from '../parts/Table.js';
-import { Ago, Moment } from '../parts/Time.js';
-import { chosenSpan, keepSpan, When } from '../parts/When.js';
+import { Properties, Filter, Panel, Table } from '../parts/Table.js';
+import { Ago, Timestamp } from '../parts/Time.js';
+import { currentSpan, keepSpan, TimeRange } from '../parts/TimeRange.js';
 
 interface Entry {
   audit_id: string;
@@ -22,7 +22,7 @@ interface Entry {
   subject_user_id: string | null;
 }
 
-const MOST = 500;
+const ROWS_MAX = 500;
 const kinds = { all: 'All', changes: 'Changes', logins: 'Logins', others: 'Impersonation' };
 const where: Record<keyof typeof kinds, string> = {
   all: 'TRUE', changes: "action NOT LIKE 'LOG%' AND action NOT LIKE 'EXECUTE_AS%'", logins: "action LIKE 'LOG%'",
@@ -31,13 +31,13 @@ const where: Record<keyof typeof kinds, string> = {
 
 /** Converts an action such as `CREATE_TABLE` to `create table`. */
 const words = (action: string) => action.toLowerCase().replaceAll('_', ' ');
-const whatOf = (target: string) => target.replace(/^\w+:/, '');
+const nameOf = (target: string) => target.replace(/^\w+:/, '');
 
-const sentence = (text: string) => text.charAt(0).toUpperCase() + text.slice(1);
+const capitalize = (text: string) => text.charAt(0).toUpperCase() + text.slice(1);
 
 /** Returns the link to the page for the entry's target, if there is one. */
-function placeOf({ action, target }: Entry): string | undefined {
-  const name = whatOf(target);
+function linkOf({ action, target }: Entry): string | undefined {
+  const name = nameOf(target);
   if (target.startsWith('user:')) {
     return href('users', name);
   }
@@ -52,17 +52,17 @@ function placeOf({ action, target }: Entry): string | undefined {
 
 function Detail({ entry }: { entry: Entry }) {
   const { action, target, actor_user_id: actor, subject_user_id: subject, ip_address: address } = entry;
-  const place = placeOf(entry);
+  const link = linkOf(entry);
   const user = (name: string) => <a href={href('users', name)}>{userName(name)}</a>;
   return (
-    <Panel title={sentence(words(action))} back={keepSpan(href('audit'))}>
-      <Facts
+    <Panel title={capitalize(words(action))} back={keepSpan(href('audit'))}>
+      <Properties
         of={{
           User: user(actor),
-          Target: place ? <a href={place}>{targetName(target)}</a> : <code>{whatOf(target)}</code>,
+          Target: link ? <a href={link}>{targetName(target)}</a> : <code>{nameOf(target)}</code>,
           'Executed as': subject && action.startsWith('EXECUTE_AS') ? user(subject) : undefined,
           Details: entry.details,
-          Time: <Moment at={entry.timestamp} />,
+          Time: <Timestamp at={entry.timestamp} />,
           'IP address': address && <code>{address}</code>,
         }}
       />
@@ -73,7 +73,7 @@ function Detail({ entry }: { entry: Entry }) {
 export default function Audit() {
   const [typed, setTyped] = useState('');
   const [kind, setKind] = useState<keyof typeof kinds>('all');
-  const { from, to } = chosenSpan();
+  const { from, to } = currentSpan();
   const { id: userId } = useUserId(typed.trim());
   const text = typed.trim().replace(/\s+/g, '_'); // actions contain _, which LIKE treats as a wildcard
   const entries = useSql<Entry>(
@@ -81,17 +81,17 @@ export default function Audit() {
      WHERE (actor_user_id = $4 OR subject_user_id = $4 OR
          actor_user_id || ' ' || action || ' ' || target || ' ' || coalesce(details, '') ILIKE $1)
        AND ${where[kind]} AND timestamp BETWEEN $2 AND $3
-     ORDER BY timestamp DESC LIMIT ${MOST}`, [`%${text}%`, from, to, userId], { live: true });
+     ORDER BY timestamp DESC LIMIT ${ROWS_MAX}`, [`%${text}%`, from, to, userId], { live: true });
   const [id] = route.value.rest;
   const open = entries.value?.find((entry) => entry.audit_id === id);
-  const isNarrow = typed !== '' || kind !== 'all' || route.value.query.size > 0;
+  const isFiltered = typed !== '' || kind !== 'all' || route.value.query.size > 0;
   return (
     <Page
       title="Audit log" follows tools={(
         <>
           <Filter label="Filter by user, action or target" value={typed} set={setTyped} />
           <Choice label="Type" of={kinds} value={kind} set={setKind} />
-          <When />
+          <TimeRange />
         </>
       )}
       actions={(
@@ -101,7 +101,7 @@ export default function Audit() {
       )}
     >
       <States
-        of={entries} empty={isNarrow ? <p class="quiet">No matching entries</p> : (
+        of={entries} empty={isFiltered ? <p class="quiet">No matching entries</p> : (
           <Empty title="No entries yet">
             <p>Created, changed and dropped objects, logins and impersonation appear here.</p>
           </Empty>
@@ -119,14 +119,14 @@ export default function Audit() {
                 {
                   title: 'Target', wide: true, show: ({ action, target, details, actor_user_id: actor }) => (
                     <span title={details ?? ''}>
-                      {!(action === 'LOGIN' && whatOf(target) === actor) && <code>{targetName(target)}</code>}{' '}
+                      {!(action === 'LOGIN' && nameOf(target) === actor) && <code>{targetName(target)}</code>}{' '}
                       <span class="quiet">{details}</span>
                     </span>
                   ),
                 },
               ]}
             />
-            {all.length === MOST && <p class="quiet">Showing the latest {MOST} entries</p>}
+            {all.length === ROWS_MAX && <p class="quiet">Showing the latest {ROWS_MAX} entries</p>}
           </>
         )}
       </States>

@@ -3,17 +3,17 @@ import { useState } from 'preact/hooks';
 import { href, route } from '../app/route.js';
 import { quoteName, quoteText, tables, useCatalog } from '../data/catalog.js';
 import { useSql } from '../data/load.js';
-import { duration } from '../data/words.js';
-import { doingOf, isActive, titleOf, type Job } from '../data/work.js';
+import { duration } from '../data/format.js';
+import { summaryOf, isActive, titleOf, type Job } from '../data/jobs.js';
 import { Page } from '../frame/Page.js';
-import { Act } from '../parts/Act.js';
-import { Do, type Step } from '../parts/Ask.js';
+import { Action } from '../parts/Action.js';
+import { StepForm, type Step } from '../parts/StepForm.js';
 import { Button, named } from '../parts/controls.js';
 import { NewJob } from '../parts/NewJob.js';
 import { Progress } from '../parts/Progress.js';
 import { Empty, States } from '../parts/States.js';
-import { Facts, Panel, Table } from '../parts/Table.js';
-import { Ago, Moment, Until } from '../parts/Time.js';
+import { Properties, Panel, Table } from '../parts/Table.js';
+import { Ago, Timestamp, Until } from '../parts/Time.js';
 
 interface Schedule {
   name: string;
@@ -34,22 +34,22 @@ interface Schedule {
   restorable_until: Date | null;
 }
 
-const FOLDER = "SELECT value FROM system.settings WHERE name = 'storage.backups_path'";
+const PATH_SQL = "SELECT value FROM system.settings WHERE name = 'storage.backups_path'";
 const BACKUPS = "SELECT * FROM system.jobs WHERE job_type = 'backup' ORDER BY created_at DESC LIMIT 200";
 const RESTORES = "SELECT * FROM system.jobs WHERE job_type IN ('restore', 'restore_table') " +
   'ORDER BY created_at DESC LIMIT 5';
-const whatOf = (namespace: string | null | undefined) => namespace ?? 'everything';
-const placeOf = ({ parameters }: Job) => (parameters ?? {}) as { path: string; namespace: string | null };
+const scopeOf = (namespace: string | null | undefined) => namespace ?? 'everything';
+const argsOf = ({ parameters }: Job) => (parameters ?? {}) as { path: string; namespace: string | null };
 /** Returns the parent directory of the latest local backup. It is a good default because it is known to be writable. */
-function folderOf(jobs: readonly Job[] | undefined): string | undefined {
-  const last = jobs?.find((job) => job.status === 'completed' && placeOf(job).path.startsWith('/'));
-  return last && placeOf(last).path.replace(/\/[^/]*$/, '');
+function directoryOf(jobs: readonly Job[] | undefined): string | undefined {
+  const last = jobs?.find((job) => job.status === 'completed' && argsOf(job).path.startsWith('/'));
+  return last && argsOf(last).path.replace(/\/[^/]*$/, '');
 }
 /** Returns the last two segments of a path. */
-const endOf = (path: string) => path.split('/').slice(-2).join('/');
+const tailOf = (path: string) => path.split('/').slice(-2).join('/');
 
 /** Formats the frequency of a schedule. The server sends the interval in the form `7 days 12:30:00`. */
-function oftenOf({ every, at }: Schedule): string {
+function intervalOf({ every, at }: Schedule): string {
   const [, days = 0, hours = 0, minutes = 0, seconds = 0] =
     (/^(?:(\d+) days?)? ?(?:(\d+):(\d+):(\d+))?/.exec(every) ?? []).map((n) => Number(n) || 0);
   return duration((((days * 24 + hours) * 60 + minutes) * 60 + seconds) * 1000) + (at ? `, at ${at.slice(0, 5)}` : '');
@@ -58,7 +58,7 @@ function oftenOf({ every, at }: Schedule): string {
 const newSchedule = (namespaces: readonly string[], folder = 'backups', done: () => void): Step => ({
   title: 'New schedule',
   about: 'Each backup gets its own timestamped directory. Old backups are deleted only after a new one completes.',
-  questions: [
+  fields: [
     { name: 'name', label: 'Name', value: 'nightly' },
     { name: 'what', label: 'Scope', options: { '': 'Everything', ...named(namespaces) }, optional: true },
     {
@@ -86,17 +86,17 @@ function Detail({ schedule, again }: { schedule: Schedule; again: () => void }) 
   return (
     <Panel title={name} back={href('backups')}>
       {error && <p class="bad">{error}</p>}
-      <Facts
+      <Properties
         of={{
-          Scope: whatOf(schedule.namespace_id),
+          Scope: scopeOf(schedule.namespace_id),
           Directory: <code>{schedule.path}</code>,
-          Every: oftenOf(schedule),
+          Every: intervalOf(schedule),
           Retention: schedule.keep ? `latest ${schedule.keep}` : 'all',
-          'Next run': schedule.next_run_at ? <Moment at={schedule.next_run_at} /> : status,
+          'Next run': schedule.next_run_at ? <Timestamp at={schedule.next_run_at} /> : status,
           'Last backup': schedule.last_backup ? <code>{schedule.last_backup}</code> : 'none yet',
-          'Last success': schedule.last_success_at && <Moment at={schedule.last_success_at} />,
-          'Restorable from': schedule.restorable_from && <Moment at={schedule.restorable_from} />,
-          'Restorable until': schedule.restorable_until && <Moment at={schedule.restorable_until} />,
+          'Last success': schedule.last_success_at && <Timestamp at={schedule.last_success_at} />,
+          'Restorable from': schedule.restorable_from && <Timestamp at={schedule.restorable_from} />,
+          'Restorable until': schedule.restorable_until && <Timestamp at={schedule.restorable_until} />,
         }}
       />
       <div class="buttons">
@@ -107,13 +107,13 @@ function Detail({ schedule, again }: { schedule: Schedule; again: () => void }) 
         <Button icon="backups" onClick={() => setAct('RUN')}>Run now</Button>
       </div>
       {act && (
-        <Act
+        <Action
           title={titles[act]} danger={act === 'DROP'} done={again} close={() => setAct(undefined)}
           sql={act === 'DROP' ? `DROP BACKUP SCHEDULE ${quoteName(name)}`
             : `ALTER BACKUP SCHEDULE ${quoteName(name)} ${act}`}
         >
           {act === 'DROP' && <p>Existing backups are kept.</p>}
-        </Act>
+        </Action>
       )}
     </Panel>
   );
@@ -124,7 +124,7 @@ function State({ job }: { job: Job }) {
     return <Progress percent={job.progress} />;
   }
   if (job.status === 'completed') {
-    return <span class="quiet">{doingOf(job)}</span>;
+    return <span class="quiet">{summaryOf(job)}</span>;
   }
   if (isActive(job)) {
     return <span class="now">{job.status}</span>;
@@ -140,8 +140,8 @@ export default function Backups() {
   const [name] = route.value.rest;
   const open = schedules.value?.find((one) => one.name === name);
   const close = () => setAct(undefined);
-  const [configured] = useSql<{ value: string }>(FOLDER).value ?? [];
-  const folder = folderOf(jobs.value) ?? (configured?.value || undefined);
+  const [configured] = useSql<{ value: string }>(PATH_SQL).value ?? [];
+  const folder = directoryOf(jobs.value) ?? (configured?.value || undefined);
   useCatalog();
   const again = () => [jobs, restores, schedules].forEach((one) => one.again());
   const namespaces = [...new Set((tables.value ?? []).filter(({ kind, namespace }) =>
@@ -170,8 +170,8 @@ export default function Backups() {
                 hrefOf={(one) => href('backups', one.name)}
                 columns={[
                   { title: 'Schedule', show: (one) => one.name },
-                  { title: 'Scope', spare: true, show: (one) => whatOf(one.namespace_id) },
-                  { title: 'Every', show: oftenOf },
+                  { title: 'Scope', spare: true, show: (one) => scopeOf(one.namespace_id) },
+                  { title: 'Every', show: intervalOf },
                   { title: 'Directory', wide: true, spare: true, show: (one) => <code>{one.path}</code> },
                   {
                     title: 'Next run', show: (one) => (one.next_run_at && one.status === 'active'
@@ -195,8 +195,8 @@ export default function Backups() {
               <Table
                 label="Backups" rows={all} keyOf={(job) => job.job_id}
                 columns={[
-                  { title: 'Scope', show: (job) => whatOf(placeOf(job).namespace) },
-                  { title: 'Path', show: (job) => <code title={placeOf(job).path}>{endOf(placeOf(job).path)}</code> },
+                  { title: 'Scope', show: (job) => scopeOf(argsOf(job).namespace) },
+                  { title: 'Path', show: (job) => <code title={argsOf(job).path}>{tailOf(argsOf(job).path)}</code> },
                   { title: '', wide: true, spare: true, show: (job) => <State job={job} /> },
                   { title: 'Created', show: (job) => <Ago at={job.finished_at ?? job.created_at} /> },
                   {
@@ -223,8 +223,8 @@ export default function Backups() {
       </div>
       {open && <Detail schedule={open} again={again} />}
       {act === 'backup' && <NewJob task="backup" folder={folder} done={again} close={close} />}
-      {act === 'schedule' && <Do step={newSchedule(namespaces, folder, again)} close={close} />}
-      {typeof act === 'object' && <NewJob task="restore" from={placeOf(act)} done={again} close={close} />}
+      {act === 'schedule' && <StepForm step={newSchedule(namespaces, folder, again)} close={close} />}
+      {typeof act === 'object' && <NewJob task="restore" from={argsOf(act)} done={again} close={close} />}
     </Page>
   );
 }

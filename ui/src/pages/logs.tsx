@@ -3,16 +3,16 @@ import { useState } from 'preact/hooks';
 import { href, route } from '../app/route.js';
 import { useSql } from '../data/load.js';
 import { saveCsv } from '../data/save.js';
-import { openPlan, runOf } from '../data/slow.js';
+import { openPlan, parseSlowRun } from '../data/slow.js';
 import { userName } from '../data/users.js';
-import { count, duration, moment } from '../data/words.js';
+import { count, duration, formatTime } from '../data/format.js';
 import { Page } from '../frame/Page.js';
-import { Copied } from '../parts/Act.js';
+import { CodeBlock } from '../parts/Action.js';
 import { Button, Choice } from '../parts/controls.js';
 import { Empty, States } from '../parts/States.js';
-import { Facts, Filter, Panel, Table } from '../parts/Table.js';
-import { Moment } from '../parts/Time.js';
-import { chosenSpan, keepSpan, When } from '../parts/When.js';
+import { Properties, Filter, Panel, Table } from '../parts/Table.js';
+import { Timestamp } from '../parts/Time.js';
+import { currentSpan, keepSpan, TimeRange } from '../parts/TimeRange.js';
 
 interface Line {
   timestamp: string;
@@ -21,20 +21,20 @@ interface Line {
   message: string;
 }
 
-const MOST = 1000;
+const ROWS_MAX = 1000;
 const levels = { all: 'All', warnings: 'Warnings', errors: 'Errors', slow: 'Slow statements' };
 const where: Record<keyof typeof levels, string> = {
   all: 'TRUE', warnings: "level IN ('WARN', 'ERROR')", errors: "level = 'ERROR'", slow: "target = 'slow'",
 };
-const colours: Record<string, string> = { ERROR: 'bad', WARN: 'now' };
+const colors: Record<string, string> = { ERROR: 'bad', WARN: 'now' };
 
 /** Shows a complete log entry. For a slow statement, also offers to open its plan. */
 function Detail({ line }: { line: Line }) {
   const { timestamp, level, target, message } = line;
-  const slow = runOf(line);
+  const slow = parseSlowRun(line);
   return (
     <Panel title={slow ? 'Slow statement' : 'Log entry'} back={keepSpan(href('logs'))}>
-      <Copied text={slow?.sql ?? message} label="Message" />
+      <CodeBlock text={slow?.sql ?? message} label="Message" />
       {slow && (
         <>
           <div class="buttons">
@@ -43,13 +43,13 @@ function Detail({ line }: { line: Line }) {
           <p class="quiet">Values are logged as ?. You can enter them in the SQL editor.</p>
         </>
       )}
-      <Facts
+      <Properties
         of={{
           ...(slow && {
             Duration: <b>{duration(slow.ms)}</b>, User: <a href={href('users', slow.user)}>{userName(slow.user)}</a>,
             Rows: count(slow.rows), Result: slow.end,
           }),
-          Time: <Moment at={new Date(timestamp)} />, Level: level.toLowerCase(), Component: target,
+          Time: <Timestamp at={new Date(timestamp)} />, Level: level.toLowerCase(), Component: target,
         }}
       />
     </Panel>
@@ -57,7 +57,7 @@ function Detail({ line }: { line: Line }) {
 }
 
 function Message({ line }: { line: Line }) {
-  const slow = runOf(line);
+  const slow = parseSlowRun(line);
   return slow
     ? <><b class="num">{duration(slow.ms)}</b> <code title={slow.sql}>{slow.sql}</code></>
     : <code title={line.message}>{line.message}</code>;
@@ -65,8 +65,8 @@ function Message({ line }: { line: Line }) {
 
 /** Shows a time such as `10:42:05`, preceded by the date unless it is today. */
 function Time({ timestamp }: { timestamp: string }) {
-  const { text, other } = moment(new Date(timestamp));
-  const today = moment(new Date()).text.slice(0, 10);
+  const { text, other } = formatTime(new Date(timestamp));
+  const today = formatTime(new Date()).text.slice(0, 10);
   return (
     <time class="num" dateTime={timestamp} title={`${text} · ${other}`}>
       {text.startsWith(today) ? text.slice(11) : text.slice(5)}
@@ -77,11 +77,11 @@ function Time({ timestamp }: { timestamp: string }) {
 export default function Logs() {
   const [typed, setTyped] = useState('');
   const [shown, setShown] = useState<keyof typeof levels>('all');
-  const { from, to } = chosenSpan();
+  const { from, to } = currentSpan();
   const lines = useSql<Line>(
     `SELECT timestamp, level, target, message FROM system.server_logs
      WHERE ${where[shown]} AND coalesce(target, '') || ' ' || message ILIKE $1 AND timestamp BETWEEN $2 AND $3
-     ORDER BY timestamp DESC LIMIT ${MOST}`,
+     ORDER BY timestamp DESC LIMIT ${ROWS_MAX}`,
     [`%${typed.trim().replace(/[\\%_]/g, '\\$&')}%`, from.toISOString(), to.toISOString()], { live: true });
   const open = lines.value?.find(({ timestamp }) => timestamp === route.value.rest[0]);
   return (
@@ -90,7 +90,7 @@ export default function Logs() {
         <>
           <Filter label="Filter log" value={typed} set={setTyped} />
           <Choice label="Level" of={levels} value={shown} set={setShown} />
-          <When />
+          <TimeRange />
         </>
       )}
       actions={(
@@ -117,13 +117,13 @@ export default function Logs() {
                 { title: 'Time', show: ({ timestamp }) => <Time timestamp={timestamp} /> },
                 {
                   title: 'Level',
-                  show: ({ level }) => <span class={colours[level] ?? 'quiet'}>{level.toLowerCase()}</span>,
+                  show: ({ level }) => <span class={colors[level] ?? 'quiet'}>{level.toLowerCase()}</span>,
                 },
                 { title: 'Component', spare: true, show: ({ target }) => <span class="quiet">{target}</span> },
                 { title: 'Message', wide: true, show: (line) => <Message line={line} /> },
               ]}
             />
-            {all.length === MOST && <p class="quiet">Showing the latest {count(MOST)} entries</p>}
+            {all.length === ROWS_MAX && <p class="quiet">Showing the latest {count(ROWS_MAX)} entries</p>}
           </>
         )}
       </States>

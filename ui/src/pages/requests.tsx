@@ -7,14 +7,14 @@ import { useSql } from '../data/load.js';
 import { saveCsv } from '../data/save.js';
 import { hasPlan, openPlan } from '../data/slow.js';
 import { userName, useUserId } from '../data/users.js';
-import { count, duration } from '../data/words.js';
+import { count, duration } from '../data/format.js';
 import { Page } from '../frame/Page.js';
-import { Copied } from '../parts/Act.js';
+import { CodeBlock } from '../parts/Action.js';
 import { Button, Choice } from '../parts/controls.js';
 import { Empty, States } from '../parts/States.js';
-import { Facts, Filter, Panel, Table } from '../parts/Table.js';
-import { Ago, Moment } from '../parts/Time.js';
-import { chosenSpan, inSpan, keepSpan, When } from '../parts/When.js';
+import { Properties, Filter, Panel, Table } from '../parts/Table.js';
+import { Ago, Timestamp } from '../parts/Time.js';
+import { currentSpan, spanQuery, keepSpan, TimeRange } from '../parts/TimeRange.js';
 
 interface Request {
   request_id: string;
@@ -29,7 +29,7 @@ interface Request {
   client_addr: string | null;
 }
 
-const MOST = 500;
+const ROWS_MAX = 500;
 const kinds = { all: 'All', failed: 'Failed', slow: 'Slow' };
 /** Filter conditions. Successful queries on system tables are hidden, because the console polls those constantly. */
 const where: Record<keyof typeof kinds, string> = {
@@ -39,13 +39,13 @@ const where: Record<keyof typeof kinds, string> = {
 
 function Detail({ request }: { request: Request }) {
   const { sql, error, error_code: code, user_id: user, ended_at: at, duration_ms: ms } = request;
-  const around = inSpan({ from: new Date(+at - ms - 1000), to: new Date(+at + 1000) });
+  const around = spanQuery({ from: new Date(+at - ms - 1000), to: new Date(+at + 1000) });
   return (
     <Panel title={error ? 'Failed request' : 'Request'} back={keepSpan(href('requests'))}>
       {error && <p class="bad">{error}</p>}
       {sql && (
         <>
-          <Copied text={sql} label="Statement" />
+          <CodeBlock text={sql} label="Statement" />
           <div class="buttons">
             <Button icon={hasPlan(sql) ? 'plan' : 'sql'} onClick={() => openPlan(sql)}>
               {hasPlan(sql) ? 'Explain' : 'Open in SQL'}
@@ -54,13 +54,13 @@ function Detail({ request }: { request: Request }) {
           {sql.includes('?') && <p class="quiet">Values are shown as ?. Enter them in the SQL editor.</p>}
         </>
       )}
-      <Facts
+      <Properties
         of={{
           Status: <span class="num">{request.status}</span>, Code: code && <code>{code}</code>,
           Duration: <b>{duration(ms)}</b>,
           User: user && (isAdmin() ? <a href={href('users', user)}>{userName(user)}</a> : userName(user)),
           Client: request.client_addr && <code>{request.client_addr}</code>,
-          Path: <code>{request.path}</code>, Time: <Moment at={at} />, Request: <code>{request.request_id}</code>,
+          Path: <code>{request.path}</code>, Time: <Timestamp at={at} />, Request: <code>{request.request_id}</code>,
           Log: isAdmin() && <a href={href('logs') + around}>View server log</a>,
         }}
       />
@@ -71,14 +71,14 @@ function Detail({ request }: { request: Request }) {
 export default function Requests() {
   const [typed, setTyped] = useState('');
   const [kind, setKind] = useState<keyof typeof kinds>(route.value.query.has('failed') ? 'failed' : 'all');
-  const { from, to } = chosenSpan();
+  const { from, to } = currentSpan();
   const { id: userId } = useUserId(typed.trim());
   const requests = useSql<Request>(
     `SELECT * FROM system.requests
      WHERE ${where[kind]} AND ended_at BETWEEN $2 AND $3
        AND (user_id = $4 OR
          coalesce(user_id, '') || ' ' || path || ' ' || coalesce(sql, '') || ' ' || coalesce(error, '') ILIKE $1)
-     ORDER BY ended_at DESC LIMIT ${MOST}`,
+     ORDER BY ended_at DESC LIMIT ${ROWS_MAX}`,
     [`%${typed.trim().replace(/[\\%_]/g, '\\$&')}%`, from, to, userId], { live: true });
   const [id] = route.value.rest;
   const open = requests.value?.find((request) => request.request_id === id);
@@ -88,7 +88,7 @@ export default function Requests() {
         <>
           <Filter label="Filter by user or text" value={typed} set={setTyped} />
           <Choice label="Status" of={kinds} value={kind} set={setKind} />
-          <When />
+          <TimeRange />
         </>
       )}
       actions={(
@@ -128,7 +128,7 @@ export default function Requests() {
                 },
               ]}
             />
-            {all.length === MOST && <p class="quiet">Showing the latest {count(MOST)} requests</p>}
+            {all.length === ROWS_MAX && <p class="quiet">Showing the latest {count(ROWS_MAX)} requests</p>}
           </>
         )}
       </States>

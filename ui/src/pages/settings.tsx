@@ -4,13 +4,13 @@ import { useState } from 'preact/hooks';
 import { href, route } from '../app/route.js';
 import { localTime, theme, type Theme } from '../app/settings.js';
 import { useSql } from '../data/load.js';
-import { counted } from '../data/words.js';
+import { counted } from '../data/format.js';
 import { Page } from '../frame/Page.js';
-import { askPassword } from '../frame/Password.js';
-import { Copied } from '../parts/Act.js';
+import { openPassword } from '../frame/Password.js';
+import { CodeBlock } from '../parts/Action.js';
 import { Button, Choice } from '../parts/controls.js';
 import { States } from '../parts/States.js';
-import { Facts, Filter, Panel, Table } from '../parts/Table.js';
+import { Properties, Filter, Panel, Table } from '../parts/Table.js';
 
 interface Setting {
   name: string;
@@ -25,7 +25,7 @@ interface Setting {
 const themes: Record<Theme, string> = { system: 'System', light: 'Light', dark: 'Dark' };
 const zones = { utc: 'UTC', here: 'Local' };
 
-const isChanged = ({ value, default_value: usual }: Setting) => value !== usual;
+const isChanged = ({ value, default_value: initial }: Setting) => value !== initial;
 
 /** Formats a setting as it is written in the TOML configuration file. */
 function toToml({ name, value }: Setting): string {
@@ -34,7 +34,7 @@ function toToml({ name, value }: Setting): string {
   return `[${section}]\n${key} = ${plain ? value : JSON.stringify(value)}`;
 }
 
-function Yours() {
+function Preferences() {
   return (
     <section class="yours" aria-label="Preferences">
       <span>Theme <Choice label="Theme" value={theme.value} set={(to) => (theme.value = to)} of={themes} /></span>
@@ -44,19 +44,19 @@ function Yours() {
           set={(to) => (localTime.value = to === 'here')}
         />
       </span>
-      <Button icon="edit" onClick={askPassword}>Change password</Button>
+      <Button icon="edit" onClick={openPassword}>Change password</Button>
     </section>
   );
 }
 
 function Detail({ setting }: { setting: Setting }) {
-  const { name, value, default_value: usual, variable, description } = setting;
+  const { name, value, default_value: initial, variable, description } = setting;
   return (
     <Panel title={name} back={href('settings')}>
       <p>{description}</p>
-      <Facts
+      <Properties
         of={{
-          Value: <code>{value || 'empty'}</code>, Default: <code>{usual || 'empty'}</code>,
+          Value: <code>{value || 'empty'}</code>, Default: <code>{initial || 'empty'}</code>,
           Variable: variable && <code>{variable}</code>,
         }}
       />
@@ -65,7 +65,7 @@ function Detail({ setting }: { setting: Setting }) {
         <p class="quiet">
           Edit the configuration file{variable && ' or set the variable'}, then restart the server.
         </p>
-        <Copied text={toToml(setting)} label="Configuration" />
+        <CodeBlock text={toToml(setting)} label="Configuration" />
       </section>
     </Panel>
   );
@@ -75,18 +75,18 @@ export default function Settings() {
   const settings = useSql<Setting>('SELECT * FROM system.settings ORDER BY value = default_value, name');
   const [typed, setTyped] = useState('');
   const words = typed.toLowerCase();
-  const fits = ({ name, description }: Setting) => `${name} ${description}`.toLowerCase().includes(words);
+  const matches = ({ name, description }: Setting) => `${name} ${description}`.toLowerCase().includes(words);
   const [open] = route.value.rest;
   const chosen = settings.value?.find(({ name }) => name === open);
 
   return (
-    <Page title="Settings" tools={<><Filter label="Filter settings" value={typed} set={setTyped} /><Yours /></>}>
+    <Page title="Settings" tools={<><Filter label="Filter settings" value={typed} set={setTyped} /><Preferences /></>}>
       <States of={settings}>
         {(all) => {
           const changed = counted(all.filter(isChanged).length, 'setting');
           return (
             <Table
-              label="Server settings" rows={all.filter(fits)} keyOf={({ name }) => name} open={open}
+              label="Server settings" rows={all.filter(matches)} keyOf={({ name }) => name} open={open}
               hrefOf={({ name }) => href('settings', name)}
               group={(one) => (isChanged(one) ? `Changed: ${changed}` : one.category)}
               columns={[

@@ -5,8 +5,8 @@ import { quotePath } from '../data/catalog.js';
 import { useSql } from '../data/load.js';
 import { userName } from '../data/users.js';
 import { toText } from '../data/values.js';
-import { bytes, count, counted } from '../data/words.js';
-import { Act } from './Act.js';
+import { bytes, count, counted } from '../data/format.js';
+import { Action } from './Action.js';
 import { Button } from './controls.js';
 import { Dialog } from './Dialog.js';
 import { States } from './States.js';
@@ -33,9 +33,9 @@ const files = `SELECT scope, s ->> 'path' AS path, CAST(s ->> 'row_count' AS BIG
 FROM system.manifest, json_array_elements(manifest_json -> 'segments') AS t(s)
 WHERE namespace_id || '.' || table_name = $1 ORDER BY 5 DESC LIMIT ${FILES_MAX}`;
 
-const sum = (all: File[], what: 'rows' | 'bytes') => all.reduce((n, one) => n + Number(one[what]), 0);
+const sum = (all: File[], field: 'rows' | 'bytes') => all.reduce((n, one) => n + Number(one[field]), 0);
 
-const acts = {
+const actions = {
   Flush: { word: 'FLUSH', about: 'Starts a job that moves rows from the hot store into archive files.' },
   Compact: { word: 'COMPACT', about: 'Starts a job that merges small files and drops replaced or deleted rows.' },
 };
@@ -53,7 +53,7 @@ interface Values {
 
 const times: Record<string, DataType> = { TIMESTAMP: 'Timestamp', DATETIME: 'DateTime', DATE: 'Date', TIME: 'Time' };
 
-function Shown({ value, type }: { value: unknown; type: string }) {
+function StatValue({ value, type }: { value: unknown; type: string }) {
   const text = toText(value as Cell, times[type] ?? 'Text') ?? '';
   return <code title={text}>{text}</code>;
 }
@@ -73,8 +73,8 @@ function FileValues({ table, file, close }: { table: string; file: File; close: 
               label="Values" rows={all.filter(({ column_id: id }) => known[id])} keyOf={({ column_name: name }) => name}
               columns={[
                 { title: 'Column', show: ({ column_name: name }) => name },
-                { title: 'Min', show: (one) => <Shown value={known[one.column_id]!.min} type={one.data_type} /> },
-                { title: 'Max', show: (one) => <Shown value={known[one.column_id]!.max} type={one.data_type} /> },
+                { title: 'Min', show: (one) => <StatValue value={known[one.column_id]!.min} type={one.data_type} /> },
+                { title: 'Max', show: (one) => <StatValue value={known[one.column_id]!.max} type={one.data_type} /> },
                 { title: 'NULLs', number: true, show: ({ column_id: id }) => count(known[id]!.null_count) },
               ]}
             />
@@ -87,14 +87,14 @@ function FileValues({ table, file, close }: { table: string; file: File; close: 
 
 export function Archive({ name }: { name: string }) {
   const found = useSql<File>(files, [name], { live: true });
-  const [act, setAct] = useState<keyof typeof acts>();
-  const [file, look] = useState<File>();
+  const [act, setAct] = useState<keyof typeof actions>();
+  const [file, setFile] = useState<File>();
   const table = quotePath(name);
   return (
     <section>
       <header class="with-acts">
         <h2>Archived rows</h2><span class="grow" />
-        {(Object.keys(acts) as (keyof typeof acts)[]).map((one) =>
+        {(Object.keys(actions) as (keyof typeof actions)[]).map((one) =>
           <Button key={one} onClick={() => setAct(one)}>{one}</Button>)}
       </header>
       <States of={found} empty={<p class="quiet">No archived rows. All rows are in the hot store.</p>}>
@@ -114,7 +114,7 @@ export function Archive({ name }: { name: string }) {
                 {
                   title: 'File', wide: true, spare: true,
                   show: (one) => (
-                    <button type="button" class="text" title="Show column statistics" onClick={() => look(one)}>
+                    <button type="button" class="text" title="Show column statistics" onClick={() => setFile(one)}>
                       <code>{one.path}</code>
                     </button>
                   ),
@@ -124,13 +124,13 @@ export function Archive({ name }: { name: string }) {
           </>
         )}
       </States>
-      {file && <FileValues table={name} file={file} close={() => look(undefined)} />}
+      {file && <FileValues table={name} file={file} close={() => setFile(undefined)} />}
       {act && (
-        <Act
-          title={`${act} table`} sql={`STORAGE ${acts[act].word} TABLE ${table}`} close={() => setAct(undefined)}
+        <Action
+          title={`${act} table`} sql={`STORAGE ${actions[act].word} TABLE ${table}`} close={() => setAct(undefined)}
         >
-          <p>{acts[act].about}</p>
-        </Act>
+          <p>{actions[act].about}</p>
+        </Action>
       )}
     </section>
   );

@@ -71,7 +71,7 @@ export function Menu({ title, icon, bare, items }: {
     return () => removeEventListener('pointerdown', leave);
   }, [open]);
 
-  function shut(): void {
+  function closeMenu(): void {
     setOpen(false);
     root.current!.querySelector('button')!.focus();
   }
@@ -84,7 +84,7 @@ export function Menu({ title, icon, bare, items }: {
       all.at(to % all.length)!.focus();
     } else if (open && (event.key === 'Escape' || event.key === 'Tab')) {
       event.preventDefault();
-      shut();
+      closeMenu();
     }
   }
 
@@ -99,7 +99,7 @@ export function Menu({ title, icon, bare, items }: {
             <Button
               key={item.title} role="menuitem" tabIndex={-1} icon={item.icon} danger={item.danger}
               onClick={() => {
-                shut();
+                closeMenu();
                 item.run();
               }}
             >

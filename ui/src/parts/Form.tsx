@@ -3,7 +3,7 @@ import type { ComponentChildren } from 'preact';
 import { useState } from 'preact/hooks';
 import { Button } from './controls.js';
 import { Dialog } from './Dialog.js';
-import { Trouble } from './States.js';
+import { ErrorState } from './States.js';
 
 /** Returns a submit handler for a form, whether a submission is in progress, and the error of the last submission. */
 export function useSubmit(send: () => unknown) {
@@ -40,8 +40,8 @@ export interface FormProps {
   children?: ComponentChildren;
 }
 
-export function Form({ title, action = title, send, close, done, ready = true, children, ...look }: FormProps) {
-  const { wide, danger, quick } = look;
+export function Form({ title, action = title, send, close, done, ready = true, children, ...options }: FormProps) {
+  const { wide, danger, quick } = options;
   const { busy, error, onSubmit } = useSubmit(async () => {
     await send();
     close();
@@ -51,7 +51,7 @@ export function Form({ title, action = title, send, close, done, ready = true, c
     <Dialog title={title} wide={wide} close={close}>
       <form class="act" onSubmit={onSubmit}>
         {children}
-        {error && <Trouble error={error} />}
+        {error && <ErrorState error={error} />}
         <div class="buttons">
           <Button onClick={close}>Cancel</Button>
           <Button type="submit" main danger={danger} autofocus={quick} disabled={busy || !ready}>{action}</Button>

@@ -3,9 +3,9 @@ import type { ComponentChildren } from 'preact';
 import { useState } from 'preact/hooks';
 import { fullName, isSystem, quoteName, quoteText, tables, useCatalog } from '../data/catalog.js';
 import { useSql } from '../data/load.js';
-import { Act } from './Act.js';
+import { Action } from './Action.js';
 import { Field, named, Select } from './controls.js';
-import { statementOf } from '../data/tasks.js';
+import { jobSql } from '../data/tasks.js';
 import { useUserId } from '../data/users.js';
 
 export type Task = 'flush' | 'compact' | 'backup' | 'restore';
@@ -43,13 +43,13 @@ export function NewJob({ task, from, folder = 'backups', done, close }: {
   done: () => void;
   close: () => void;
 }) {
-  const [what, setWhat] = useState(from?.namespace ? quoteName(from.namespace) : '');
+  const [scope, setScope] = useState(from?.namespace ? quoteName(from.namespace) : '');
   const [path, setPath] = useState(() => from?.path ?? (task === 'backup'
     ? `${folder}/${new Date().toISOString().slice(0, 16).replace(/\W/g, '-')}` : ''));
   const [storage, setStorage] = useState('');
   const [typed, setTyped] = useState('');
   const { id: user, error } = useUserId(typed);
-  const [moment, setMoment] = useState('');
+  const [time, setTime] = useState('');
   const storages = useSql<{ storage_id: string }>("SELECT storage_id FROM system.storages WHERE storage_id <> 'local'");
   useCatalog();
   const own = (tables.value ?? []).filter((table) => !isSystem(table) && table.kind !== 'view');
@@ -57,39 +57,39 @@ export function NewJob({ task, from, folder = 'backups', done, close }: {
   const namespaces = [...new Set(own.map(({ namespace }) => quoteName(namespace)))];
   const copies = task === 'backup' || task === 'restore';
   const { title, about } = tasks[task];
-  const one = task === 'restore' ? own.find((table) => fullName(table) === what) : undefined;
-  const ofUser = what === ALL_OF_USER;
-  const isTheirs = ofUser || one?.kind === 'user';
-  const ready = copies ? path.trim() && !(isTheirs && !user) : what;
-  let target = what;
+  const one = task === 'restore' ? own.find((table) => fullName(table) === scope) : undefined;
+  const ofUser = scope === ALL_OF_USER;
+  const needsUser = ofUser || one?.kind === 'user';
+  const ready = copies ? path.trim() && !(needsUser && !user) : scope;
+  let target = scope;
   let type: string = task;
   if (ofUser) {
     target = quoteText(user);
     type = 'restore_user';
   } else if (one) {
-    target = isTheirs ? `${what} FOR USER ${quoteText(user)}` : what;
+    target = needsUser ? `${scope} FOR USER ${quoteText(user)}` : scope;
     type = 'restore_table';
   }
-  const replaced = ofUser ? typed : what || 'everything';
+  const replaced = ofUser ? typed : scope || 'everything';
   const backedUp = task === 'restore' ? [...namespaces, ...archived] : namespaces;
 
   return (
-    <Act
+    <Action
       title={title} danger={task === 'restore'} name={task === 'restore' ? replaced : undefined}
-      sql={ready ? statementOf(type, target, path.trim(), storage, moment.trim()) : undefined}
+      sql={ready ? jobSql(type, target, path.trim(), storage, time.trim()) : undefined}
       done={done} close={close}
     >
       <p>{about}</p>
       {copies ? (
         <>
           <Select
-            label="Scope" value={what} set={setWhat} of={{
+            label="Scope" value={scope} set={setScope} of={{
               '': 'Everything',
               ...(task === 'restore' && { [ALL_OF_USER]: 'All rows of one user' }),
               ...named(backedUp),
             }}
           />
-          {isTheirs && <Field label="User" value={typed} set={setTyped} hint={error} />}
+          {needsUser && <Field label="User" value={typed} set={setTyped} hint={error} />}
           {storages.value && storages.value.length > 0 && (
             <Select
               label="Storage" value={storage} set={setStorage}
@@ -102,12 +102,12 @@ export function NewJob({ task, from, folder = 'backups', done, close }: {
           />
           {task === 'restore' && (
             <Field
-              label="Point in time (UTC)" value={moment} set={setMoment}
+              label="Point in time (UTC)" value={time} set={setTime}
               hint="Optional, such as 2026-01-31 11:59. Requires a schedule with point-in-time restore."
             />
           )}
         </>
-      ) : <Select label="Table" value={what} set={setWhat} of={{ '': 'Select a table', ...named(archived) }} />}
-    </Act>
+      ) : <Select label="Table" value={scope} set={setScope} of={{ '': 'Select a table', ...named(archived) }} />}
+    </Action>
   );
 }

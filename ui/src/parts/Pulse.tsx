@@ -18,8 +18,8 @@ export function Pulse({ count }: { count: number }) {
     return () => clearInterval(timer);
   }, []);
 
-  const most = Math.max(1, ...beats);
+  const max = Math.max(1, ...beats);
   const line = beats.map((n, i) =>
-    `${i ? 'L' : 'M'}${(i * 150 / (SECONDS - 1)).toFixed(1)} ${(18 - n / most * 15).toFixed(1)}`);
+    `${i ? 'L' : 'M'}${(i * 150 / (SECONDS - 1)).toFixed(1)} ${(18 - n / max * 15).toFixed(1)}`);
   return <svg class="pulse" viewBox="0 0 150 20" aria-hidden="true"><path d={line.join('')} /></svg>;
 }

@@ -2,8 +2,8 @@
 import { useState } from 'preact/hooks';
 import type { Loaded } from '../data/load.js';
 import { userName } from '../data/users.js';
-import type { Running as Statement } from '../data/work.js';
-import { Act } from './Act.js';
+import type { Running as Statement } from '../data/jobs.js';
+import { Action } from './Action.js';
 import { Button } from './controls.js';
 import { Progress } from './Progress.js';
 import { States } from './States.js';
@@ -28,12 +28,12 @@ export function Running({ of: statements }: { of: Loaded<Statement[]> }) {
         )}
       </States>
       {killing && (
-        <Act
+        <Action
           title="Kill statement" danger sql={`KILL QUERY '${killing.query_id}'`} done={statements.again}
           close={() => kill(undefined)}
         >
           <p>{userName(killing.user_id)} will receive a cancellation error.</p>
-        </Act>
+        </Action>
       )}
     </>
   );

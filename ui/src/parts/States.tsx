@@ -12,7 +12,7 @@ export function Empty({ title, children }: { title: string; children?: Component
 }
 
 /** Shows an error's message and hint, with its code and request ID. */
-export function Trouble({ error, again }: { error: Error; again?: () => void }) {
+export function ErrorState({ error, again }: { error: Error; again?: () => void }) {
   const { code, sqlstate, requestId, hint } = error as Partial<KalamError>;
   if (code === 'PERMISSION_DENIED' || sqlstate === '42501') {
     return (
@@ -34,7 +34,7 @@ export function Trouble({ error, again }: { error: Error; again?: () => void }) 
 }
 
 /** A loading placeholder. It appears after a short delay, so that fast responses cause no flicker. */
-export function Bars({ rows = 6 }: { rows?: number }) {
+export function Skeleton({ rows = 6 }: { rows?: number }) {
   return (
     <div class="bars" role="status">
       <span class="said">Loading</span>
@@ -51,13 +51,13 @@ export function States<T>({ of: loaded, empty, children }: {
 }) {
   const { value, error, loading, again } = loaded;
   if (value === undefined) {
-    return error && !loading ? <Trouble error={error} again={again} /> : <Bars />;
+    return error && !loading ? <ErrorState error={error} again={again} /> : <Skeleton />;
   }
-  const isAway = error?.code === 'NETWORK'; // the outage banner already reports this
+  const isOutage = error?.code === 'NETWORK'; // the outage banner already reports this
   const isEmpty = Array.isArray(value) && value.length === 0 && empty !== undefined;
   return (
     <>
-      {error && !isAway && <Trouble error={error} again={again} />}
+      {error && !isOutage && <ErrorState error={error} again={again} />}
       <div class={error ? 'stale' : undefined}>{isEmpty ? empty : children(value)}</div>
     </>
   );

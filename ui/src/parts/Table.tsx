@@ -32,10 +32,10 @@ interface TableProps<T> {
   /** Returns the heading of a row's group. Group headings are hidden while the user sorts by a column. */
   group?: (row: T) => string;
   /** Returns the time in milliseconds at which a row arrived, if the row should be highlighted. */
-  wetSince?: (row: T) => number | undefined;
+  changedAt?: (row: T) => number | undefined;
 }
 
-export function Table<T>({ label, columns, rows, keyOf, hrefOf, open, group, wetSince }: TableProps<T>) {
+export function Table<T>({ label, columns, rows, keyOf, hrefOf, open, group, changedAt }: TableProps<T>) {
   const [order, setOrder] = useState<{ by: number; down: boolean }>();
   const sort = order && columns[order.by]?.sort;
   const sorted = sort ? [...rows].sort((a, b) => {
@@ -74,7 +74,7 @@ export function Table<T>({ label, columns, rows, keyOf, hrefOf, open, group, wet
               <tr class="group"><th scope="rowgroup" colSpan={columns.length}>{group(row)}</th></tr>
             )}
             <tr
-              class={wetSince?.(row) ? 'wet' : undefined} data-opens={Boolean(hrefOf)}
+              class={changedAt?.(row) ? 'wet' : undefined} data-opens={Boolean(hrefOf)}
               aria-current={keyOf(row) === open ? 'true' : undefined}
               onClick={(event) => hrefOf && !(event.target as Element).closest('a, button') && go(hrefOf(row))}
             >
@@ -95,7 +95,7 @@ export function Table<T>({ label, columns, rows, keyOf, hrefOf, open, group, wet
 export function Panel({ title, back, children }: { title: string; back: string; children: ComponentChildren }) {
   const heading = useRef<HTMLHeadingElement>(null);
   useEffect(() => heading.current!.focus(), [title]);
-  useKeys('Detail', [{ keys: 'Escape', does: 'Close panel', run: () => go(back) }]);
+  useKeys('Detail', [{ keys: 'Escape', label: 'Close panel', run: () => go(back) }]);
   return (
     <aside class="panel" aria-label={title}>
       <header>
@@ -110,7 +110,7 @@ export function Panel({ title, back, children }: { title: string; back: string; 
 /** A search field that filters a list. The `/` key focuses it. */
 export function Filter({ label, value, set }: { label: string; value: string; set: (value: string) => void }) {
   const input = useRef<HTMLInputElement>(null);
-  useKeys('List', [{ keys: '/', does: 'Filter', run: () => input.current!.focus() }]);
+  useKeys('List', [{ keys: '/', label: 'Filter', run: () => input.current!.focus() }]);
   return (
     <span class="filter">
       <Icon name="find" />
@@ -130,10 +130,10 @@ export function Filter({ label, value, set }: { label: string; value: string; se
 }
 
 /** A list of labels and values. Entries whose value is null or undefined are omitted. */
-export function Facts({ of: facts }: { of: Record<string, ComponentChildren> }) {
+export function Properties({ of: entries }: { of: Record<string, ComponentChildren> }) {
   return (
     <dl class="facts">
-      {Object.entries(facts).filter(([, value]) => value !== undefined && value !== null).map(([name, value]) =>
+      {Object.entries(entries).filter(([, value]) => value !== undefined && value !== null).map(([name, value]) =>
         <div key={name}><dt>{name}</dt><dd>{value}</dd></div>)}
     </dl>
   );

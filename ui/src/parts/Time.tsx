@@ -1,6 +1,6 @@
 // Components that show relative and absolute times. Relative times have the full timestamp in a tooltip.
 import { signal } from '@preact/signals';
-import { duration, moment } from '../data/words.js';
+import { duration, formatTime } from '../data/format.js';
 
 const SECOND_MS = 1000;
 
@@ -16,7 +16,7 @@ export function Ago({ at }: { at: Date | null }) {
   if (!at) {
     return <span class="quiet">never</span>;
   }
-  const { text, other } = moment(at);
+  const { text, other } = formatTime(at);
   const passed = now - at.getTime();
   return (
     <time dateTime={at.toISOString()} title={`${text} · ${other}`}>
@@ -27,7 +27,7 @@ export function Ago({ at }: { at: Date | null }) {
 
 /** Shows the time that has elapsed since `at`, such as `3 min`. */
 export function Since({ at }: { at: Date }) {
-  const { text, other } = moment(at);
+  const { text, other } = formatTime(at);
   const passed = Math.max(0, useNow() - at.getTime());
   return (
     <time dateTime={at.toISOString()} title={`since ${text} · ${other}`}>
@@ -42,10 +42,10 @@ export function Until({ at }: { at: Date }) {
   return <time class="num" dateTime={at.toISOString()}>{seconds ? duration(seconds * SECOND_MS) : 'a moment'}</time>;
 }
 
-export function Moment({ at }: { at: Date | null }) {
+export function Timestamp({ at }: { at: Date | null }) {
   if (!at) {
     return <span class="quiet">never</span>;
   }
-  const { text, other } = moment(at);
+  const { text, other } = formatTime(at);
   return <time class="num" dateTime={at.toISOString()} title={other}>{text}</time>;
 }

@@ -6,7 +6,7 @@ import { Button } from './controls.js';
 import { Dialog } from './Dialog.js';
 
 /** Pretty-prints JSON without changing its numbers or key order. Returns invalid JSON unchanged. */
-export function layOut(text: string): string {
+export function formatJson(text: string): string {
   try {
     JSON.parse(text);
   } catch {
@@ -57,7 +57,7 @@ export function Value({ column, text, note, href, close }: ValueProps) {
         </p>
         {file && href && file.mime.startsWith('image/') && <img src={href} alt={file.name} />}
         <pre tabIndex={0} class={text === null ? 'quiet' : undefined}>
-          {text !== null && isJson ? layOut(text) : text ?? 'NULL'}
+          {text !== null && isJson ? formatJson(text) : text ?? 'NULL'}
         </pre>
         <p class="acts">
           {text !== null && <Button icon="copy" onClick={() => void copyText(text)}>Copy</Button>}

@@ -2,7 +2,7 @@
 import type { ButtonHTMLAttributes, ComponentChildren, LooseInputHTMLAttributes } from 'preact';
 import { useId, useState } from 'preact/hooks';
 import { copyText } from '../app/copy.js';
-import { shownKeys } from '../app/keys.js';
+import { keyLabels } from '../app/keys.js';
 import { Icon, type IconName } from './Icon.js';
 
 interface ButtonProps extends Omit<ButtonHTMLAttributes<HTMLButtonElement>, 'icon'> {
@@ -19,7 +19,7 @@ interface ButtonProps extends Omit<ButtonHTMLAttributes<HTMLButtonElement>, 'ico
 
 export function Button({ icon, main, danger, bare, keys, children, class: more = '', ...rest }: ButtonProps) {
   const kinds = `button ${main ? 'main' : ''} ${danger ? 'danger' : ''} ${bare ? 'bare' : ''} ${more}`;
-  const tip = bare && typeof children === 'string' ? `${children}${keys ? ` (${shownKeys(keys).join(' ')})` : ''}`
+  const tip = bare && typeof children === 'string' ? `${children}${keys ? ` (${keyLabels(keys).join(' ')})` : ''}`
     : undefined;
   return (
     <button type="button" title={tip} {...rest} class={kinds.replace(/\s+/g, ' ').trim()}>
@@ -32,7 +32,7 @@ export function Button({ icon, main, danger, bare, keys, children, class: more =
 
 /** Displays a keyboard shortcut as key caps. It is hidden from screen readers. */
 export function Keys({ of: keys }: { of: string }) {
-  return <span class="keys" aria-hidden="true">{shownKeys(keys).map((key) => <kbd key={key}>{key}</kbd>)}</span>;
+  return <span class="keys" aria-hidden="true">{keyLabels(keys).map((key) => <kbd key={key}>{key}</kbd>)}</span>;
 }
 
 export function Switch({ on, set, children, ...rest }: {
@@ -101,11 +101,11 @@ interface InputProps extends Omit<LooseInputHTMLAttributes<HTMLInputElement>, 'l
  */
 export function Input({ list, value, set, placeholder, ...rest }: InputProps) {
   const [isUntouched, setUntouched] = useState(false);
-  const isAway = list && value && isUntouched;
+  const hidesValue = list && value && isUntouched;
   return (
     <input
-      autocomplete="off" spellcheck={false} {...(rest as object)} list={list} value={isAway ? '' : value}
-      placeholder={isAway ? String(value) : placeholder} onFocus={() => setUntouched(true)}
+      autocomplete="off" spellcheck={false} {...(rest as object)} list={list} value={hidesValue ? '' : value}
+      placeholder={hidesValue ? String(value) : placeholder} onFocus={() => setUntouched(true)}
       onBlur={() => setUntouched(false)}
       onInput={(event) => {
         setUntouched(false);

@@ -79,13 +79,13 @@ export async function busy(server: Server, { rate = 50, faults = true } = {}): P
       await sleep(400);
     }
   }
-  async function ponder(): Promise<void> {
+  async function runSlowQueries(): Promise<void> {
     while (!stopped) {
       await root.sql(SLOW);
       await sleep(1500);
     }
   }
-  const work = Promise.allSettled([write(), consume(), ponder()]);
+  const work = Promise.allSettled([write(), consume(), runSlowQueries()]);
   return {
     async stop() {
       stopped = true;

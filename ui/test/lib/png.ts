@@ -16,7 +16,7 @@ interface Pixels {
   width: number;
   height: number;
   /** One color per pixel, as `0xrrggbb`. */
-  colours: Uint32Array;
+  colors: Uint32Array;
 }
 
 /** Decodes a non-interlaced PNG with eight bits per channel, which is the format that browsers write. */
@@ -32,7 +32,7 @@ function decode(png: Buffer): Pixels {
   const [width, height, step] = [png.readUInt32BE(16), png.readUInt32BE(20), png[25] === 6 ? 4 : 3];
   const raw = inflateSync(Buffer.concat(data));
   const line = width * step;
-  const colours = new Uint32Array(width * height);
+  const colors = new Uint32Array(width * height);
   let above = new Uint8Array(line);
   for (let y = 0; y < height; y++) {
     const filter = raw[y * (line + 1)]!;
@@ -50,39 +50,39 @@ function decode(png: Buffer): Pixels {
       now[i]! += [0, left, up, (left + up) >> 1, paeth][filter]!;
     }
     for (let x = 0; x < width; x++) {
-      colours[y * width + x] = (now[x * step]! << 16) | (now[x * step + 1]! << 8) | now[x * step + 2]!;
+      colors[y * width + x] = (now[x * step]! << 16) | (now[x * step + 1]! << 8) | now[x * step + 2]!;
     }
     above = now;
   }
-  return { width, height, colours };
+  return { width, height, colors };
 }
 
-const far = (a: number, b: number) =>
+const diff = (a: number, b: number) =>
   Math.abs((a >> 16) - (b >> 16)) + Math.abs(((a >> 8) & 255) - ((b >> 8) & 255)) + Math.abs((a & 255) - (b & 255));
 
 export function shrink(png: Buffer): Buffer {
-  const { width, height, colours } = decode(png);
+  const { width, height, colors } = decode(png);
   const counts = new Map<number, number>();
-  colours.forEach((colour) => counts.set(colour, (counts.get(colour) ?? 0) + 1));
+  colors.forEach((color) => counts.set(color, (counts.get(color) ?? 0) + 1));
   // Build the palette from the most frequent colors. The first pass skips colors that are close to a chosen one.
   const palette: number[] = [];
   for (const near of [12, 0]) {
-    for (const [colour] of [...counts].sort((a, b) => b[1] - a[1])) {
-      if (palette.length < 256 && palette.every((taken) => far(taken, colour) > near)) {
-        palette.push(colour);
+    for (const [color] of [...counts].sort((a, b) => b[1] - a[1])) {
+      if (palette.length < 256 && palette.every((taken) => diff(taken, color) > near)) {
+        palette.push(color);
       }
     }
   }
-  const places = new Map([...counts.keys()].map((colour) =>
-    [colour, palette.reduce((best, one, i) => (far(one, colour) < far(palette[best]!, colour) ? i : best), 0)]));
+  const indexes = new Map([...counts.keys()].map((color) =>
+    [color, palette.reduce((best, one, i) => (diff(one, color) < diff(palette[best]!, color) ? i : best), 0)]));
 
   const lines = Buffer.alloc((width + 1) * height);
-  colours.forEach((colour, i) => (lines[i + Math.floor(i / width) + 1] = places.get(colour)!));
+  colors.forEach((color, i) => (lines[i + Math.floor(i / width) + 1] = indexes.get(color)!));
   const head = Buffer.alloc(13);
   head.writeUInt32BE(width);
   head.writeUInt32BE(height, 4);
   head.set([8, 3], 8);
-  const table = Buffer.from(palette.flatMap((colour) => [colour >> 16, (colour >> 8) & 255, colour & 255]));
+  const table = Buffer.from(palette.flatMap((color) => [color >> 16, (color >> 8) & 255, color & 255]));
   return Buffer.concat([
     SIGNATURE, chunk('IHDR', head), chunk('PLTE', table), chunk('IDAT', deflateSync(lines, { level: 9 })),
     chunk('IEND', Buffer.alloc(0)),

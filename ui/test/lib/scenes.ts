@@ -32,7 +32,7 @@ const talk = [
   'Done. It is on its way.', 'Thanks! When will it be here?', 'On Friday, before noon.', 'And the one from April?',
   'That one is open: 42.50, due on the 30th.', 'Then I pay it now.', 'It has just come in. You are all set.',
 ];
-let said = 0;
+let sent = 0;
 
 export const scenes: Record<string, Scene> = {
   sql: {
@@ -45,8 +45,8 @@ export const scenes: Record<string, Scene> = {
       await cell(page, '2026-0317').waitFor();
     },
     async each(page, server) {
-      const role = said % 2 ? 'user' : 'assistant';
-      const text = talk[said++ % talk.length]!;
+      const role = sent % 2 ? 'user' : 'assistant';
+      const text = talk[sent++ % talk.length]!;
       await server.root().ok('INSERT INTO chat.messages (conversation_id, role, content, meta) VALUES (42, $1, $2, $3)',
         [role, text, `{"tokens":${text.length >> 2}}`]);
       await page.locator('.wet', { hasText: text }).waitFor();

@@ -46,7 +46,7 @@ if (inTestFile) {
   after(stopAll);
 }
 
-export interface Look extends BrowserContextOptions {
+export interface OpenOptions extends BrowserContextOptions {
   /** Matches the browser console errors that the test is expected to cause. */
   expected?: RegExp;
   /** The page to open, such as `sql`. The default is the home page. */
@@ -60,37 +60,37 @@ export interface Ui {
 }
 
 /** Opens the console in a new browser context, which has no session. */
-export async function open(server: Server, { expected, address = '', ...look }: Look = {}): Promise<Ui> {
+export async function open(server: Server, { expected, address = '', ...extra }: OpenOptions = {}): Promise<Ui> {
   browser ??= openBrowser();
-  const context = await (await browser).newContext({ viewport: { width: 1440, height: 860 }, ...look });
+  const context = await (await browser).newContext({ viewport: { width: 1440, height: 860 }, ...extra });
   const page = await context.newPage();
-  const faults: string[] = [];
-  const blame = (fault: string) => expected?.test(fault) || faults.push(fault);
-  page.on('console', (message) => message.type() === 'error' && blame(message.text()));
-  page.on('pageerror', (error) => blame(String(error.stack)));
+  const errors: string[] = [];
+  const record = (text: string) => expected?.test(text) || errors.push(text);
+  page.on('console', (message) => message.type() === 'error' && record(message.text()));
+  page.on('pageerror', (error) => record(String(error.stack)));
   page.on('request', (request) => request.url().startsWith(server.url) || /^(data|blob):/.test(request.url()) ||
-    blame(`requested ${request.url()}`));
+    record(`requested ${request.url()}`));
   await page.goto(`${server.url}/ui/#/${address}`);
-  return { page, check: () => assert.deepEqual(faults, []) };
+  return { page, check: () => assert.deepEqual(errors, []) };
 }
 
 const users = new WeakMap<Server, Set<string>>();
 
-export interface Who extends Look {
+export interface LoginOptions extends OpenOptions {
   user?: string;
   role?: string;
 }
 
 /** Opens the console at an address such as `sql`, and logs in. Creates the user on first use. */
-export async function enter(server: Server, address = '', who: Who = {}): Promise<Ui> {
-  const { user = 'alice', role = 'dba', ...look } = who;
+export async function logIn(server: Server, address = '', options: LoginOptions = {}): Promise<Ui> {
+  const { user = 'alice', role = 'dba', ...extra } = options;
   const known = users.get(server) ?? new Set();
   users.set(server, known);
   if (!known.has(user)) {
     await server.createUser(user, role, PASSWORD);
     known.add(user);
   }
-  const ui = await open(server, look);
+  const ui = await open(server, extra);
   const { page } = ui;
   await page.goto(`${server.url}/ui/#/${address}`);
   await page.getByLabel('Username').fill(user);
@@ -107,7 +107,7 @@ interface Violation {
 }
 
 /** Asserts that the page has no violations of WCAG 2.2, levels A and AA. */
-export async function assertAccessible(page: Page, what = ''): Promise<void> {
+export async function assertAccessible(page: Page, label = ''): Promise<void> {
   const axe = readFileSync(resolve(root, 'ui/node_modules/axe-core/axe.min.js'), 'utf8');
   await page.evaluate(axe); // runs through the debugger, because the page's policy forbids injected scripts
   const violations = await page.evaluate(async () => {
@@ -117,7 +117,7 @@ export async function assertAccessible(page: Page, what = ''): Promise<void> {
     };
     return (await runner.run({ runOnly: { type: 'tag', values: tags } })).violations;
   });
-  const told = violations.flatMap(({ id, help, nodes }) =>
-    nodes.slice(0, 4).map((node) => `${what} ${id}: ${help}: ${node.html.slice(0, 160)} ${node.failureSummary}`));
-  assert.deepEqual(told, []);
+  const messages = violations.flatMap(({ id, help, nodes }) =>
+    nodes.slice(0, 4).map((node) => `${label} ${id}: ${help}: ${node.html.slice(0, 160)} ${node.failureSummary}`));
+  assert.deepEqual(messages, []);
 }

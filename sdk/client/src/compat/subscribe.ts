@@ -24,13 +24,13 @@ export class KalamChange<T extends object = Record<string, unknown>> {
   }
 }
 
-type Hear = (event: SubscriptionEvent) => void;
+type Listener = (event: SubscriptionEvent) => void;
 
 export interface OlderLiveCalls {
   liveTable<T = RowData>(table: string, callback: (rows: T[]) => void, options?: LiveOptions<T>): Promise<Unsubscribe>;
   liveTableRows: OlderLiveCalls['liveTable'];
-  subscribe(table: string, callback: Hear, options?: LiveEventsOptions): Promise<Unsubscribe>;
-  subscribeWithSql(sql: string, callback: Hear, options?: LiveEventsOptions): Promise<Unsubscribe>;
+  subscribe(table: string, callback: Listener, options?: LiveEventsOptions): Promise<Unsubscribe>;
+  subscribeWithSql(sql: string, callback: Listener, options?: LiveEventsOptions): Promise<Unsubscribe>;
   subscribeRows<T extends object = Record<string, unknown>>(
     table: string, callback: (change: KalamChange<T>) => void, options?: LiveEventsOptions): Promise<Unsubscribe>;
   unsubscribeAll(): Promise<void>;

@@ -10,20 +10,20 @@ static bool has_policy(const struct kl_session *s, const struct kl_table *t, uns
     return false;
 }
 
-bool kl__pg_may(const struct kl_session *s, const struct kl_table *t, enum kl__pg_privilege what) {
+bool kl__pg_has_privilege(const struct kl_session *s, const struct kl_table *t, enum kl__pg_privilege privilege) {
     static const unsigned commands[] = {[KL__PG_INSERT] = KL_POLICY_INSERT,
         [KL__PG_UPDATE] = KL_POLICY_UPDATE,
         [KL__PG_DELETE] = KL_POLICY_DELETE,
         [KL__PG_TRUNCATE] = 0};
-    if (what == KL__PG_SELECT) {
+    if (privilege == KL__PG_SELECT) {
         return kl_auth_may_query(s, t);
     }
-    if (what == KL__PG_ALTER) {
+    if (privilege == KL__PG_ALTER) {
         return t->type != KL_TABLE_SYSTEM && !kl_auth_is_bound(s) &&
-               kl_auth_may_alter(kl_auth_role_at(s, t), t, NULL) == KL_OK;
+               kl_auth_may_alter(kl_auth_role_for_table(s, t), t, NULL) == KL_OK;
     }
-    return kl_auth_is_guarded(s, t) ? has_policy(s, t, commands[what])
-                                    : kl_auth_may_write(kl_auth_role_at(s, t), t, NULL) == KL_OK;
+    return kl_auth_has_policy_filter(s, t) ? has_policy(s, t, commands[privilege])
+                                           : kl_auth_may_write(kl_auth_role_for_table(s, t), t, NULL) == KL_OK;
 }
 
 struct kl_session kl__pg_session_of(const struct kl__pg_object *role) {
@@ -43,10 +43,10 @@ const struct kl__pg_object *kl__pg_group_of(const struct kl__pg_catalog *c, cons
 enum kl_rc kl__pg_measure(struct kl__pg_catalog *c, struct kl_table *t, struct kl__pg_size *ret, struct kl_err *err) {
     struct kl__partition_size size;
     *ret = (struct kl__pg_size){-1, -1};
-    if (!kl_table_is_stored(t) || kl_auth_is_guarded(c->session, t)) {
+    if (!kl_table_is_stored(t) || kl_auth_has_policy_filter(c->session, t)) {
         return KL_OK;
     }
-    KL_TRY(kl_until_check(c->until, err));
+    KL_TRY(kl_deadline_check(c->until, err));
     KL_TRY(kl__partition_measure(c->engine, t, c->session->user, &size, err));
     *ret = (struct kl__pg_size){(int64_t)(size.hot_rows + size.cold_rows), (int64_t)(size.hot_bytes + size.cold_bytes)};
     return KL_OK;

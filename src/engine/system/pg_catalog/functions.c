@@ -43,12 +43,12 @@ enum kl_rc kl__pg_argument(struct kl__pg_call *f, size_t i, enum kl__pg_kind kin
 
 /* Converts the argument to an OID, for a cast to regclass or a similar type. With missing_ok, as in to_regclass(), the
  * argument is always treated as a name, and an unknown name yields NULL. */
-static enum kl_rc oid_of_name(struct kl__pg_call *f, enum kl__pg_kind kind, bool may_lack) {
+static enum kl_rc oid_of_name(struct kl__pg_call *f, enum kl__pg_kind kind, bool missing_ok) {
     const struct kl__pg_object *o;
     uint32_t oid;
-    if (may_lack || !read_oid(text_at(f, 0), &oid)) {
+    if (missing_ok || !read_oid(text_at(f, 0), &oid)) {
         enum kl_rc rc = kl__pg_find(f->c, kind, text_at(f, 0), f->arena, &o, f->err);
-        if (rc == KL_E_NOT_FOUND && may_lack) {
+        if (rc == KL_E_NOT_FOUND && missing_ok) {
             kl_err_clear(f->err);
             f->is_null = true;
             return KL_OK;
@@ -194,7 +194,7 @@ enum kl_rc kl__pg_call_userbyid(struct kl__pg_call *f) {
     return KL_OK;
 }
 
-static enum kl_rc give_text(struct kl__pg_call *f, const char *text) {
+static enum kl_rc return_text(struct kl__pg_call *f, const char *text) {
     f->is_null = text == NULL;
     kl_buf_puts(&f->out, text != NULL ? text : "");
     return KL_OK;
@@ -203,8 +203,9 @@ static enum kl_rc give_text(struct kl__pg_call *f, const char *text) {
 enum kl_rc kl__pg_call_obj_description(struct kl__pg_call *f) {
     const struct kl__pg_object *o;
     KL_TRY(kl__pg_argument(f, 0, KL__PG_CLASS, &o));
-    bool of_table = o != NULL && kl__pg_is_table(o) && (f->n == 1 || kl_slice_eq_str(text_at(f, 1), "pg_class"));
-    return give_text(f, of_table ? o->table->comment : NULL);
+    bool is_table_comment =
+        o != NULL && kl__pg_is_table(o) && (f->n == 1 || kl_slice_eq_str(text_at(f, 1), "pg_class"));
+    return return_text(f, is_table_comment ? o->table->comment : NULL);
 }
 
 enum kl_rc kl__pg_call_col_description(struct kl__pg_call *f) {
@@ -213,13 +214,13 @@ enum kl_rc kl__pg_call_col_description(struct kl__pg_call *f) {
     KL_TRY(kl__pg_argument(f, 0, KL__PG_CLASS, &o));
     KL_TRY(number_at(f, 1, &attnum));
     if (o == NULL || !kl__pg_is_table(o)) {
-        return give_text(f, NULL);
+        return return_text(f, NULL);
     }
     const struct kl_column *col = kl__pg_column_at(o->table, attnum);
     if (col != NULL) {
-        return give_text(f, col->comment);
+        return return_text(f, col->comment);
     }
-    return give_text(f, attnum == 0 ? o->table->comment : NULL);
+    return return_text(f, attnum == 0 ? o->table->comment : NULL);
 }
 
 enum kl_rc kl__pg_call_parse_ident(struct kl__pg_call *f) {
@@ -261,7 +262,7 @@ enum kl_rc kl__pg_call_temporary_schema(struct kl__pg_call *f) {
 static enum kl_rc is_visible(struct kl__pg_call *f, enum kl__pg_kind kind) {
     const struct kl__pg_object *o;
     KL_TRY(kl__pg_argument(f, 0, kind, &o));
-    return kl__pg_answer(f, o != NULL && kl__pg_is_visible(f->c, o));
+    return kl__pg_return_bool(f, o != NULL && kl__pg_is_visible(f->c, o));
 }
 
 enum kl_rc kl__pg_call_table_is_visible(struct kl__pg_call *f) { return is_visible(f, KL__PG_CLASS); }
@@ -319,10 +320,10 @@ enum kl_rc kl__pg_call_size_pretty(struct kl__pg_call *f) {
  * determine the SQL features that they can use. */
 enum kl_rc kl__pg_call_version(struct kl__pg_call *f) {
     bool postgres = f->c->session->connection != NULL;
-    return give_text(f, postgres ? "PostgreSQL 15.0 (KalamDB " KL_VERSION "), 64-bit" : "KalamDB " KL_VERSION);
+    return return_text(f, postgres ? "PostgreSQL 15.0 (KalamDB " KL_VERSION "), 64-bit" : "KalamDB " KL_VERSION);
 }
 
-enum kl_rc kl__pg_call_current_database(struct kl__pg_call *f) { return give_text(f, f->c->database); }
+enum kl_rc kl__pg_call_current_database(struct kl__pg_call *f) { return return_text(f, f->c->database); }
 
 /* Implements txid_current(). KalamDB has no transaction numbers, so the result is derived from the catalog version.
  * Tools compare it with xmin to detect changed definitions. */
@@ -332,7 +333,7 @@ enum kl_rc kl__pg_call_txid_current(struct kl__pg_call *f) {
 }
 
 enum kl_rc kl__pg_call_start_time(struct kl__pg_call *f) {
-    const struct kl_engine_facts *facts = &f->c->engine->o.facts;
+    const struct kl_server_info *facts = &f->c->engine->o.server_info;
     struct kl_engine_node node = {0};
     if (facts->node != NULL) {
         facts->node(facts->ctx, &node);
@@ -354,14 +355,14 @@ enum kl_rc kl__pg_call_client_address(struct kl__pg_call *f) {
     return KL_OK;
 }
 
-struct cancelling {
+struct cancel_request {
     const struct kl_session *by;
     int64_t id;
     bool found;
 };
 
-static enum kl_rc cancel_if_meant(void *ctx, const struct kl_activity *a) {
-    struct cancelling *x = ctx;
+static enum kl_rc cancel_if_match(void *ctx, const struct kl_activity *a) {
+    struct cancel_request *x = ctx;
     if (a->connection->id == x->id && kl__pg_sees_connection(x->by, a->user)) {
         x->found = true;
         if (a->state == KL_ACTIVITY_ACTIVE) {
@@ -374,9 +375,9 @@ static enum kl_rc cancel_if_meant(void *ctx, const struct kl_activity *a) {
 /* Implements pg_cancel_backend(). Returns false both for a connection that does not exist and for one that the caller
  * may not see. */
 enum kl_rc kl__pg_call_cancel_backend(struct kl__pg_call *f) {
-    struct cancelling x = {.by = f->c->session};
-    KL_TRY(kl_agent_refuse(x.by, "pg_cancel_backend()", f->err));
+    struct cancel_request x = {.by = f->c->session};
+    KL_TRY(kl_agent_reject(x.by, "pg_cancel_backend()", f->err));
     KL_TRY(number_at(f, 0, &x.id));
-    KL_TRY(kl_engine_each_connection(f->c->engine, cancel_if_meant, &x));
-    return kl__pg_answer(f, x.found);
+    KL_TRY(kl_engine_each_connection(f->c->engine, cancel_if_match, &x));
+    return kl__pg_return_bool(f, x.found);
 }

@@ -20,7 +20,7 @@ enum {
     KL__OID_DEFAULT_COLLATION = 100,
     KL__OID_C_COLLATION = 950,
     KL__OID_TABLESPACE = 1663,
-    KL__OID_FIRST_MADE = 16384, /* lower OIDs belong to built-in objects */
+    KL__OID_FIRST_USER = 16384, /* lower OIDs belong to built-in objects */
 };
 #define KL__PG_OWNER "dba"
 #define KL__PG_UTF8 6
@@ -76,7 +76,7 @@ struct kl__pg_catalog {
     struct kl_engine *engine;
     struct kl_cat *cat;
     const struct kl_session *session;
-    const struct kl_until *until;
+    const struct kl_deadline *until;
     struct kl_arena arena;
     const char *database;
     const struct kl__pg_object *temporary; /* schema of the connection's temporary tables, or NULL */
@@ -116,7 +116,7 @@ bool kl__pg_is_visible(const struct kl__pg_catalog *c, const struct kl__pg_objec
 /* Returns true if an object of kind KL__PG_CLASS is a table or view. */
 static inline bool kl__pg_is_table(const struct kl__pg_object *o) { return o->letter == 'r' || o->letter == 'v'; }
 /* Returns true if the object is not built in. */
-static inline bool kl__pg_is_made(const struct kl__pg_object *o) { return o->oid >= KL__OID_FIRST_MADE; }
+static inline bool kl__pg_is_user_defined(const struct kl__pg_object *o) { return o->oid >= KL__OID_FIRST_USER; }
 /* Returns the object's OID, or 0 if o is NULL. */
 static inline uint32_t kl__pg_oid(const struct kl__pg_object *o) { return o != NULL ? o->oid : 0; }
 /* Returns a column's attribute number. `_seq` and `_deleted` are not listed, so later columns are renumbered to close
@@ -142,8 +142,8 @@ static inline bool kl__pg_sees_views(const struct kl__pg_catalog *c) {
 
 /* Returns true if the session may see a connection of `owner`: administrators see all connections, and other users see
  * their own. */
-static inline bool kl__pg_sees_connection(const struct kl_session *s, struct kl_slice of_user) {
-    return kl_role_is_admin(s->role) || kl_slice_eq(of_user, s->user);
+static inline bool kl__pg_sees_connection(const struct kl_session *s, struct kl_slice owner) {
+    return kl_role_is_admin(s->role) || kl_slice_eq(owner, s->user);
 }
 
 /* ---- names.c: parsing and formatting the SQL names of objects ---- */
@@ -196,7 +196,7 @@ void kl__pg_write_view(const struct kl_table *view, struct kl_buf *out);
 enum kl__pg_privilege { KL__PG_SELECT, KL__PG_INSERT, KL__PG_UPDATE, KL__PG_DELETE, KL__PG_TRUNCATE, KL__PG_ALTER };
 /* Returns true if the session has the privilege on the table. Where policies apply, a write privilege requires a
  * permissive policy for that command. */
-bool kl__pg_may(const struct kl_session *s, const struct kl_table *t, enum kl__pg_privilege what);
+bool kl__pg_has_privilege(const struct kl_session *s, const struct kl_table *t, enum kl__pg_privilege privilege);
 /* Returns a minimal session with the privileges of a role, for use in permission checks. */
 struct kl_session kl__pg_session_of(const struct kl__pg_object *role);
 /* Returns the group role to which a role belongs. The system role belongs to the group dba. */
@@ -271,7 +271,8 @@ struct kl__pg_filler {
     const char *relation; /* name of the relation; NULL terminates a list */
     kl__pg_fill *fill;
 };
-extern const struct kl__pg_filler kl__pg_of_tables[], kl__pg_of_types[], kl__pg_of_server[], kl__pg_of_standard[];
+extern const struct kl__pg_filler kl__pg_table_fillers[], kl__pg_type_fillers[], kl__pg_server_fillers[],
+    kl__pg_information_schema_fillers[];
 kl__pg_fill kl__pg_fill_depend;
 
 /* ---- rel_types.c ---- */
@@ -302,7 +303,7 @@ struct kl__pg_call {
  * function's result NULL. An unknown name is an error. */
 enum kl_rc kl__pg_argument(struct kl__pg_call *f, size_t i, enum kl__pg_kind kind, const struct kl__pg_object **ret);
 /* Sets a boolean result and returns KL_OK. */
-static inline enum kl_rc kl__pg_answer(struct kl__pg_call *f, bool yes) {
+static inline enum kl_rc kl__pg_return_bool(struct kl__pg_call *f, bool yes) {
     kl_buf_puts(&f->out, yes ? "true" : "false");
     return KL_OK;
 }

@@ -30,17 +30,17 @@ static size_t read_part(struct kl_slice *rest, char *text) {
 
 enum kl_rc kl__pg_read_name(struct kl_slice text, struct kl_arena *arena, struct kl__pg_name *ret, struct kl_err *err) {
     struct kl_slice rest = kl_slice_trim(text);
-    char *room = kl_arena_alloc(arena, text.len + 1);
-    for (ret->n = 0; room != NULL && ret->n < KL__PG_NAME_PARTS;) {
-        size_t n = read_part(&rest, room);
+    char *buffer = kl_arena_alloc(arena, text.len + 1);
+    for (ret->n = 0; buffer != NULL && ret->n < KL__PG_NAME_PARTS;) {
+        size_t n = read_part(&rest, buffer);
         if (n == 0 || (rest.len > 0 && rest.ptr[0] != '.')) {
             break;
         }
-        ret->parts[ret->n++] = kl_slice(room, n);
+        ret->parts[ret->n++] = kl_slice(buffer, n);
         if (rest.len == 0) {
             return KL_OK;
         }
-        room += n;
+        buffer += n;
         rest = kl_slice_trim(kl_slice_from(rest, 1));
     }
     return kl_fail(err, KL_E_INVALID_SQL, "string is not a valid identifier: \"%.*s\"", KL_FMT(kl_utf8_cut(text, 200)));
@@ -139,7 +139,7 @@ void kl__pg_write_name(const struct kl__pg_catalog *c, const struct kl__pg_objec
 }
 
 static void write_modifier(const struct kl__pg_object *type, int32_t modifier, struct kl_buf *out) {
-    if (modifier < 0 || kl__pg_is_made(type) || type->builtin == KL_PG_INTERVAL) {
+    if (modifier < 0 || kl__pg_is_user_defined(type) || type->builtin == KL_PG_INTERVAL) {
         return;
     }
     if (type->builtin == KL_PG_NUMERIC) {
@@ -152,9 +152,9 @@ static void write_modifier(const struct kl__pg_object *type, int32_t modifier, s
 void kl__pg_write_type(
     const struct kl__pg_catalog *c, const struct kl__pg_object *type, int32_t modifier, struct kl_buf *out) {
     const struct kl__pg_object *base = type->element != NULL ? type->element : type;
-    const char *name = kl__pg_is_made(base) ? "" : kl_pg_types[base->builtin].sql_name;
+    const char *name = kl__pg_is_user_defined(base) ? "" : kl_pg_types[base->builtin].sql_name;
     const char *zone = strstr(name, " with"); /* a suffix such as "with time zone" goes after the modifier */
-    if (kl__pg_is_made(base)) {
+    if (kl__pg_is_user_defined(base)) {
         kl__pg_write_name(c, base, false, out);
     }
     kl_buf_append(out, name, zone != NULL ? (size_t)(zone - name) : strlen(name));
@@ -183,10 +183,10 @@ enum kl_rc kl__pg_write_oid(
 struct kl__pg_column_type kl__pg_type_of(const struct kl__pg_catalog *c, const struct kl_column *col) {
     const struct kl_enum *e = col->declared.enum_type;
     const struct kl__pg_object *schema = e != NULL ? find_schema(c, kl_slice_str(e->ns)) : NULL;
-    const struct kl__pg_object *own =
+    const struct kl__pg_object *enum_object =
         schema != NULL ? kl__pg_by_name(c, KL__PG_TYPE, schema, kl_slice_str(e->name)) : NULL;
-    if (own != NULL) {
-        return (struct kl__pg_column_type){own, -1};
+    if (enum_object != NULL) {
+        return (struct kl__pg_column_type){enum_object, -1};
     }
     struct kl_type t = kl_column_pg_type(col);
     uint8_t pg = kl_pg_type_id(t);

@@ -22,7 +22,7 @@
 
 enum part { ITSELF, ROW_TYPE, ARRAY_TYPE, KEY_INDEX, CONSTRAINT, RULE, PARTS = 8 };
 
-static uint32_t oid_of_id(uint32_t id, enum part part) { return KL__OID_FIRST_MADE + id % (1u << 26) * PARTS + part; }
+static uint32_t oid_of_id(uint32_t id, enum part part) { return KL__OID_FIRST_USER + id % (1u << 26) * PARTS + part; }
 
 static uint32_t oid_of_name(enum kl__pg_kind kind, uint32_t parent, struct kl_slice name) {
     return OID_FIRST_HASHED + (uint32_t)(XXH3_64bits_withSeed(name.ptr, name.len, (uint64_t)parent << 8 | kind) >> 35);
@@ -102,16 +102,16 @@ uint32_t kl__pg_oid_of_relation(const char *name) {
 
 /* ---- adding ---- */
 
-static const char *keep(struct kl__pg_catalog *c, const char *made) {
-    c->failed |= made == NULL;
-    return made != NULL ? made : "";
+static const char *checked_name(struct kl__pg_catalog *c, const char *name) {
+    c->failed |= name == NULL;
+    return name != NULL ? name : "";
 }
 
 /* Adds a copy of `o` to the list and returns it. If o.oid is 0, the OID is derived from a hash of the name. If the
  * arena is full, sets c->failed and returns a placeholder. */
 static struct kl__pg_object *add(struct kl__pg_catalog *c, struct kl__pg_object o) {
-    struct kl__pg_object *made = KL_ARENA_NEW(&c->arena, struct kl__pg_object);
-    if (made == NULL) {
+    struct kl__pg_object *object = KL_ARENA_NEW(&c->arena, struct kl__pg_object);
+    if (object == NULL) {
         c->failed = true;
         c->spare = o;
         return &c->spare;
@@ -126,19 +126,19 @@ static struct kl__pg_object *add(struct kl__pg_catalog *c, struct kl__pg_object 
     while (kl_map_get(&c->by_oid, kl_slice(&o.oid, sizeof(o.oid))) != NULL) {
         o.oid++;
     }
-    *made = o;
-    kl_map_put(&c->by_oid, kl_slice(&o.oid, sizeof(o.oid)), made);
+    *object = o;
+    kl_map_put(&c->by_oid, kl_slice(&o.oid, sizeof(o.oid)), object);
     if (o.kind <= KL__PG_ROLE && in_schema(c, o.kind, o.schema, kl_slice_str(o.name)) == NULL) {
         char key[NAME_KEY_BYTES];
-        kl_map_put(&c->by_name, name_key(o.kind, o.schema, kl_slice_str(o.name), key), made);
+        kl_map_put(&c->by_name, name_key(o.kind, o.schema, kl_slice_str(o.name), key), object);
     }
-    *(c->last[o.kind] != NULL ? &c->last[o.kind]->next : &c->first[o.kind]) = made;
-    return c->last[o.kind] = made;
+    *(c->last[o.kind] != NULL ? &c->last[o.kind]->next : &c->first[o.kind]) = object;
+    return c->last[o.kind] = object;
 }
 #define ADD(c, what, ...) add(c, (struct kl__pg_object){.kind = KL__PG_##what, __VA_ARGS__})
 
 static void add_array_type(struct kl__pg_catalog *c, struct kl__pg_object *element, uint32_t oid) {
-    const char *name = keep(c, kl_arena_printf(&c->arena, "_%s", element->name));
+    const char *name = checked_name(c, kl_arena_printf(&c->arena, "_%s", element->name));
     element->partner =
         ADD(c, TYPE, .oid = oid, .letter = 'b', .name = name, .schema = element->schema, .element = element);
 }
@@ -146,10 +146,11 @@ static void add_array_type(struct kl__pg_catalog *c, struct kl__pg_object *eleme
 /* Adds a type's input, output, receive and send functions. Drivers use the names of these functions to distinguish
  * arrays from other types. */
 static void add_codecs(struct kl__pg_catalog *c, const char *prefix, uint32_t type, uint32_t first_oid) {
-    static const char *const endings[] = {"in", "out", "recv", "send"};
+    static const char *const suffixes[] = {"in", "out", "recv", "send"};
     const uint32_t returns[] = {type, kl_pg_types[KL_PG_TEXT].oid, type, kl_pg_types[KL_PG_BYTEA].oid};
-    for (uint32_t i = 0; i < KL_LEN(endings); i++) {
-        ADD(c, FUNCTION, .oid = first_oid + i, .name = keep(c, kl_arena_printf(&c->arena, "%s%s", prefix, endings[i])),
+    for (uint32_t i = 0; i < KL_LEN(suffixes); i++) {
+        ADD(c, FUNCTION, .oid = first_oid + i,
+            .name = checked_name(c, kl_arena_printf(&c->arena, "%s%s", prefix, suffixes[i])),
             .schema = schema_of(c, "pg_catalog"), .returns = returns[i]);
     }
 }
@@ -166,11 +167,11 @@ static void add_builtin_types(struct kl__pg_catalog *c) {
         if (t->array_oid != 0) {
             add_array_type(c, o, t->array_oid);
         }
-        bool apart =
+        bool has_underscore =
             (strchr("DTIPU", t->category) != NULL && i != KL_PG_BYTEA && i != KL_PG_XID && i != KL_PG_ACLITEM) ||
             i == KL_PG_NUMERIC || i == KL_PG_NODE_TREE;
-        add_codecs(
-            c, keep(c, kl_arena_printf(&c->arena, "%s%s", t->name, apart ? "_" : "")), t->oid, function_oid += 4);
+        add_codecs(c, checked_name(c, kl_arena_printf(&c->arena, "%s%s", t->name, has_underscore ? "_" : "")), t->oid,
+            function_oid += 4);
     }
 }
 
@@ -205,7 +206,7 @@ static void add_roles(struct kl__pg_catalog *c) {
     struct kl_err ignored = {0};
     if (s->user.len > 0 && in_schema(c, KL__PG_ROLE, NULL, s->user) == NULL) {
         bool found = kl_user_get(c->engine->o.store, s->user, &c->arena, &self, &ignored) == KL_OK;
-        ADD(c, ROLE, .letter = 'a', .name = keep(c, kl_arena_dup(&c->arena, s->user).ptr),
+        ADD(c, ROLE, .letter = 'a', .name = checked_name(c, kl_arena_dup(&c->arena, s->user).ptr),
             .account = {s->role, s->acts_for_all, found && self.create_role});
     }
 }
@@ -213,7 +214,7 @@ static void add_roles(struct kl__pg_catalog *c) {
 static enum kl_rc add_account(void *ctx, const struct kl_user *u) {
     struct kl__pg_catalog *c = ctx;
     if (u->deleted_us == 0 && in_schema(c, KL__PG_ROLE, NULL, u->id) == NULL) {
-        ADD(c, ROLE, .letter = 'a', .name = keep(c, kl_arena_dup(&c->arena, u->id).ptr),
+        ADD(c, ROLE, .letter = 'a', .name = checked_name(c, kl_arena_dup(&c->arena, u->id).ptr),
             .account = {u->role, kl_user_acts_for_all(u), u->create_role});
     }
     return c->failed ? KL_E_TOO_LARGE : KL_OK;
@@ -234,16 +235,16 @@ static void add_enums(struct kl__pg_catalog *c, const struct kl_namespace *ns) {
 }
 
 static void add_index(struct kl__pg_catalog *c, struct kl__pg_object index, uint32_t constraint_oid, char contype) {
-    struct kl__pg_object constraint = index, *made;
+    struct kl__pg_object constraint = index, *added;
     index.kind = KL__PG_CLASS;
     index.letter = 'i';
-    made = add(c, index);
+    added = add(c, index);
     if (contype != 0) {
         constraint.kind = KL__PG_CONSTRAINT;
         constraint.letter = contype;
         constraint.oid = constraint_oid;
-        constraint.partner = made;
-        made->partner = add(c, constraint);
+        constraint.partner = added;
+        added->partner = add(c, constraint);
     }
 }
 
@@ -285,8 +286,9 @@ static void add_parts(struct kl__pg_catalog *c, const struct kl__pg_object *tabl
             ADD(c, DEFAULT, .name = col->name, .relation = table, .column = col);
         }
         if (col->def.kind == KL_DEFAULT_SEQUENCE) {
-            ADD(c, CLASS, .letter = 'S', .name = keep(c, kl_arena_dup(&c->arena, kl_val_slice(&col->def.value)).ptr),
-                .relation = table, .column = col);
+            ADD(c, CLASS, .letter = 'S',
+                .name = checked_name(c, kl_arena_dup(&c->arena, kl_val_slice(&col->def.value)).ptr), .relation = table,
+                .column = col);
         }
     }
     for (size_t i = 0; i < t->n_policies; i++) {
@@ -351,13 +353,13 @@ static void add_foreign_keys(struct kl__pg_catalog *c, const struct kl__pg_objec
     }
 }
 
-static enum kl_rc check_room(const struct kl__pg_catalog *c, struct kl_err *err) {
+static enum kl_rc check_memory(const struct kl__pg_catalog *c, struct kl_err *err) {
     return c->failed ? kl_fail(err, KL_E_TOO_LARGE, "pg_catalog exceeds the memory limit of a query") : KL_OK;
 }
 
 enum kl_rc kl__pg_list_objects(struct kl__pg_catalog *c, struct kl_err *err) {
     if (c->listed) {
-        return check_room(c, err);
+        return check_memory(c, err);
     }
     c->listed = true;
     add_schemas(c);
@@ -381,7 +383,7 @@ enum kl_rc kl__pg_list_objects(struct kl__pg_catalog *c, struct kl_err *err) {
         }
     }
     add_roles(c);
-    return check_room(c, err);
+    return check_memory(c, err);
 }
 
 enum kl_rc kl__pg_list_accounts(struct kl__pg_catalog *c, struct kl_err *err) {
@@ -390,6 +392,6 @@ enum kl_rc kl__pg_list_accounts(struct kl__pg_catalog *c, struct kl_err *err) {
         c->has_accounts = true;
         rc = kl_user_each(c->engine->o.store, add_account, c, err);
     }
-    KL_TRY(check_room(c, err));
+    KL_TRY(check_memory(c, err));
     return rc;
 }

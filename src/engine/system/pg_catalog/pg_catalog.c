@@ -5,14 +5,14 @@
 #include <stdlib.h>
 
 struct kl__pg_catalog *kl__pg_catalog_new(
-    const struct kl__system_reader *by, const struct kl_until *until, struct kl_charge *charge) {
-    const struct kl_connection *connection = by->session->connection;
+    const struct kl__system_reader *reader, const struct kl_deadline *until, struct kl_charge *charge) {
+    const struct kl_connection *connection = reader->session->connection;
     struct kl__pg_catalog *c = kl_xcalloc(1, sizeof(*c));
-    c->engine = by->engine;
-    c->cat = kl_cat_without_temporary(kl_catalog_acquire(by->catalog), kl_session_temporary(by->session));
-    c->session = by->session;
+    c->engine = reader->engine;
+    c->cat = kl_cat_without_temporary(kl_catalog_acquire(reader->catalog), kl_session_temporary(reader->session));
+    c->session = reader->session;
     c->until = until;
-    kl_arena_init(&c->arena, by->engine->o.query_memory_bytes);
+    kl_arena_init(&c->arena, reader->engine->o.query_memory_bytes);
     c->arena.charge = charge;
     c->database = connection != NULL ? kl_arena_dup(&c->arena, connection->database).ptr : "kalam";
     c->failed = c->database == NULL;
@@ -36,7 +36,7 @@ void kl__pg_catalog_free(struct kl__pg_catalog *c) {
 
 static kl__pg_fill *filler_of(const struct kl_table *t) {
     static const struct kl__pg_filler *const lists[] = {
-        kl__pg_of_tables, kl__pg_of_types, kl__pg_of_server, kl__pg_of_standard};
+        kl__pg_table_fillers, kl__pg_type_fillers, kl__pg_server_fillers, kl__pg_information_schema_fillers};
     for (size_t i = 0; i < KL_LEN(lists); i++) {
         for (const struct kl__pg_filler *f = lists[i]; f->relation != NULL; f++) {
             if (strcmp(f->relation, t->name) == 0) {

@@ -11,7 +11,7 @@ struct kl__pg_catalog;
 /* Creates the catalog view for a statement and acquires a catalog snapshot. Objects are listed only on first use. Its
  * memory is counted against `charge`, which may be NULL. */
 struct kl__pg_catalog *kl__pg_catalog_new(
-    const struct kl__system_reader *by, const struct kl_until *until, struct kl_charge *charge);
+    const struct kl__system_reader *reader, const struct kl_deadline *until, struct kl_charge *charge);
 /* Frees the catalog view. All of its sources must be closed first. Accepts NULL. */
 void kl__pg_catalog_free(struct kl__pg_catalog *c);
 

@@ -9,7 +9,7 @@ struct privilege {
 
 /* Sets *ret to a session for the role in the first argument, or to the caller's session if the call names no role. n is
  * the number of arguments of the form without a role. */
-static enum kl_rc role_asked(struct kl__pg_call *f, size_t n, struct kl_session *ret) {
+static enum kl_rc resolve_role(struct kl__pg_call *f, size_t n, struct kl_session *ret) {
     const struct kl__pg_object *role = NULL;
     *ret = *f->c->session;
     if (f->n > n && kl_slice_eq_str(kl_val_slice(&f->args[0]), "public")) {
@@ -42,34 +42,37 @@ static enum kl_rc holds_any(struct kl__pg_call *f, const struct privilege *known
         held |= p->held && blank == NULL;
         rest = comma != NULL ? kl_slice_from(rest, (size_t)(comma - rest.ptr) + 1) : rest;
     }
-    return kl__pg_answer(f, held);
+    return kl__pg_return_bool(f, held);
 }
 
-static enum kl_rc on_table(struct kl__pg_call *f, size_t n) {
+/* Tests whether a role has any of the named privileges on a table. The table is the nth argument from the end. */
+static enum kl_rc check_table_privilege(struct kl__pg_call *f, size_t n) {
     struct kl_session s;
     const struct kl__pg_object *o;
-    KL_TRY(role_asked(f, n, &s));
+    KL_TRY(resolve_role(f, n, &s));
     KL_TRY(kl__pg_argument(f, f->n - n, KL__PG_CLASS, &o));
     if (o == NULL) {
         return KL_OK;
     }
     const struct kl_table *t = o->table;
-    return holds_any(f,
-        (struct privilege[]){{"select", kl__pg_may(&s, t, KL__PG_SELECT)}, {"insert", kl__pg_may(&s, t, KL__PG_INSERT)},
-            {"update", kl__pg_may(&s, t, KL__PG_UPDATE)}, {"delete", kl__pg_may(&s, t, KL__PG_DELETE)},
-            {"truncate", kl__pg_may(&s, t, KL__PG_TRUNCATE)}, {"references", kl__pg_may(&s, t, KL__PG_ALTER)},
-            {"trigger", false}, {"rule", false}, {"usage", kl__pg_may(&s, t, KL__PG_INSERT)}, {NULL}});
+    return holds_any(f, (struct privilege[]){{"select", kl__pg_has_privilege(&s, t, KL__PG_SELECT)},
+                            {"insert", kl__pg_has_privilege(&s, t, KL__PG_INSERT)},
+                            {"update", kl__pg_has_privilege(&s, t, KL__PG_UPDATE)},
+                            {"delete", kl__pg_has_privilege(&s, t, KL__PG_DELETE)},
+                            {"truncate", kl__pg_has_privilege(&s, t, KL__PG_TRUNCATE)},
+                            {"references", kl__pg_has_privilege(&s, t, KL__PG_ALTER)}, {"trigger", false},
+                            {"rule", false}, {"usage", kl__pg_has_privilege(&s, t, KL__PG_INSERT)}, {NULL}});
 }
 
-enum kl_rc kl__pg_call_table_privilege(struct kl__pg_call *f) { return on_table(f, 2); }
+enum kl_rc kl__pg_call_table_privilege(struct kl__pg_call *f) { return check_table_privilege(f, 2); }
 
 /* Implements has_column_privilege(). Columns have the privileges of their table. */
-enum kl_rc kl__pg_call_column_privilege(struct kl__pg_call *f) { return on_table(f, 3); }
+enum kl_rc kl__pg_call_column_privilege(struct kl__pg_call *f) { return check_table_privilege(f, 3); }
 
 enum kl_rc kl__pg_call_schema_privilege(struct kl__pg_call *f) {
     struct kl_session s;
     const struct kl__pg_object *o;
-    KL_TRY(role_asked(f, 2, &s));
+    KL_TRY(resolve_role(f, 2, &s));
     KL_TRY(kl__pg_argument(f, f->n - 2, KL__PG_SCHEMA, &o));
     if (o == NULL) {
         return KL_OK;
@@ -83,7 +86,7 @@ enum kl_rc kl__pg_call_schema_privilege(struct kl__pg_call *f) {
 
 enum kl_rc kl__pg_call_database_privilege(struct kl__pg_call *f) {
     struct kl_session s;
-    KL_TRY(role_asked(f, 2, &s));
+    KL_TRY(resolve_role(f, 2, &s));
     bool temporary =
         !kl_auth_is_bound(&s) && kl_auth_may_create(s.role, KL_TABLE_USER, KL_ACCESS_PRIVATE, NULL) == KL_OK;
     return holds_any(
@@ -97,7 +100,7 @@ enum kl_rc kl__pg_call_has_role(struct kl__pg_call *f) {
         KL_TRY(kl__pg_argument(f, 0, KL__PG_ROLE, &member));
     }
     KL_TRY(kl__pg_argument(f, f->n - 2, KL__PG_ROLE, &role));
-    bool is = member != NULL &&
-              (member == role || kl_role_is_admin(member->account.role) || kl__pg_group_of(f->c, member) == role);
-    return holds_any(f, (struct privilege[]){{"member", is}, {"usage", is}, {NULL}});
+    bool is_member = member != NULL && (member == role || kl_role_is_admin(member->account.role) ||
+                                           kl__pg_group_of(f->c, member) == role);
+    return holds_any(f, (struct privilege[]){{"member", is_member}, {"usage", is_member}, {NULL}});
 }

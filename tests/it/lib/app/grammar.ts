@@ -25,7 +25,7 @@ class From {
   list(): string {
     return this.d.r.chance(0.25) ? `${this.alias}.*` : names(this.alias, this.d.columns(this.table));
   }
-  say(c: Condition): string {
+  render(c: Condition): string {
     const r = this.d.r;
     const [x, [a, b]] = [`${this.alias}.${c.column.name}`, c.values.map(param)];
     switch (c.op) {
@@ -45,16 +45,16 @@ class From {
     }
   }
   anchor(): string {
-    return this.say(this.d.anchor(this.table));
+    return this.render(this.d.anchor(this.table));
   }
   filter(): string {
-    return this.say(this.d.filter(this.table));
+    return this.render(this.d.filter(this.table));
   }
   filters(most = 1): string[] {
-    return this.d.filters(this.table, most).map((c) => this.say(c));
+    return this.d.filters(this.table, most).map((c) => this.render(c));
   }
   conditions(): string[] {
-    return this.d.conditions(this.table).map((c) => this.say(c));
+    return this.d.conditions(this.table).map((c) => this.render(c));
   }
   /** Returns a condition that selects one existing row by its full key. */
   one(): string {
@@ -118,13 +118,13 @@ const oneTable: Record<string, (d: Draw, t: From) => string> = {
     `CASE ${t.col('category')} WHEN 'open' THEN 0 WHEN 'new' THEN 1 ELSE 2 END`,
   ])}, ${t.newest()} ${limit(d)}`,
   'range': (d, t) => {
-    const range = t.say(d.range(t.table, d.column(t.table, 'time', 'time', 'key', 'amount', 'price')));
+    const range = t.render(d.range(t.table, d.column(t.table, 'time', 'time', 'key', 'amount', 'price')));
     return d.r.chance(0.5) ? `SELECT ${t.aggregates()} FROM ${t} ${where(range, t.filters())}` :
       `SELECT ${t.list()} FROM ${t} ${where(range, t.filters())} ${t.page()}`;
   },
   'many values': (d, t) => {
     const column = d.column(t.table, 'ref', 'ref', 'ref', 'key', 'label');
-    const among = t.say({ column, op: 'in', values: d.values(t.table, column, d.r.pick([3, 20, 50, 200])) });
+    const among = t.render({ column, op: 'in', values: d.values(t.table, column, d.r.pick([3, 20, 50, 200])) });
     const pairs = Array.from({ length: 5 }, () => d.row(t.table))
       .map((row) => `(${param(d.valueAt(column, row))}, ${param(columnOf(t.table, 'time').value(row))})`);
     const rows = `(t.${column.name}, ${t.col('time')}) IN (${pairs.join(', ')})`;
@@ -138,7 +138,7 @@ const oneTable: Record<string, (d: Draw, t: From) => string> = {
       `SELECT ${t.list()} FROM ${t} ${where(`(${arms})`, t.filters())} ${t.page()}`;
   },
   'like': (d, t) => {
-    const search = () => t.say(d.search(t.table));
+    const search = () => t.render(d.search(t.table));
     const all =
       where(d.r.chance(0.8) ? search() : `(${search()} OR ${search()})`, d.r.chance(0.3) ? t.conditions() : []);
     return d.r.chance(0.3) ? `SELECT count(*) FROM ${t} ${all}` : `SELECT ${t.list()} FROM ${t} ${all} ${t.page()}`;
@@ -318,7 +318,7 @@ const twoTables: Record<string, (d: Draw, p: From, c: From, on: string, ref: str
 };
 
 /** Returns all tables with aliases, and helpers that build the conditions to join them. */
-function whole(d: Draw) {
+function allTables(d: Draw) {
   const { people, parents, children, details, links } = d.schema;
   const [u, p, c, e, m] = [people, parents, children, details, links].map((t, i) => new From(d, t, 'upcem'[i]));
   const [parent, person] = [(f: From) => `${f.alias}.${refTo(f.table, parents)}`,
@@ -327,7 +327,7 @@ function whole(d: Draw) {
   return { u, p, c, e, m, parent, person, child, me };
 }
 
-const manyTables: Record<string, (d: Draw, all: ReturnType<typeof whole>) => string> = {
+const manyTables: Record<string, (d: Draw, all: ReturnType<typeof allTables>) => string> = {
   'three tables or more': (d, { u, p, c, e, parent, person, child }) => {
     const [join, start] = [() => d.r.pick(['JOIN', 'JOIN', 'LEFT JOIN']), d.r.pick([u, p, c])];
     const narrow = where(d.r.pick([[start.one()], [start.anchor()], start.filters()]), d.r.pick([u, p, c]).filters());
@@ -439,5 +439,5 @@ function kinds<F>(forms: Record<string, F>, text: (form: F, d: Draw) => string) 
 export const sqlKinds: Record<string, (d: Draw) => Statement> = Object.fromEntries([
   ...kinds(oneTable, (form, d) => form(d, single(d))),
   ...kinds(twoTables, (form, d) => form(d, ...related(d))),
-  ...kinds(manyTables, (form, d) => form(d, whole(d))),
+  ...kinds(manyTables, (form, d) => form(d, allTables(d))),
 ]);

@@ -1,6 +1,6 @@
 // Loads a generated schema into KalamDB and PostgreSQL over the PostgreSQL protocol, compares their results, and counts
 // the rows that each server reads.
-import { ask, type Answer, type Pair } from '../pgbeside.js';
+import { runQuery, type PgResult, type Pair } from '../pgpair.js';
 import type { Random } from '../random.js';
 import { WireError, copyData, copyDone, fieldsOf, query, type Wire } from '../wire.js';
 import { asLiteral, asText, withLiterals, type Statement } from './draw.js';
@@ -45,7 +45,7 @@ export async function load({ here, there }: Pair, schema: Schema, typeOf: (t: Ta
  * Creates policies that restrict the role `reader` to the rows that are linked to one person, and to details that are
  * not soft-deleted. All tables must be SHARED.
  */
-export async function protect({ here, there }: Pair, schema: Schema, namespace: string, r: Random, ...more: Wire[]):
+export async function addPolicies({ here, there }: Pair, schema: Schema, namespace: string, r: Random, ...more: Wire[]):
   Promise<void> {
   const { people, parents, children, details, links } = schema;
   const me = asLiteral(links.key.find((c) => c.to === people)!.value(r.int(links.rows)));
@@ -65,11 +65,11 @@ export async function protect({ here, there }: Pair, schema: Schema, namespace: 
   }
 }
 
-export const answer = (wire: Wire, s: Statement, literals: boolean) =>
-  ask(wire, literals ? { sql: withLiterals(s), simple: true } : { sql: s.sql, values: s.values.map(asText) });
+export const runStatement = (wire: Wire, s: Statement, literals: boolean) =>
+  runQuery(wire, literals ? { sql: withLiterals(s), simple: true } : { sql: s.sql, values: s.values.map(asText) });
 
 // Normalizes a value for comparison. Decimals differ in scale, and JSON differs in whitespace and key order; see
-// docs/differences.md.
+// docs/reference/differences.md.
 function canonical(value: Buffer | null, oid: number): unknown {
   const sortKeys = (_: string, v: unknown) => (v === null || typeof v !== 'object' || Array.isArray(v) ? v :
     Object.fromEntries(Object.entries(v).sort(([a], [b]) => (a < b ? -1 : 1))));
@@ -89,10 +89,10 @@ function isSorted(sql: string): boolean {
 }
 
 /** Returns a description of the first difference between the results, or undefined if they match. */
-export function difference(sql: string, ours: Answer, theirs: Answer): string | undefined {
+export function difference(sql: string, ours: PgResult, theirs: PgResult): string | undefined {
   if (ours.error || theirs.error) {
-    const told = (a: Answer) => (a.error ? `${a.error.C} ${a.error.M}` : `${a.rows.length} rows`);
-    return ours.error?.C === theirs.error?.C ? undefined : `${told(ours)}; PostgreSQL: ${told(theirs)}`;
+    const brief = (a: PgResult) => (a.error ? `${a.error.C} ${a.error.M}` : `${a.rows.length} rows`);
+    return ours.error?.C === theirs.error?.C ? undefined : `${brief(ours)}; PostgreSQL: ${brief(theirs)}`;
   }
   const [a, b] = [ours, theirs].map(({ columns = [], rows, tags }) => {
     const lines = rows.map((row) => JSON.stringify(row.map((v, i) => canonical(v, theirs.columns![i]?.oid))));
@@ -113,7 +113,7 @@ export interface Work {
 }
 
 async function explain(wire: Wire, options: string, s: Statement, literals: boolean): Promise<string[]> {
-  const { rows, error } = await answer(wire, { ...s, sql: `EXPLAIN (${options}) ${s.sql}` }, literals);
+  const { rows, error } = await runStatement(wire, { ...s, sql: `EXPLAIN (${options}) ${s.sql}` }, literals);
   return error ? [`${error.C} ${error.M}`] : rows.map(String);
 }
 
@@ -137,7 +137,7 @@ async function theirWork(wire: Wire, s: Statement, literals: boolean): Promise<W
   return { plan, rows };
 }
 
-export const work = ({ here, there }: Pair, s: Statement, literals: boolean) =>
+export const measureWork = ({ here, there }: Pair, s: Statement, literals: boolean) =>
   Promise.all([ourWork(here, s, literals), theirWork(there, s, literals)]);
 
 /** Returns true if KalamDB read far more rows than PostgreSQL. */

@@ -2,7 +2,7 @@
 import type { Agents, ChangedRow } from '@kalamdb/client/agents';
 import { useState } from 'preact/hooks';
 import { useLoad } from '../../data/load.js';
-import { count, unturned } from '../../data/words.js';
+import { count, escapeBidi } from '../../data/format.js';
 import { States } from '../../parts/States.js';
 import { difference } from './difference.js';
 
@@ -15,14 +15,14 @@ const CONTEXT_CHARS = 60;
  * Renders untrusted text from an agent. Bidirectional control characters are escaped, and long text is truncated until
  * the user expands it.
  */
-export function Said({ text }: { text: string }) {
-  const [isWhole, setWhole] = useState(false);
-  const isCut = !isWhole && text.length > CHARS;
+export function SafeText({ text }: { text: string }) {
+  const [isExpanded, setExpanded] = useState(false);
+  const isCut = !isExpanded && text.length > CHARS;
   return (
     <>
-      <bdi>{unturned(isCut ? text.slice(0, CHARS) : text)}</bdi>
+      <bdi>{escapeBidi(isCut ? text.slice(0, CHARS) : text)}</bdi>
       {isCut && (
-        <button type="button" class="agent-link" onClick={() => setWhole(true)}>
+        <button type="button" class="agent-link" onClick={() => setExpanded(true)}>
           … {count(text.length - CHARS)} more characters
         </button>
       )}
@@ -33,7 +33,7 @@ export function Said({ text }: { text: string }) {
 export function RowName({ row: { tableName, key } }: { row: Pick<ChangedRow, 'tableName' | 'key'> }) {
   return (
     <span class="agent-row">
-      <span class="quiet">{tableName ?? 'dropped table'}</span> <Said text={Object.values(key ?? {}).join(', ')} />
+      <span class="quiet">{tableName ?? 'dropped table'}</span> <SafeText text={Object.values(key ?? {}).join(', ')} />
     </span>
   );
 }
@@ -53,10 +53,10 @@ function Changed({ before, after }: { before: string | null; after: string | nul
     : { head: '', removed: before, added: after ?? 'NULL', tail: '' };
   return (
     <>
-      <Said text={head.length > CONTEXT_CHARS ? `…${head.slice(-CONTEXT_CHARS)}` : head} />
-      {removed && <del><Said text={removed} /></del>}
-      {added && <ins><Said text={added} /></ins>}
-      <Said text={tail.length > CONTEXT_CHARS ? `${tail.slice(0, CONTEXT_CHARS)}…` : tail} />
+      <SafeText text={head.length > CONTEXT_CHARS ? `…${head.slice(-CONTEXT_CHARS)}` : head} />
+      {removed && <del><SafeText text={removed} /></del>}
+      {added && <ins><SafeText text={added} /></ins>}
+      <SafeText text={tail.length > CONTEXT_CHARS ? `${tail.slice(0, CONTEXT_CHARS)}…` : tail} />
     </>
   );
 }
@@ -69,12 +69,12 @@ function CellDiff({ operation, old, now }: {
   now: string | null;
 }) {
   if (operation === 'insert') {
-    return <ins><Said text={now!} /></ins>;
+    return <ins><SafeText text={now!} /></ins>;
   }
   if (operation === 'delete') {
-    return <del><Said text={old!} /></del>;
+    return <del><SafeText text={old!} /></del>;
   }
-  return old === now ? <span class="quiet"><Said text={now!} /></span> : <Changed before={old} after={now} />;
+  return old === now ? <span class="quiet"><SafeText text={now!} /></span> : <Changed before={old} after={now} />;
 }
 
 function Row({ row }: { row: ChangedRow }) {
@@ -107,17 +107,17 @@ function Row({ row }: { row: ChangedRow }) {
 
 export function Diff({ agents, changeId }: { agents: Agents; changeId: string }) {
   const found = useLoad((signal) => agents.rowsOf(changeId, { signal }), [changeId]);
-  const [most, setMost] = useState(ROWS);
+  const [limit, setLimit] = useState(ROWS);
   return (
     <States of={found} empty={<p class="quiet">The rows of this change are no longer available.</p>}>
       {(rows) => (
         <>
           <ul class="agent-diff" aria-label="Changed rows">
-            {rows.slice(0, most).map((row, i) => <Row key={i} row={row} />)}
+            {rows.slice(0, limit).map((row, i) => <Row key={i} row={row} />)}
           </ul>
-          {rows.length > most && (
-            <button type="button" class="agent-link" onClick={() => setMost(most + 10 * ROWS)}>
-              {count(rows.length - most)} more
+          {rows.length > limit && (
+            <button type="button" class="agent-link" onClick={() => setLimit(limit + 10 * ROWS)}>
+              {count(rows.length - limit)} more
             </button>
           )}
         </>

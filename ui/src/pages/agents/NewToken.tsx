@@ -5,13 +5,13 @@ import { useRef, useState } from 'preact/hooks';
 import { base, client } from '../../app/server.js';
 import { isUser } from '../../app/session.js';
 import { isSystem, quoteText, tables } from '../../data/catalog.js';
-import { Act, Copied } from '../../parts/Act.js';
+import { Action, CodeBlock } from '../../parts/Action.js';
 import { Button, Choice, Field, named, Select } from '../../parts/controls.js';
 import { Dialog } from '../../parts/Dialog.js';
 import { budgetOptions, scopes, tokenName } from './scopes.js';
 
 /** Returns an instruction and a configuration snippet for each MCP client. */
-function linesFor(secret: string): Record<string, [string, string]> {
+function snippetsFor(secret: string): Record<string, [string, string]> {
   const [url, header] = [`${base}/mcp`, `Bearer ${secret}`];
   const json = (name: string, kalam: object = { type: 'http', url, headers: { Authorization: header } }) =>
     JSON.stringify({ [name]: { kalam } }, null, 2);
@@ -27,19 +27,19 @@ function linesFor(secret: string): Record<string, [string, string]> {
 }
 
 function Secret({ secret, close }: { secret: string; close: () => void }) {
-  const lines = linesFor(secret);
+  const lines = snippetsFor(secret);
   const [program, setProgram] = useState(Object.keys(lines)[0]!);
   const [where, text] = lines[program]!;
   return (
     <Dialog title="Token created" wide close={close}>
       <div class="act">
         <p><strong>Copy the secret now.</strong> It is shown only once, because the server stores only its hash.</p>
-        <Copied text={secret} label="Secret" />
+        <CodeBlock text={secret} label="Secret" />
         <div class="agent-clients">
           <Choice label="Client" of={named(Object.keys(lines))} value={program} set={setProgram} />
         </div>
         <p class="quiet">{where}</p>
-        <Copied text={text} label={`Configuration for ${program}`} />
+        <CodeBlock text={text} label={`Configuration for ${program}`} />
         <div class="buttons"><Button main onClick={close}>Done</Button></div>
       </div>
     </Dialog>
@@ -55,7 +55,7 @@ export function NewToken({ user, close }: { user?: string; close: () => void }) 
   const [reads, setReads] = useState('100000');
   const [writes, setWrites] = useState('10000');
   const [secret, setSecret] = useState<string>();
-  const made = useRef<string>(undefined);
+  const created = useRef<string>(undefined);
   const offered = (Object.keys(scopes) as Scope[]).filter((one) => one !== 'define' || !isUser());
   const isImplied = (one: Scope) => one === 'read' || (one === 'write' && chosen.includes('write:shared'));
   const has = (one: Scope) => isImplied(one) || chosen.includes(one);
@@ -66,9 +66,9 @@ export function NewToken({ user, close }: { user?: string; close: () => void }) 
   const sql = name && `CREATE TOKEN ${tokenName(name, user)}\nWITH (${options.join(', ')})`;
 
   return secret ? <Secret secret={secret} close={close} /> : (
-    <Act
-      title="Create token" wide sql={sql} close={() => (made.current ? setSecret(made.current) : close())}
-      run={async () => void (made.current = (await client.sql<{ secret: string }>(sql))[0]!.secret)}
+    <Action
+      title="Create token" wide sql={sql} close={() => (created.current ? setSecret(created.current) : close())}
+      run={async () => void (created.current = (await client.sql<{ secret: string }>(sql))[0]!.secret)}
     >
       <div class="agent-fields">
         <Field label="Name" autofocus placeholder="assistant" value={name} set={setName} />
@@ -96,6 +96,6 @@ export function NewToken({ user, close }: { user?: string; close: () => void }) 
           label="Rows changed per hour" type="number" min={1} placeholder="No limit" value={writes} set={setWrites}
         />
       </div>
-    </Act>
+    </Action>
   );
 }

@@ -1,14 +1,14 @@
 // The review prompt at the top of the Agents page (Keep or Undo all), and the result of an undo.
 import type { Pending, Undone } from '@kalamdb/client/agents';
 import { useEffect, useRef } from 'preact/hooks';
-import { count, counted } from '../../data/words.js';
+import { count, counted } from '../../data/format.js';
 import { Button } from '../../parts/controls.js';
 import { Ago } from '../../parts/Time.js';
-import { RowName, Said } from './Diff.js';
+import { RowName, SafeText } from './Diff.js';
 
 const SKIPPED_MAX = 20;
 
-export function Waiting({ pending, busy, keep, undoAll }: {
+export function PendingChanges({ pending, busy, keep, undoAll }: {
   pending: readonly Pending[];
   busy?: boolean;
   keep: (seen: Pending) => void;
@@ -20,7 +20,7 @@ export function Waiting({ pending, busy, keep, undoAll }: {
       {pending.map(({ tokenId, tokenName, changes, rows, lastAt }, i) => (
         <section key={tokenId} class="agent-waiting" aria-label={`Changes by ${tokenName}`}>
           <div>
-            <h2>{counted(changes, 'change')} by <Said text={tokenName} /></h2>
+            <h2>{counted(changes, 'change')} by <SafeText text={tokenName} /></h2>
             <p class="quiet num">{counted(rows, 'row')} · last change <Ago at={lastAt} /></p>
           </div>
           <div class="acts">
@@ -33,7 +33,7 @@ export function Waiting({ pending, busy, keep, undoAll }: {
   );
 }
 
-export function Outcome({ undone: { changeId, rows }, busy, undo, dismiss }: {
+export function UndoResult({ undone: { changeId, rows }, busy, undo, dismiss }: {
   undone: Undone;
   busy?: boolean;
   undo: (changeId: string) => void;
@@ -42,12 +42,12 @@ export function Outcome({ undone: { changeId, rows }, busy, undo, dismiss }: {
   const heading = useRef<HTMLHeadingElement>(null);
   useEffect(() => heading.current!.focus(), [rows]); // the clicked button is gone or off screen
   const skipped = rows.filter(({ outcome }) => outcome === 'skipped');
-  const back = rows.length - skipped.length;
+  const reverted = rows.length - skipped.length;
   return (
     <section class="agent-outcome" aria-label="Undo result">
       <header>
         <h2 tabIndex={-1} ref={heading}>
-          {back === 0 ? 'Nothing was undone' : `${counted(back, 'row')} reverted`}
+          {reverted === 0 ? 'Nothing was undone' : `${counted(reverted, 'row')} reverted`}
         </h2>
         {changeId && <Button disabled={busy} onClick={() => undo(changeId)}>Redo</Button>}
         <Button icon="close" bare onClick={dismiss}>Close</Button>
@@ -57,7 +57,7 @@ export function Outcome({ undone: { changeId, rows }, busy, undo, dismiss }: {
           <p>{counted(skipped.length, 'row')} {skipped.length === 1 ? 'was' : 'were'} skipped:</p>
           <ul class="plain">
             {skipped.slice(0, SKIPPED_MAX).map((row, i) => (
-              <li key={i}><RowName row={row} /> <Said text={row.detail ?? ''} /></li>
+              <li key={i}><RowName row={row} /> <SafeText text={row.detail ?? ''} /></li>
             ))}
             {skipped.length > SKIPPED_MAX && <li class="quiet">and {count(skipped.length - SKIPPED_MAX)} more</li>}
           </ul>

@@ -2,10 +2,10 @@
 import type { Agents, Call, Change, ListOptions, Token } from '@kalamdb/client/agents';
 import { Fragment } from 'preact';
 import { useMemo, useState } from 'preact/hooks';
-import { count, counted, day, moment } from '../../data/words.js';
+import { count, counted, day, formatTime } from '../../data/format.js';
 import { Button } from '../../parts/controls.js';
 import { Icon, type IconName } from '../../parts/Icon.js';
-import { Diff, Said } from './Diff.js';
+import { Diff, SafeText } from './Diff.js';
 
 export interface Entry {
   id: string;
@@ -39,8 +39,8 @@ export async function readEntries(agents: Agents, options: ListOptions, withCall
 /** Returns the statements of a call with their parameters, or its raw arguments if it has no statements. */
 function statementsOf({ arguments: text }: Call): string[] {
   try {
-    const given = JSON.parse(text) as { sql?: unknown; params?: unknown; statements?: (typeof given)[] };
-    const all = given.statements ?? [given];
+    const parsed = JSON.parse(text) as { sql?: unknown; params?: unknown; statements?: (typeof parsed)[] };
+    const all = parsed.statements ?? [parsed];
     if (all.every(({ sql, params }) => typeof sql === 'string' && typeof params !== 'string')) {
       return all.map(({ sql, params }) =>
         (Array.isArray(params) && params.length > 0 ? `${sql}  -- ${JSON.stringify(params)}` : `${sql}`));
@@ -74,28 +74,28 @@ function kindOf(call?: Call, change?: Change): string {
   return change.undoneBy ? 'undone' : 'change';
 }
 
-interface Acts {
+interface Actions {
   agents: Agents;
   busy?: boolean;
   undo: (changeId: string) => void;
 }
 
-function Item({ entry: { at, call, change }, opens, isNew, agents, busy, undo }: Acts & {
+function Item({ entry: { at, call, change }, opens, isNew, agents, busy, undo }: Actions & {
   entry: Entry;
   /** If true, the entry's rows are expanded until the user collapses them. */
   opens: boolean;
   isNew: boolean;
 }) {
-  const [asked, setAsked] = useState<boolean>();
-  const isOpen = asked ?? opens;
+  const [expanded, setExpanded] = useState<boolean>();
+  const isOpen = expanded ?? opens;
   const [hasSql, setSql] = useState(false);
   const changeTool = change?.isUndo ? 'undo' : 'write';
   const tool = change ? changeTool : call!.tool;
   const [icon, did, tried] = tools.get(tool) ?? ['sql', `called ${tool}`, `call ${tool}`];
-  const who = (change ?? call)!.tokenName ?? (change!.actor || 'unknown');
+  const author = (change ?? call)!.tokenName ?? (change!.actor || 'unknown');
   const reason = change?.reason ?? call?.reason;
   const untitled = change?.isUndo ? 'Changes undone' : 'No reason given';
-  const { text: time, other } = moment(at);
+  const { text: time, other } = formatTime(at);
   const { inserted = 0, updated = 0, deleted = 0 } = change ?? {};
   const rows = Object.entries({ added: inserted, changed: updated, deleted }).filter(([, n]) => n > 0);
   const touched = call ? call.rowsWritten || call.rowsRead : 0;
@@ -107,13 +107,13 @@ function Item({ entry: { at, call, change }, opens, isNew, agents, busy, undo }:
       <div>
         <header>
           <p class={isNew ? 'wet' : undefined}>
-            {change && <strong>{reason ? <Said text={reason} /> : untitled}</strong>}
+            {change && <strong>{reason ? <SafeText text={reason} /> : untitled}</strong>}
             <span class="quiet">
-              <Said text={who} />
+              <SafeText text={author} />
               {change ? ` · ${rows.map(([words, n], i) => `${i ? count(n) : counted(n, 'row')} ${words}`).join(', ')}`
-                : <> <Said text={call!.error ? `failed to ${tried}` : did} /></>}
+                : <> <SafeText text={call!.error ? `failed to ${tried}` : did} /></>}
               {!change && touched > 0 && ` · ${counted(touched, 'row')}`}
-              {!change && reason && <> · <Said text={reason} /></>}
+              {!change && reason && <> · <SafeText text={reason} /></>}
               {change && call && (
                 <>
                   {' · '}
@@ -131,24 +131,24 @@ function Item({ entry: { at, call, change }, opens, isNew, agents, busy, undo }:
                   {change.isUndo ? 'Redo' : 'Undo'}
                 </Button>
               )}
-              <Button bare icon={isOpen ? 'down' : 'right'} aria-expanded={isOpen} onClick={() => setAsked(!isOpen)}>
+              <Button bare icon={isOpen ? 'down' : 'right'} aria-expanded={isOpen} onClick={() => setExpanded(!isOpen)}>
                 Rows
               </Button>
             </>
           )}
         </header>
-        {statements.map((sql, i) => <code key={i}><Said text={sql} /></code>)}
+        {statements.map((sql, i) => <code key={i}><SafeText text={sql} /></code>)}
         {change && isOpen && <Diff agents={agents} changeId={change.changeId} />}
-        {call?.error && <p class="bad"><Said text={call.error} /></p>}
+        {call?.error && <p class="bad"><SafeText text={call.error} /></p>}
       </div>
     </li>
   );
 }
 
-export function Timeline({ entries, tokens, ...acts }: Acts & { entries: Entry[]; tokens: Token[] }) {
+export function Timeline({ entries, tokens, ...actions }: Actions & { entries: Entry[]; tokens: Token[] }) {
   /** Time of the newest entry at the first render. Entries that arrive later are highlighted. */
   const newest = useMemo(() => +(entries[0]?.at ?? 0), []);
-  const waiting = entries.filter(({ at, change }) => change && !change.undoneBy && !change.isUndo &&
+  const unreviewed = entries.filter(({ at, change }) => change && !change.undoneBy && !change.isUndo &&
     change.inserted + change.updated + change.deleted <= OPEN_ROWS &&
     tokens.some(({ tokenId, keptAt }) => tokenId === change.tokenId && +at > +(keptAt ?? 0))).slice(0, OPEN_CHANGES);
   return entries.length === 0 ? <p class="quiet">No activity yet. Calls and changes will appear here.</p> : (
@@ -156,7 +156,7 @@ export function Timeline({ entries, tokens, ...acts }: Acts & { entries: Entry[]
       {entries.map((entry, i) => (
         <Fragment key={entry.id}>
           {day(entry.at) !== day(entries[i - 1]?.at ?? new Date()) && <li class="agent-day">{day(entry.at)}</li>}
-          <Item entry={entry} opens={waiting.includes(entry)} isNew={+entry.at > newest} {...acts} />
+          <Item entry={entry} opens={unreviewed.includes(entry)} isNew={+entry.at > newest} {...actions} />
         </Fragment>
       ))}
     </ol>

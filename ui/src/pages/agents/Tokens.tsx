@@ -2,13 +2,13 @@
 import type { Token } from '@kalamdb/client/agents';
 import { useState } from 'preact/hooks';
 import { go } from '../../app/route.js';
-import { counted } from '../../data/words.js';
-import { Do, type Step } from '../../parts/Ask.js';
+import { counted } from '../../data/format.js';
+import { StepForm, type Step } from '../../parts/StepForm.js';
 import { Button } from '../../parts/controls.js';
 import { Icon } from '../../parts/Icon.js';
-import { Facts, Panel } from '../../parts/Table.js';
-import { Ago, Moment, Until, useNow } from '../../parts/Time.js';
-import { Said } from './Diff.js';
+import { Properties, Panel } from '../../parts/Table.js';
+import { Ago, Timestamp, Until, useNow } from '../../parts/Time.js';
+import { SafeText } from './Diff.js';
 import { budgetOptions, scopes, tokenName } from './scopes.js';
 
 export function Tokens({ tokens, hrefOf }: { tokens: Token[]; hrefOf: (id: string) => string }) {
@@ -20,7 +20,7 @@ export function Tokens({ tokens, hrefOf }: { tokens: Token[]; hrefOf: (id: strin
       {tokens.map(({ tokenId, name, scope, usedAt, expiresAt }) => (
         <a key={tokenId} href={hrefOf(tokenId)}>
           <Icon name="key" />
-          <b><Said text={name} /></b>
+          <b><SafeText text={name} /></b>
           <span>{scope.map((one) => scopes[one]?.[0].toLowerCase() ?? one).join(', ')}</span>
           {expiresAt && +expiresAt < now ? <span class="bad">expired</span> : (
             <span>
@@ -42,13 +42,13 @@ export function Detail({ token, user, back }: { token: Token; user?: string; bac
   const any = { optional: true, hint: 'Leave empty for no limit' };
   const change: Step = {
     title: 'Change budget',
-    questions: [
+    fields: [
       { name: 'reads', label: 'Rows read per hour', type: 'number', value: String(maxReads ?? ''), ...any },
       { name: 'writes', label: 'Rows changed per hour', type: 'number', value: String(maxWrites ?? ''), ...any },
     ],
     sql: ({ reads, writes }) => `ALTER TOKEN ${named} SET (${budgetOptions(reads!, writes!)})`,
   };
-  const end: Step = {
+  const revoke: Step = {
     title: 'Revoke token', danger: true, sql: () => `DROP TOKEN ${named}`, then: () => go(back),
     about: 'The agent loses access immediately. Its activity stays listed, and its changes can still be undone.',
   };
@@ -59,18 +59,18 @@ export function Detail({ token, user, back }: { token: Token; user?: string; bac
           <li key={one}><Icon name="check" /><b>{scopes[one]?.[0] ?? one}</b><span>{scopes[one]?.[1]}</span></li>
         ))}
       </ul>
-      <Facts
+      <Properties
         of={{
           Reads: budget(maxReads), Writes: budget(maxWrites), Namespace: <code>{token.namespaceId}</code>,
-          Created: <><Moment at={token.createdAt} /> by {token.createdBy}</>, 'Last used': <Ago at={token.usedAt} />,
-          Expires: <Moment at={token.expiresAt} />, ID: <code>{token.tokenId}</code>,
+          Created: <><Timestamp at={token.createdAt} /> by {token.createdBy}</>, 'Last used': <Ago at={token.usedAt} />,
+          Expires: <Timestamp at={token.expiresAt} />, ID: <code>{token.tokenId}</code>,
         }}
       />
       <div class="acts">
         <Button onClick={() => setStep(change)}>Change budget…</Button>
-        <Button danger onClick={() => setStep(end)}>Revoke token…</Button>
+        <Button danger onClick={() => setStep(revoke)}>Revoke token…</Button>
       </div>
-      {step && <Do step={step} close={() => setStep(undefined)} />}
+      {step && <StepForm step={step} close={() => setStep(undefined)} />}
     </Panel>
   );
 }

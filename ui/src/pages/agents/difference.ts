@@ -13,12 +13,12 @@ const wordsOf = (text: string): string[] => text.match(/[\p{L}\p{M}\p{N}]+|[^]/g
 
 export function difference(before: string, after: string): Difference {
   const [old, now] = [wordsOf(before), wordsOf(after)];
-  const most = Math.min(old.length, now.length);
+  const limit = Math.min(old.length, now.length);
   let [head, tail] = [0, 0];
-  while (head < most && old[head] === now[head]) {
+  while (head < limit && old[head] === now[head]) {
     head++;
   }
-  while (head + tail < most && old.at(-1 - tail) === now.at(-1 - tail)) {
+  while (head + tail < limit && old.at(-1 - tail) === now.at(-1 - tail)) {
     tail++;
   }
   return {

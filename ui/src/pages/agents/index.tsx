@@ -6,7 +6,7 @@ import { nameOfAccount } from '../../app/account.js';
 import { useCommands } from '../../app/commands.js';
 import { useKeys } from '../../app/keys.js';
 import { go, href, route } from '../../app/route.js';
-import { client, heard, returns } from '../../app/server.js';
+import { client, monitor, refreshes } from '../../app/server.js';
 import { isAdmin } from '../../app/session.js';
 import { useCatalog } from '../../data/catalog.js';
 import { useLoad } from '../../data/load.js';
@@ -14,10 +14,10 @@ import { userName, useUserId, useUsers } from '../../data/users.js';
 import { Page } from '../../frame/Page.js';
 import { Button, Choice, Field } from '../../parts/controls.js';
 import { Form } from '../../parts/Form.js';
-import { Empty, States, Trouble } from '../../parts/States.js';
+import { Empty, States, ErrorState } from '../../parts/States.js';
 import './agents.css';
 import { NewToken } from './NewToken.js';
-import { Outcome, Waiting } from './Review.js';
+import { UndoResult, PendingChanges } from './Review.js';
 import { readEntries, Timeline } from './Timeline.js';
 import { Detail, Tokens } from './Tokens.js';
 
@@ -39,12 +39,12 @@ function ChooseUser({ close }: { close: () => void }) {
 }
 
 /** Returns the keep and undo actions, which run one at a time. They need no confirmation because they lose no data. */
-function useActs(agents: Agents) {
+function useActions(agents: Agents) {
   const [state, setState] = useState<{ busy?: boolean; undone?: Undone; error?: Error }>({});
-  async function act(answer: Promise<Undone | void>): Promise<void> {
+  async function act(task: Promise<Undone | void>): Promise<void> {
     setState((old) => ({ ...old, busy: true }));
-    setState(await heard(answer).then((undone) => ({ undone: undone ?? undefined }), (error: Error) => ({ error })));
-    returns.value++;
+    setState(await monitor(task).then((undone) => ({ undone: undone ?? undefined }), (error: Error) => ({ error })));
+    refreshes.value++;
   }
   return {
     ...state,
@@ -61,10 +61,10 @@ function AgentsOf({ user }: { user?: string }) {
   const [form, setForm] = useState<'token' | 'user'>();
   const [shown, setShown] = useState<'all' | 'changes'>('all');
   const [limit, setLimit] = useState(PAGE);
-  const acts = useActs(agents);
+  const actions = useActions(agents);
   const live = user === undefined; // polling another user's agents would flood the audit log
   const found = useLoad(async (signal) => {
-    const [tokens, pending, timeline] = await heard(Promise.all([
+    const [tokens, pending, timeline] = await monitor(Promise.all([
       agents.tokens({ signal }), agents.pending({ signal }),
       readEntries(agents, { token: open, limit, signal }, shown === 'all'),
     ]));
@@ -74,7 +74,7 @@ function AgentsOf({ user }: { user?: string }) {
   const create = () => setForm('token');
 
   useCatalog();
-  useKeys('Agents', [{ keys: 'n', does: 'New token', run: create }]);
+  useKeys('Agents', [{ keys: 'n', label: 'New token', run: create }]);
   useCommands(() => [{ title: 'New token', note: 'for an agent', icon: 'plus', run: create }]);
 
   return (
@@ -94,16 +94,16 @@ function AgentsOf({ user }: { user?: string }) {
           return tokens.length + entries.length === 0 ? <Welcome user={user} create={create} /> : (
             <div class="agents" data-as={user}>
               <div>
-                <Waiting pending={pending} {...acts} />
+                <PendingChanges pending={pending} {...actions} />
                 <div class="agent-answer" role="status">
-                  {acts.undone && <Outcome {...acts} undone={acts.undone} />}
-                  {acts.error && <Trouble error={acts.error} />}
+                  {actions.undone && <UndoResult {...actions} undone={actions.undone} />}
+                  {actions.error && <ErrorState error={actions.error} />}
                 </div>
                 <header>
                   <h2>{token ? <>Activity of <bdi>{token.name}</bdi></> : 'Activity'}</h2>
                   <Choice label="Show" of={{ all: 'All', changes: 'Changes' }} value={shown} set={setShown} />
                 </header>
-                <Timeline entries={entries} agents={agents} tokens={tokens} {...acts} />
+                <Timeline entries={entries} agents={agents} tokens={tokens} {...actions} />
                 {more && <Button onClick={() => setLimit(limit + PAGE)}>Load more</Button>}
               </div>
               <Tokens tokens={tokens} hrefOf={hrefOf} />

@@ -1,26 +1,26 @@
 // Shows a card for each node of a cluster, with its health, its resources and whether it can be stopped safely.
 import { useState } from 'preact/hooks';
-import { bytes, count, duration } from '../../data/words.js';
-import { Act } from '../../parts/Act.js';
+import { bytes, count, duration } from '../../data/format.js';
+import { Action } from '../../parts/Action.js';
 import { Button } from '../../parts/controls.js';
 import { Icon } from '../../parts/Icon.js';
 import { Progress } from '../../parts/Progress.js';
-import { Facts } from '../../parts/Table.js';
+import { Properties } from '../../parts/Table.js';
 import { Since } from '../../parts/Time.js';
-import { doing, lacksMajority, pace, summary, type Group, type Member } from './members.js';
+import { roleLabel, lacksQuorum, replicationState, summary, type Group, type Member } from './members.js';
 
 const MIB = 1024 * 1024;
 const LOW_SHARE = 0.1;
 const OFFSET_MS = 250; // the server warns about clock offsets of this size or more
 
 /** Shows recovery advice for a node that is offline. */
-function Gone({ member: { last_heard_at: heard }, leads }: { member: Member; leads: boolean }) {
+function Offline({ member: { last_heard_at: lastSeen }, hasLeader }: { member: Member; hasLeader: boolean }) {
   return (
     <>
       <p class="bad">
-        <Icon name="warning" /> <strong>Not responding{heard && <> for <Since at={heard} /></>}</strong>
+        <Icon name="warning" /> <strong>Not responding{lastSeen && <> for <Since at={lastSeen} /></>}</strong>
       </p>
-      {leads ? (
+      {hasLeader ? (
         <p class="quiet">
           The cluster continues without this server. Restart it, and it catches up automatically. If its disk is lost,
           start it with an empty data directory and the same <code>node_id</code>.
@@ -30,7 +30,7 @@ function Gone({ member: { last_heard_at: heard }, leads }: { member: Member; lea
   );
 }
 
-function Room({ free, total }: { free: number; total: number }) {
+function Disk({ free, total }: { free: number; total: number }) {
   return (
     <span class={free < LOW_SHARE * total ? 'bad' : undefined}>
       {bytes(free * MIB)} free <span class="quiet">of {bytes(total * MIB)}</span>
@@ -38,15 +38,15 @@ function Room({ free, total }: { free: number; total: number }) {
   );
 }
 
-function Figures({ member, leads }: { member: Member; leads: boolean }) {
+function Stats({ member, hasLeader }: { member: Member; hasLeader: boolean }) {
   const offset = Number(member.clock_offset_ms);
   const percent = member.catchup_progress_pct;
-  const replication = percent === null ? pace(member) : <Progress percent={percent} />;
+  const replication = percent === null ? replicationState(member) : <Progress percent={percent} />;
   return (
-    <Facts
+    <Properties
       of={{
-        Replication: leads ? replication : 'unknown without a leader',
-        Disk: member.disk_free_mb && <Room free={Number(member.disk_free_mb)} total={Number(member.disk_total_mb)} />,
+        Replication: hasLeader ? replication : 'unknown without a leader',
+        Disk: member.disk_free_mb && <Disk free={Number(member.disk_free_mb)} total={Number(member.disk_total_mb)} />,
         Memory: member.memory_usage_mb && bytes(Number(member.memory_usage_mb) * MIB),
         CPU: member.cpu_usage_percent !== null && `${Math.round(member.cpu_usage_percent)} % of a core`,
         Clock: Math.abs(offset) < OFFSET_MS ? 'in sync'
@@ -61,35 +61,35 @@ function Figures({ member, leads }: { member: Member; leads: boolean }) {
 }
 
 function MakeLeader({ id }: { id: string }) {
-  const [asks, ask] = useState(false);
+  const [isOpen, setOpen] = useState(false);
   return (
     <>
-      <Button onClick={() => ask(true)}>Make leader</Button>
-      {asks && (
-        <Act title="Make leader" sql={`CLUSTER TRANSFER LEADER ${id}`} close={() => ask(false)}>
+      <Button onClick={() => setOpen(true)}>Make leader</Button>
+      {isOpen && (
+        <Action title="Make leader" sql={`CLUSTER TRANSFER LEADER ${id}`} close={() => setOpen(false)}>
           <p>Server {id} will handle all writes. Open transactions are aborted and must be retried.</p>
-        </Act>
+        </Action>
       )}
     </>
   );
 }
 
-function One({ member, leads }: { member: Member; leads: boolean }) {
+function NodeCard({ member, hasLeader }: { member: Member; hasLeader: boolean }) {
   const { node_id: id, status, is_leader: isLeader, is_self: isSelf, api_addr: address } = member;
-  const away = status === 'offline';
+  const down = status === 'offline';
   return (
     <li aria-label={`Server ${id}`}>
       <header>
         <h3>Server {id}</h3>
-        <span class={isLeader && !away ? 'role leads' : 'role'}>{doing(member, leads)}</span>
-        {leads && status === 'active' && !isLeader && <MakeLeader id={id} />}
+        <span class={isLeader && !down ? 'role leads' : 'role'}>{roleLabel(member, hasLeader)}</span>
+        {hasLeader && status === 'active' && !isLeader && <MakeLeader id={id} />}
       </header>
       <p class="quiet">
         {member.hostname && `${member.hostname} · `}
-        {isSelf || away ? <code>{address}</code> : <a href={`${address}/ui/#/cluster`}><code>{address}</code></a>}
+        {isSelf || down ? <code>{address}</code> : <a href={`${address}/ui/#/cluster`}><code>{address}</code></a>}
         {isSelf && ' · this server'}
       </p>
-      {away ? <Gone member={member} leads={leads} /> : <Figures member={member} leads={leads} />}
+      {down ? <Offline member={member} hasLeader={hasLeader} /> : <Stats member={member} hasLeader={hasLeader} />}
     </li>
   );
 }
@@ -100,7 +100,7 @@ function Log({ groups }: { groups: readonly Group[] }) {
   return first && (
     <details class="log">
       <summary>{count(groups.length)} shards in one log</summary>
-      <Facts
+      <Properties
         of={{
           Term: first.current_term && count(Number(first.current_term)),
           'Committed entries': first.committed && count(Number(first.committed)),
@@ -115,12 +115,12 @@ function Log({ groups }: { groups: readonly Group[] }) {
 }
 
 export function Members({ of: members, groups }: { of: readonly Member[]; groups: readonly Group[] }) {
-  const leads = members.some(({ is_leader: isLeader }) => isLeader);
-  const isWell = members.every(({ status }) => status === 'active') && leads;
+  const hasLeader = members.some(({ is_leader: isLeader }) => isLeader);
+  const isHealthy = members.every(({ status }) => status === 'active') && hasLeader;
   return (
     <>
-      <div role="status"><h2 class="summary" data-well={isWell}>{summary(members)}</h2></div>
-      {lacksMajority(members) && (
+      <div role="status"><h2 class="summary" data-well={isHealthy}>{summary(members)}</h2></div>
+      {lacksQuorum(members) && (
         <p class="advice">
           If they are permanently lost, stop all servers and run <code>kalamdb-server --cluster-recover</code> on the
           most up-to-date one; each server logs its position. Changes that only the lost servers had are lost.
@@ -128,7 +128,7 @@ export function Members({ of: members, groups }: { of: readonly Member[]; groups
       )}
       <ul class="members" aria-label="Servers">
         {[...members].sort((a, b) => Number(a.node_id) - Number(b.node_id)).map((member) =>
-          <One key={member.node_id} member={member} leads={leads} />)}
+          <NodeCard key={member.node_id} member={member} hasLeader={hasLeader} />)}
       </ul>
       <Log groups={groups} />
     </>

@@ -5,7 +5,7 @@ import { States } from '../../parts/States.js';
 import './cluster.css';
 import { Members } from './Members.js';
 import type { Group, Member } from './members.js';
-import { One } from './One.js';
+import { SingleNode } from './SingleNode.js';
 
 const GROUPS = `SELECT group_id, group_type, current_term, committed, last_applied FROM system.cluster_groups
   ORDER BY group_id`;
@@ -18,7 +18,7 @@ export default function Cluster() {
       <States of={members}>
         {(all) => (
           <div class="cluster">
-            {all.length === 1 ? <One node={all[0]!} groups={groups} /> : <Members of={all} groups={groups} />}
+            {all.length === 1 ? <SingleNode node={all[0]!} groups={groups} /> : <Members of={all} groups={groups} />}
           </div>
         )}
       </States>

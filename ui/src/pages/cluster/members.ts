@@ -1,5 +1,5 @@
 // Types for the rows of system.cluster, and helpers that describe the state of the nodes.
-import { count, counted } from '../../data/words.js';
+import { count, counted } from '../../data/format.js';
 
 export interface Member {
   node_id: string;
@@ -38,20 +38,20 @@ export interface Group {
 
 export const nameOf = ({ hostname, node_id: id }: Member): string => hostname ?? `Server ${id}`;
 
-export function lacksMajority(members: readonly Member[]): boolean {
+export function lacksQuorum(members: readonly Member[]): boolean {
   const voters = members.filter(({ role }) => role !== 'learner');
   return voters.length > 0 && voters.filter(({ status }) => status === 'offline').length * 2 >= voters.length;
 }
 
 /** Returns a one-word label for a node's role. `hasLeader` is true if the cluster currently has a leader. */
-export function doing({ status, role }: Member, leads: boolean): string {
+export function roleLabel({ status, role }: Member, hasLeader: boolean): string {
   if (status === 'offline') {
     return 'offline';
   }
   if (role === 'leader') {
     return 'leader';
   }
-  if (!leads) {
+  if (!hasLeader) {
     return 'waiting';
   }
   return role === 'learner' ? 'joining' : 'follower';
@@ -59,11 +59,11 @@ export function doing({ status, role }: Member, leads: boolean): string {
 
 /** Returns a one-sentence summary of the cluster's health. */
 export function summary(members: readonly Member[]): string {
-  const away = members.filter(({ status }) => status === 'offline').map(({ node_id: id }) => id);
+  const down = members.filter(({ status }) => status === 'offline').map(({ node_id: id }) => id);
   const leader = members.find((one) => one.is_leader);
-  if (away.length > 0) {
-    const text = `${away.length > 1 ? `Servers ${away.join(' and ')} are` : `Server ${away[0]} is`} not responding`;
-    return lacksMajority(members) ? `${text}: reads and writes are unavailable` : text;
+  if (down.length > 0) {
+    const text = `${down.length > 1 ? `Servers ${down.join(' and ')} are` : `Server ${down[0]} is`} not responding`;
+    return lacksQuorum(members) ? `${text}: reads and writes are unavailable` : text;
   }
   if (!leader) {
     return 'A leader is being elected';
@@ -75,7 +75,7 @@ export function summary(members: readonly Member[]): string {
 }
 
 /** Returns a short description of a node's replication state. */
-export function pace({ status, replication_lag: lag, files_missing: files }: Member): string {
+export function replicationState({ status, replication_lag: lag, files_missing: files }: Member): string {
   const behind = Number(lag ?? 0);
   if (status === 'joining') {
     return 'joining, not yet a voter';

@@ -1,11 +1,11 @@
 // The "As of" control, which selects the point in time at which a table with history is shown.
 import { useState } from 'preact/hooks';
-import { duration } from '../../data/words.js';
+import { duration } from '../../data/format.js';
 import { Button, Field } from '../../parts/controls.js';
 import { Menu } from '../../parts/Dialog.js';
 import { Form } from '../../parts/Form.js';
-import { Moment } from '../../parts/Time.js';
-import { show } from './place.js';
+import { Timestamp } from '../../parts/Time.js';
+import { show } from './url.js';
 import type { View } from './select.js';
 
 const AGO_SECONDS = [60, 600, 3600, 86_400];
@@ -21,7 +21,7 @@ export function AsOf({ view }: { view: View }) {
   ];
   return (
     <>
-      {asOf && <strong>As of <Moment at={new Date(asOf)} /></strong>}
+      {asOf && <strong>As of <Timestamp at={new Date(asOf)} /></strong>}
       <Menu title="As of…" icon="history" bare={Boolean(asOf)} items={items} />
       {asOf && <Button onClick={() => set()}>Back to now</Button>}
       {typed !== undefined && (

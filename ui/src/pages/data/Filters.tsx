@@ -4,19 +4,19 @@ import type { Table } from '../../data/catalog.js';
 import { Button } from '../../parts/controls.js';
 import { operators, takesValue, type Filter, type Operator } from './select.js';
 
-interface OneProps {
+interface FilterFormProps {
   table: Table;
   filter: Filter;
-  fresh?: boolean;
+  draft?: boolean;
   set: (filter: Filter) => void;
   remove: () => void;
 }
 
-function One({ table, filter, fresh, set, remove }: OneProps) {
+function FilterForm({ table, filter, draft, set, remove }: FilterFormProps) {
   const [typed, setTyped] = useState(filter);
   const value = useRef<HTMLInputElement>(null);
   useEffect(() => setTyped(filter), [filter.column, filter.is, filter.value]);
-  useEffect(() => void (fresh && value.current?.focus()), []);
+  useEffect(() => void (draft && value.current?.focus()), []);
 
   function confirm(next = typed): void {
     setTyped(next);
@@ -58,29 +58,29 @@ function One({ table, filter, fresh, set, remove }: OneProps) {
 }
 
 /** Returns an empty filter for the user to fill in. */
-export const freshFilter = ({ columns }: Table): Filter =>
+export const emptyFilter = ({ columns }: Table): Filter =>
   ({ column: columns.find(({ key }) => !key)?.name ?? columns[0]!.name, is: 'eq', value: '' });
 
-export function Filters({ table, filters, fresh, setFresh, set }: {
+export function Filters({ table, filters, draft, setDraft, set }: {
   table: Table;
   filters: readonly Filter[];
-  fresh?: Filter;
-  setFresh: (filter?: Filter) => void;
+  draft?: Filter;
+  setDraft: (filter?: Filter) => void;
   set: (filters: Filter[]) => void;
 }) {
   return (
     <div class="filters">
       {filters.map((filter, i) => (
-        <One
+        <FilterForm
           key={i} table={table} filter={filter} set={(next) => set(filters.with(i, next))}
           remove={() => set(filters.toSpliced(i, 1))}
         />
       ))}
-      {fresh && (
-        <One
-          key="fresh" fresh table={table} filter={fresh} remove={() => setFresh(undefined)}
+      {draft && (
+        <FilterForm
+          key="fresh" draft table={table} filter={draft} remove={() => setDraft(undefined)}
           set={(next) => {
-            setFresh(undefined);
+            setDraft(undefined);
             set([...filters, next]);
           }}
         />

@@ -2,23 +2,23 @@
 import { core, type QueryResponse } from '@kalamdb/client';
 import { useRef, useState } from 'preact/hooks';
 import { go, href } from '../../app/route.js';
-import { client, heard } from '../../app/server.js';
+import { client, monitor } from '../../app/server.js';
 import { newId } from '../../app/settings.js';
 import { fullName, isSystem, quoteName, quotePath, readCatalog, tables, type Table } from '../../data/catalog.js';
-import { count, counted } from '../../data/words.js';
-import { Act } from '../../parts/Act.js';
+import { count, counted } from '../../data/format.js';
+import { Action } from '../../parts/Action.js';
 import { Button, Field, Select } from '../../parts/controls.js';
 import { Dialog } from '../../parts/Dialog.js';
 import { plainName, sampleOf, type Sample } from './file.js';
 import { kinds, options, type Kind } from './NewTable.js';
-import { nameOf } from './place.js';
+import { nameOf } from './url.js';
 
 interface Chosen extends Sample {
   file: File;
   /** Idempotency key. If the file is sent again, the server skips the rows that it has already imported. */
   key: string;
 }
-interface Told {
+interface ImportResult {
   rows: number;
   /** The rejected rows, each as its row number, line number and reason. */
   refused: string[][];
@@ -49,20 +49,20 @@ function toSql(sample: Sample, name: string, kind: Kind, table?: Table) {
   };
 }
 
-async function send(copy: string, { file, key }: Chosen): Promise<Told> {
+async function send(copy: string, { file, key }: Chosen): Promise<ImportResult> {
   const path = `/v1/api/copy?${new URLSearchParams({ sql: copy }).toString()}`;
-  const { results: [done, refused] } = await heard(client[core].request<QueryResponse>(path, undefined,
+  const { results: [done, refused] } = await monitor(client[core].request<QueryResponse>(path, undefined,
     { idempotencyKey: key, fetch: (url, init) => fetch(url, { ...init, body: file }) }));
   return { rows: done!.row_count, refused: (refused?.rows ?? []) as string[][] };
 }
 
 /** Renders the import dialog. `open` is the open table, which is the default target if its columns match the file. */
-export function Import({ beside, close }: { beside?: Table; close: () => void }) {
+export function Import({ open, close }: { open?: Table; close: () => void }) {
   const [chosen, setChosen] = useState<Chosen>();
   const [name, setName] = useState('');
   const [kind, setKind] = useState<Kind>('private');
-  const [told, setTold] = useState<Told>();
-  const stays = useRef(false);
+  const [result, setResult] = useState<ImportResult>();
+  const staysOpen = useRef(false);
   const ours = tables.value?.filter((one) => !isSystem(one) && /user|shared|stream/.test(one.kind)) ?? [];
   const table = ours.find((one) => nameOf(one).toLowerCase() === name.toLowerCase());
   const unknown = chosen && table && match(chosen, table).unknown;
@@ -72,8 +72,8 @@ export function Import({ beside, close }: { beside?: Table; close: () => void })
   async function choose(file: File): Promise<void> {
     const sample = await sampleOf(file);
     setChosen({ ...sample, file, key: newId() });
-    const fits = beside && ours.includes(beside) && match(sample, beside).unknown === undefined;
-    setName(fits ? nameOf(beside) : `${beside && !isSystem(beside) ? beside.namespace : ours[0]?.namespace ?? 'app'}.${
+    const fits = open && ours.includes(open) && match(sample, open).unknown === undefined;
+    setName(fits ? nameOf(open) : `${open && !isSystem(open) ? open.namespace : ours[0]?.namespace ?? 'app'}.${
       plainName(file.name.replace(/\..*$/, ''))}`);
   }
 
@@ -82,21 +82,21 @@ export function Import({ beside, close }: { beside?: Table; close: () => void })
       await client.query(sql!.create);
       await readCatalog();
     }
-    const answer = await send(sql!.copy, chosen!);
-    if (answer.refused.length > 0) {
-      stays.current = true;
-      setTold(answer);
+    const imported = await send(sql!.copy, chosen!);
+    if (imported.refused.length > 0) {
+      staysOpen.current = true;
+      setResult(imported);
     }
     go(href('data', name));
   }
 
-  if (told) {
+  if (result) {
     return (
-      <Dialog title={`${counted(told.rows, 'row')} imported`} close={close}>
+      <Dialog title={`${counted(result.rows, 'row')} imported`} close={close}>
         <div class="act">
-          <p>{told.refused.length === 1 ? '1 row' : `${count(told.refused.length)} rows`} could not be imported:</p>
+          <p>{result.refused.length === 1 ? '1 row' : `${count(result.refused.length)} rows`} could not be imported:</p>
           <ul class="refused">
-            {told.refused.slice(0, 100).map(([row, line, reason]) => <li key={row}>Line {line}: {reason}</li>)}
+            {result.refused.slice(0, 100).map(([row, line, reason]) => <li key={row}>Line {line}: {reason}</li>)}
           </ul>
           <div class="buttons"><Button main onClick={close}>Close</Button></div>
         </div>
@@ -104,9 +104,9 @@ export function Import({ beside, close }: { beside?: Table; close: () => void })
     );
   }
   return (
-    <Act
+    <Action
       title="Import" wide sql={sql && [sql.create, sql.copy].filter(Boolean).join(';\n')} run={run}
-      close={() => stays.current || close()}
+      close={() => staysOpen.current || close()}
     >
       <div class="field">
         <label for="import">File</label>
@@ -125,6 +125,6 @@ export function Import({ beside, close }: { beside?: Table; close: () => void })
       {unknown !== undefined && (
         <p class="quiet">{name} has no column “{unknown}”. Enter a new name to create a table.</p>
       )}
-    </Act>
+    </Action>
   );
 }

@@ -3,7 +3,7 @@ import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { go, href } from '../../app/route.js';
 import { isSystem, quoteName, readCatalog, tables, type Table } from '../../data/catalog.js';
 import { types } from '../../data/functions.js';
-import { Act } from '../../parts/Act.js';
+import { Action } from '../../parts/Action.js';
 import { Button, Field, Input, named, Select } from '../../parts/controls.js';
 
 interface NewColumn {
@@ -33,8 +33,8 @@ export const histories = ['1 hour', '1 day', '7 days', '30 days'];
 
 const words = { key: 'Primary key', needed: 'Not null' };
 
-const column = (given: Partial<NewColumn> = {}): NewColumn =>
-  ({ name: '', type: 'TEXT', key: false, needed: false, value: '', ...given });
+const column = (overrides: Partial<NewColumn> = {}): NewColumn =>
+  ({ name: '', type: 'TEXT', key: false, needed: false, value: '', ...overrides });
 
 function toSql(space: string, name: string, kind: Kind, history: string, columns: NewColumn[]): string {
   const keys = columns.filter(({ key }) => key).map((one) => quoteName(one.name));
@@ -52,9 +52,9 @@ function toSql(space: string, name: string, kind: Kind, history: string, columns
 }
 
 /** Renders the form. `open` is the open table, whose namespace is the default. */
-export function NewTable({ beside, close }: { beside?: Table; close: () => void }) {
+export function NewTable({ open, close }: { open?: Table; close: () => void }) {
   const spaces = [...new Set(tables.value?.filter((one) => !isSystem(one)).map(({ namespace }) => namespace))];
-  const [space, setSpace] = useState((beside && !isSystem(beside) ? beside.namespace : spaces[0]) ?? 'app');
+  const [space, setSpace] = useState((open && !isSystem(open) ? open.namespace : spaces[0]) ?? 'app');
   const [name, setName] = useState('');
   const [kind, setKind] = useState<Kind>('user');
   const [history, setHistory] = useState('');
@@ -71,7 +71,7 @@ export function NewTable({ beside, close }: { beside?: Table; close: () => void 
   const used = columns.filter((one) => one.name);
 
   return (
-    <Act
+    <Action
       title="Create table" wide close={close}
       sql={name && space && used.length ? toSql(space, name, kind, history, used) : undefined}
       done={() => void readCatalog().then(() => go(href('data', `${space}.${name}`)))}
@@ -95,21 +95,21 @@ export function NewTable({ beside, close }: { beside?: Table; close: () => void 
         <tbody>
           {columns.map((one, i) => (
             <tr key={i}>
-              {(['name', 'type', 'value'] as const).map((what) => (
-                <td key={what}>
+              {(['name', 'type', 'value'] as const).map((field) => (
+                <td key={field}>
                   <Input
-                    aria-label={`${{ name: 'Name', type: 'Type', value: 'Default' }[what]} of column ${i + 1}`}
-                    value={one[what]} list={what === 'type' ? 'types' : undefined}
-                    set={(text) => set(i, { [what]: text })}
+                    aria-label={`${{ name: 'Name', type: 'Type', value: 'Default' }[field]} of column ${i + 1}`}
+                    value={one[field]} list={field === 'type' ? 'types' : undefined}
+                    set={(text) => set(i, { [field]: text })}
                   />
                 </td>
               ))}
-              {(['key', 'needed'] as const).map((what) => (
-                <td key={what}>
+              {(['key', 'needed'] as const).map((field) => (
+                <td key={field}>
                   <input
-                    type="checkbox" aria-label={`${words[what]}: column ${i + 1}`} checked={one[what] || one.key}
-                    disabled={what === 'needed' && one.key}
-                    onChange={(event) => set(i, { [what]: event.currentTarget.checked })}
+                    type="checkbox" aria-label={`${words[field]}: column ${i + 1}`} checked={one[field] || one.key}
+                    disabled={field === 'needed' && one.key}
+                    onChange={(event) => set(i, { [field]: event.currentTarget.checked })}
                   />
                 </td>
               ))}
@@ -126,6 +126,6 @@ export function NewTable({ beside, close }: { beside?: Table; close: () => void 
       </table>
       <datalist id="types">{types.map((one) => <option key={one} value={one} />)}</datalist>
       <div><Button icon="plus" onClick={() => setColumns([...columns, column()])}>Add column</Button></div>
-    </Act>
+    </Action>
   );
 }

@@ -4,10 +4,10 @@ import { isAdmin } from '../../app/session.js';
 import type { Table as DataTable } from '../../data/catalog.js';
 import { useSql } from '../../data/load.js';
 import { userName } from '../../data/users.js';
-import { count } from '../../data/words.js';
+import { count } from '../../data/format.js';
 import { States } from '../../parts/States.js';
 import { Table } from '../../parts/Table.js';
-import { nameOf } from './place.js';
+import { nameOf } from './url.js';
 
 export interface Owner {
   user_id: string;

@@ -6,8 +6,8 @@ import { client } from '../../app/server.js';
 import { fullName, quoteName, type Table as DataTable } from '../../data/catalog.js';
 import { useLoad, useSql } from '../../data/load.js';
 import { userName, useUserId, useUsers } from '../../data/users.js';
-import { counted } from '../../data/words.js';
-import { Do, type Step } from '../../parts/Ask.js';
+import { counted } from '../../data/format.js';
+import { StepForm, type Step } from '../../parts/StepForm.js';
 import { Button, Field } from '../../parts/controls.js';
 import { Grid } from '../../parts/grid/Grid.js';
 import { States } from '../../parts/States.js';
@@ -25,11 +25,11 @@ interface Policy {
 }
 
 /** Maximum number of rows in each of the two previews. */
-const MOST = 200;
+const LIMIT = 200;
 
 const newPolicy = (table: string): Step => ({
   title: 'Create policy',
-  questions: [
+  fields: [
     { name: 'name', label: 'Name' },
     {
       name: 'command', label: 'Command',
@@ -42,12 +42,12 @@ const newPolicy = (table: string): Step => ({
 });
 
 /** Previews the rows that are visible to `user`. The rows are reloaded whenever the `policies` string changes. */
-function Seen({ table, user, policies }: { table: DataTable; user?: string; policies: string }) {
+function Preview({ table, user, policies }: { table: DataTable; user?: string; policies: string }) {
   const name = fullName(table);
   const title = user === undefined ? 'All rows' : `As ${userName(user)}`;
   const found = useLoad(async (signal) => {
     const { results } = await client.query([`SELECT count(*) AS n FROM ${name}`,
-      `SELECT * FROM ${name} ORDER BY ${keysOf(table).map(quoteName).join(', ')} LIMIT ${MOST}`,
+      `SELECT * FROM ${name} ORDER BY ${keysOf(table).map(quoteName).join(', ')} LIMIT ${LIMIT}`,
     ].map((sql) => as(user, sql)).join(';\n'), [], { signal });
     const [total, first] = results as [QueryResult, QueryResult];
     const columns = first.schema!.filter((column) => !/^_(seq|deleted)$/.test(column.name));
@@ -59,7 +59,7 @@ function Seen({ table, user, policies }: { table: DataTable; user?: string; poli
       <States of={found}>
         {({ total, columns, rows }) => (
           <>
-            <p class="quiet num" role="status">{counted(total, 'row')}{total > MOST && `, first ${MOST} shown`}</p>
+            <p class="quiet num" role="status">{counted(total, 'row')}{total > LIMIT && `, first ${LIMIT} shown`}</p>
             {rows.length > 0 && (
               <Grid
                 label={title} columns={columns} rows={rows.length}
@@ -135,13 +135,13 @@ export function Policies({ table }: { table: DataTable }) {
           <Button type="submit" icon="users" disabled={typed !== '' && id === ''}>Show rows</Button>
         </form>
         <div class="sides">
-          <Seen table={table} policies="" />
+          <Preview table={table} policies="" />
           {user === undefined
             ? <p class="quiet">Rows are read as the selected user. The access is recorded in the audit log.</p>
-            : <Seen key={user} table={table} user={user} policies={state} />}
+            : <Preview key={user} table={table} user={user} policies={state} />}
         </div>
       </section>
-      {step && <Do step={step} close={() => setStep(undefined)} />}
+      {step && <StepForm step={step} close={() => setStep(undefined)} />}
     </div>
   );
 }

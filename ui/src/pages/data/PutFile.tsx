@@ -3,10 +3,10 @@
 import type { Row } from '@kalamdb/client';
 import { useState } from 'preact/hooks';
 import { client } from '../../app/server.js';
-import { Act } from '../../parts/Act.js';
+import { Action } from '../../parts/Action.js';
 import { Button } from '../../parts/controls.js';
 import { Progress } from '../../parts/Progress.js';
-import { change as stage, toChanges, written, type Added } from './edits.js';
+import { change as stage, toChanges, markSaved, type Added } from './edits.js';
 import { toRows, type DataRow } from './rows.js';
 import { readRows } from './save.js';
 import type { View } from './select.js';
@@ -33,20 +33,20 @@ export function PutFile({ view, cell, done, close }: {
   });
 
   async function put(): Promise<void> {
-    const { results: [answer] } = await client.queryWithFiles(change!.sql, { file: file! }, [],
+    const { results: [result] } = await client.queryWithFiles(change!.sql, { file: file! }, [],
       ({ percent }) => setSent(percent));
-    const [key] = toRows(answer!);
+    const [key] = toRows(result!);
     if (!key) {
       throw new Error('the row was changed by another user; close this dialog, review the row and try again');
     }
     if (added) {
-      written([{ ...change!, added }]);
+      markSaved([{ ...change!, added }]);
     }
     (await readRows(view, [key])).forEach(done);
   }
 
   return (
-    <Act title="Upload file" wide sql={file && change!.sql} run={put} close={close}>
+    <Action title="Upload file" wide sql={file && change!.sql} run={put} close={close}>
       <div class="field">
         <label for="file">{column}</label>
         <input id="file" type="file" onChange={(event) => setFile(event.currentTarget.files?.[0])} />
@@ -65,6 +65,6 @@ export function PutFile({ view, cell, done, close }: {
         </div>
       )}
       {sent !== undefined && <Progress percent={sent} />}
-    </Act>
+    </Action>
   );
 }

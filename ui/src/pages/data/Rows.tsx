@@ -9,49 +9,49 @@ import { isUser } from '../../app/session.js';
 import { fullName, quoteName } from '../../data/catalog.js';
 import { live, reloads } from '../../data/load.js';
 import { isEmbedding, toText } from '../../data/values.js';
-import { count, counted } from '../../data/words.js';
-import { Act } from '../../parts/Act.js';
+import { count, counted } from '../../data/format.js';
+import { Action } from '../../parts/Action.js';
 import { Button } from '../../parts/controls.js';
 import { Grid } from '../../parts/grid/Grid.js';
-import type { Draft, GridEdits, Place } from '../../parts/grid/props.js';
-import { Bars, Empty, Trouble } from '../../parts/States.js';
+import type { Draft, GridEdits, Position } from '../../parts/grid/props.js';
+import { Skeleton, Empty, ErrorState } from '../../parts/States.js';
 import { Ago } from '../../parts/Time.js';
-import { Clashes } from './Clashes.js';
+import { Conflicts } from './Conflicts.js';
 import * as edits from './edits.js';
-import { Filters, freshFilter } from './Filters.js';
-import { show, whoseRows } from './place.js';
+import { Filters, emptyFilter } from './Filters.js';
+import { show, viewKeyOf } from './url.js';
 import { Owners } from './Owners.js';
 import { PutFile, type FileCell } from './PutFile.js';
-import { openRows, type DataRow, type OpenRows, type Shown } from './rows.js';
+import { openRows, type DataRow, type OpenRows, type RowsState } from './rows.js';
 import { save } from './save.js';
 import { allSql, as, hasVersions, keysOf, orderOf, type Filter, type View } from './select.js';
 
 /** Loads the rows of a view. Returns their current state and a handle for loading more. */
-function useRows(view: View): { now?: Shown; open?: OpenRows } {
-  const [now, setNow] = useState<Shown>();
+function useRows(view: View): { now?: RowsState; open?: OpenRows } {
+  const [now, setNow] = useState<RowsState>();
   const [times, setTimes] = useState(0);
   const open = useRef<OpenRows>(undefined);
-  const what = `${allSql(view)} ${JSON.stringify(orderOf(view))} ${JSON.stringify(view.table.columns)}`;
+  const viewKey = `${allSql(view)} ${JSON.stringify(orderOf(view))} ${JSON.stringify(view.table.columns)}`;
 
   useEffect(() => {
     const opened = openRows(view, {
       follow: live.value && !view.asOf,
-      renew: () => setTimes((n) => n + 1),
-      told: (next) => {
+      reload: () => setTimes((n) => n + 1),
+      onUpdate: (next) => {
         if (next.rows.length > 0 || !next.loading) { // keeps the old rows until the new ones arrive
           setNow(next);
         }
         for (const [key, { row }] of edits.staged.peek().edits) {
           const found = opened.get(key);
           if (found && found.values._seq !== row.values._seq) {
-            edits.meet(view, key, found.values);
+            edits.rebase(view, key, found.values);
           }
         }
       },
     });
     open.current = opened;
     return () => opened.stop();
-  }, [what, live.value, times, reloads.value]);
+  }, [viewKey, live.value, times, reloads.value]);
   return { now, open: open.current };
 }
 
@@ -59,22 +59,22 @@ function useRows(view: View): { now?: Shown; open?: OpenRows } {
 export function Rows({ view, head }: { view: View; head: ComponentChildren }) {
   const { table, filters, by, down, asUser } = view;
   const { now, open } = useRows(view);
-  const whose = asUser === undefined ? '' : `?user_id=${encodeURIComponent(asUser)}`;
-  const [chosen, setChosen] = useState<{ from: number; to: number; at: Place }>();
+  const userQuery = asUser === undefined ? '' : `?user_id=${encodeURIComponent(asUser)}`;
+  const [chosen, setChosen] = useState<{ from: number; to: number; at: Position }>();
   /** The row as it was when the user started to edit a cell, for detecting concurrent changes. */
-  const begun = useRef<DataRow>(undefined);
+  const editedRow = useRef<DataRow>(undefined);
   const [reviewing, setReviewing] = useState(false);
   /** The cell for which the upload dialog is open. */
-  const [putting, setPutting] = useState<FileCell>();
+  const [uploadCell, setUploadCell] = useState<FileCell>();
   /** A newly inserted row that sorts after the rows loaded so far. */
-  const [farther, setFarther] = useState<Row>();
-  useMemo(() => edits.turnTo(whoseRows(view)), []);
+  const [offscreen, setOffscreen] = useState<Row>();
+  useMemo(() => edits.switchView(viewKeyOf(view)), []);
   /** The new filter that the user is filling in. */
   const [filter, setFilter] = useState<Filter>();
   const staged = edits.staged.value;
   const canWrite = hasVersions(table) && !view.asOf && !(table.kind === 'shared' && isUser() && !table.rowSecurity);
-  const clashes = [...staged.edits.values()].filter(({ theirs }) => theirs !== undefined);
-  const waiting = edits.countOf(staged) - clashes.length;
+  const conflicts = [...staged.edits.values()].filter(({ theirs }) => theirs !== undefined);
+  const waiting = edits.countOf(staged) - conflicts.length;
 
   const columns = (now?.columns ?? []).filter(({ name }) => name !== '_seq' && name !== '_deleted');
   const { added } = staged;
@@ -86,10 +86,10 @@ export function Rows({ view, head }: { view: View; head: ComponentChildren }) {
       const newRow = added[row];
       if (newRow) {
         const text = newRow.values[name];
-        const { default: otherwise, nullable } = table.columns.find((one) => one.name === name)!;
-        const needed = !otherwise && !nullable;
+        const { default: fallback, nullable } = table.columns.find((one) => one.name === name)!;
+        const needed = !fallback && !nullable;
         return text === undefined
-          ? { kind: 'new unset', hint: needed ? 'required' : otherwise ?? 'NULL', needed } : { kind: 'new', text };
+          ? { kind: 'new unset', hint: needed ? 'required' : fallback ?? 'NULL', needed } : { kind: 'new', text };
       }
       const edit = staged.edits.get(rowAt(row)?.key ?? '');
       if (edit?.gone) {
@@ -100,25 +100,25 @@ export function Rows({ view, head }: { view: View; head: ComponentChildren }) {
     },
     can: (row, column) => columns[column]!.data_type !== 'File' &&
       (Boolean(added[row]) || !columns[column]!.flags?.includes('pk')),
-    instead(row, column) {
+    openCustom(row, column) {
       const { name, data_type: type } = columns[column]!;
       if (type === 'File') {
-        setPutting({ column: name, added: added[row], row: rowAt(row) });
+        setUploadCell({ column: name, added: added[row], row: rowAt(row) });
       }
       return type === 'File';
     },
     isNew: (row) => Boolean(added[row]),
-    begin: (row) => (begun.current = rowAt(row)),
+    begin: (row) => (editedRow.current = rowAt(row)),
     set(row, column, text) {
       const { name } = columns[column]!;
       if (added[row]) {
         edits.changeAdded(added[row].key, name, text);
       } else {
         const now = rowAt(row)!;
-        const seen = begun.current?.key === now.key ? begun.current : now;
+        const seen = editedRow.current?.key === now.key ? editedRow.current : now;
         edits.change(view, seen, name, text);
         if (seen !== now) {
-          edits.meet(view, now.key, now.values);
+          edits.rebase(view, now.key, now.values);
         }
       }
     },
@@ -126,7 +126,7 @@ export function Rows({ view, head }: { view: View; head: ComponentChildren }) {
       edits.removeAdded(added.slice(from, to + 1).map(({ key }) => key));
       const rows = now!.rows.slice(Math.max(0, from - added.length), Math.max(0, to + 1 - added.length));
       if (rows.length > 0) {
-        edits.toggleGone(rows);
+        edits.toggleDelete(rows);
       }
     },
   };
@@ -145,32 +145,32 @@ export function Rows({ view, head }: { view: View; head: ComponentChildren }) {
    * Similarity search uses the focused cell if it holds an embedding, or else the first embedding in the focused row.
    */
   const at = chosen && rowAt(chosen.at.row);
-  const meaning = at && [columns[chosen.at.column]!, ...columns].find(({ name, data_type: type }) =>
+  const embedding = at && [columns[chosen.at.column]!, ...columns].find(({ name, data_type: type }) =>
     isEmbedding(type) && at.values[name]);
-  function showNear(): void {
-    const { name, data_type: type } = meaning!;
+  function showSimilar(): void {
+    const { name, data_type: type } = embedding!;
     const near = `${quoteName(name)} <=> $1`;
     void openSql(as(asUser, `SELECT ${near} AS distance, * FROM ${fullName(table)}\nORDER BY ${near} LIMIT 20`),
       `Similar in ${table.name}`, [toText(at!.values[name], type)!]);
   }
 
-  function showFarther(): void {
+  function showOffscreen(): void {
     const only = now!.columns.filter(({ name }) => keysOf(table).includes(name)).map(({ name, data_type }): Filter =>
-      ({ column: name, is: 'eq', value: toText(farther![name], data_type)! }));
-    setFarther(undefined);
+      ({ column: name, is: 'eq', value: toText(offscreen![name], data_type)! }));
+    setOffscreen(undefined);
     show({ ...view, filters: only });
   }
 
   useKeys('Data', [
-    { keys: 'f', does: 'Filter', run: () => setFilter(freshFilter(table)) },
-    { keys: 'n', does: 'New row', run: () => canWrite && edits.add() },
-    { keys: '=', does: 'Filter by the value of this cell', run: filterByCell },
-    { keys: 's', does: 'Sort by this column' },
-    { keys: 'Enter', does: 'Edit the cell, or type to replace its value' },
-    { keys: 'Alt', does: 'With a letter: use a shortcut while a cell is selected' },
-    { keys: 'Delete', does: 'Mark or unmark rows for deletion' },
-    { keys: 'Ctrl+Z', does: 'Undo the last edit', run: edits.undo },
-    { keys: 'Ctrl+S', does: 'Review and save changes', run: () => setReviewing(waiting > 0), always: true },
+    { keys: 'f', label: 'Filter', run: () => setFilter(emptyFilter(table)) },
+    { keys: 'n', label: 'New row', run: () => canWrite && edits.add() },
+    { keys: '=', label: 'Filter by the value of this cell', run: filterByCell },
+    { keys: 's', label: 'Sort by this column' },
+    { keys: 'Enter', label: 'Edit the cell, or type to replace its value' },
+    { keys: 'Alt', label: 'With a letter: use a shortcut while a cell is selected' },
+    { keys: 'Delete', label: 'Mark or unmark rows for deletion' },
+    { keys: 'Ctrl+Z', label: 'Undo the last edit', run: edits.undo },
+    { keys: 'Ctrl+S', label: 'Review and save changes', run: () => setReviewing(waiting > 0), always: true },
   ]);
 
   const rows = added.length + (now?.rows.length ?? 0);
@@ -192,18 +192,18 @@ export function Rows({ view, head }: { view: View; head: ComponentChildren }) {
             {`Delete ${counted(chosen.to - chosen.from + 1, 'selected row')}`}
           </Button>
         )}
-        {meaning && <Button title={`Nearest by ${meaning.name}`} onClick={showNear}>Find similar rows</Button>}
-        <Button icon="filter" onClick={() => setFilter(freshFilter(table))}>Filter</Button>
+        {embedding && <Button title={`Nearest by ${embedding.name}`} onClick={showSimilar}>Find similar rows</Button>}
+        <Button icon="filter" onClick={() => setFilter(emptyFilter(table))}>Filter</Button>
         {canWrite && <Button icon="plus" onClick={() => edits.add()}>New row</Button>}
         {(filters.length > 0 || filter) && (
           <Filters
-            table={table} filters={filters} fresh={filter} setFresh={setFilter}
+            table={table} filters={filters} draft={filter} setDraft={setFilter}
             set={(next) => show({ ...view, filters: next })}
           />
         )}
       </header>
-      {now?.error && <Trouble error={now.error} again={() => open?.again()} />}
-      {!now && <Bars />}
+      {now?.error && <ErrorState error={now.error} again={() => open?.again()} />}
+      {!now && <Skeleton />}
       {isEmpty && view.asOf && <Empty title="No rows at that time" />}
       {isEmpty && !view.asOf && (
         <Empty title={empty.title}>
@@ -225,16 +225,16 @@ export function Rows({ view, head }: { view: View; head: ComponentChildren }) {
             by: by ?? orderOf(view)[0]?.column ?? '', down,
             set: (name) => show({ ...view, by: name, down: name === (by ?? orderOf(view)[0]?.column) && !down }),
           }}
-          addressOf={(file) => file.getDownloadUrl(base, table.namespace, table.name) + whose}
-          reveal={added[0]?.key} edits={canWrite ? writing : undefined} near={() => open?.more()}
-          choose={(from, to, at) => setChosen({ from, to, at })}
+          addressOf={(file) => file.getDownloadUrl(base, table.namespace, table.name) + userQuery}
+          reveal={added[0]?.key} edits={canWrite ? writing : undefined} onNearEnd={() => open?.more()}
+          onSelect={(from, to, at) => setChosen({ from, to, at })}
         />
       )}
       <footer class="data-foot">
-        {now && !(now.error && rows === 0) && <Told now={now} />}
+        {now && !(now.error && rows === 0) && <RowCount now={now} />}
         <span class="grow" />
-        {farther && <Button onClick={showFarther}>Show the new row</Button>}
-        {clashes.length > 0 && <Clashes view={view} edits={clashes} />}
+        {offscreen && <Button onClick={showOffscreen}>Show the new row</Button>}
+        {conflicts.length > 0 && <Conflicts view={view} edits={conflicts} />}
         {waiting > 0 && (
           <>
             <strong>{counted(waiting, 'row')} to save</strong>
@@ -243,26 +243,26 @@ export function Rows({ view, head }: { view: View; head: ComponentChildren }) {
           </>
         )}
       </footer>
-      {putting && (
+      {uploadCell && (
         <PutFile
-          view={view} cell={putting} close={() => setPutting(undefined)}
+          view={view} cell={uploadCell} close={() => setUploadCell(undefined)}
           done={(row) => {
             open!.take([row]);
-            setFarther(open!.has(row) ? undefined : row);
+            setOffscreen(open!.has(row) ? undefined : row);
           }}
         />
       )}
       {reviewing && (
-        <Act
+        <Action
           title={`Save ${counted(waiting, 'row')}`} wide sql={edits.toSql(view, edits.toChanges(view, staged))}
-          run={async () => setFarther((await save(view, open!))[0])} close={() => setReviewing(false)}
+          run={async () => setOffscreen((await save(view, open!))[0])} close={() => setReviewing(false)}
         />
       )}
     </>
   );
 }
 
-function Told({ now }: { now: Shown }) {
+function RowCount({ now }: { now: RowsState }) {
   const { rows, ended, cut, total, at, loading } = now;
   let summary = counted(rows.length, 'row');
   if (cut) {

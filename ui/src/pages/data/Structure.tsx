@@ -5,19 +5,19 @@ import { go, href } from '../../app/route.js';
 import { fullName, quoteName, quoteText, tables, type Table as DataTable } from '../../data/catalog.js';
 import { types } from '../../data/functions.js';
 import { useSql } from '../../data/load.js';
-import { counted, duration } from '../../data/words.js';
-import { Copied } from '../../parts/Act.js';
-import { Do, type Answers, type Step } from '../../parts/Ask.js';
+import { counted, duration } from '../../data/format.js';
+import { CodeBlock } from '../../parts/Action.js';
+import { StepForm, type StepValues, type Step } from '../../parts/StepForm.js';
 import { Button } from '../../parts/controls.js';
 import { Menu, type MenuItem } from '../../parts/Dialog.js';
 import { States } from '../../parts/States.js';
 import { Table } from '../../parts/Table.js';
-import { Moment } from '../../parts/Time.js';
+import { Timestamp } from '../../parts/Time.js';
 import { histories } from './NewTable.js';
-import { nameOf } from './place.js';
+import { nameOf } from './url.js';
 import { hasVersions } from './select.js';
 
-interface Described {
+interface ColumnInfo {
   column_name: string;
   data_type: string;
   is_nullable: boolean;
@@ -40,42 +40,42 @@ interface Version {
   created_at: Date;
 }
 
-const readsAll = 'Scans the whole table and blocks writes until it finishes.';
+const scanWarning = 'Scans the whole table and blocks writes until it finishes.';
 
-function constraintOf(column: Described): string {
+function constraintOf(column: ColumnInfo): string {
   if (column.is_primary_key) {
     return 'primary key';
   }
   return column.is_nullable ? '' : 'not null';
 }
 
-function columnSteps(table: string, column: Described): Step[] {
+function columnSteps(table: string, column: ColumnInfo): Step[] {
   const name = quoteName(column.column_name);
   const alter = `ALTER TABLE ${table}`;
   return [
     {
-      title: 'Rename', questions: [{ name: 'to', label: 'New name', value: column.column_name }],
+      title: 'Rename', fields: [{ name: 'to', label: 'New name', value: column.column_name }],
       sql: ({ to }) => `${alter} RENAME COLUMN ${name} TO ${quoteName(to!)}`,
     },
     {
       title: 'Change type',
-      questions: [{ name: 'type', label: 'Type', value: column.data_type, proposals: types, hint: readsAll }],
+      fields: [{ name: 'type', label: 'Type', value: column.data_type, proposals: types, hint: scanWarning }],
       sql: ({ type }) => `${alter} ALTER COLUMN ${name} TYPE ${type}`,
     },
     {
       title: 'Set default',
-      questions: [{
+      fields: [{
         name: 'value', label: 'Default', value: column.column_default ?? '', optional: true,
         hint: 'An expression, such as NOW() or \'new\'. Leave empty for no default.',
       }],
       sql: ({ value }) => `${alter} ALTER COLUMN ${name} ${value ? `SET DEFAULT ${value}` : 'DROP DEFAULT'}`,
     },
     column.is_nullable
-      ? { title: 'Set NOT NULL', about: readsAll, sql: () => `${alter} ALTER COLUMN ${name} SET NOT NULL` }
+      ? { title: 'Set NOT NULL', about: scanWarning, sql: () => `${alter} ALTER COLUMN ${name} SET NOT NULL` }
       : { title: 'Allow NULL', sql: () => `${alter} ALTER COLUMN ${name} DROP NOT NULL` },
     {
       title: 'Comment',
-      questions: [{ name: 'text', label: 'Comment', value: column.column_comment ?? '', optional: true }],
+      fields: [{ name: 'text', label: 'Comment', value: column.column_comment ?? '', optional: true }],
       sql: ({ text }) => `COMMENT ON COLUMN ${table}.${name} IS ${text ? quoteText(text) : 'NULL'}`,
     },
     {
@@ -88,8 +88,8 @@ function columnSteps(table: string, column: Described): Step[] {
 export function Structure({ table }: { table: DataTable }) {
   const name = fullName(table);
   const [step, setStep] = useState<Step>();
-  const isOurs = hasVersions(table);
-  const columns = useSql<Described>(`DESCRIBE TABLE ${name}`);
+  const isEditable = hasVersions(table);
+  const columns = useSql<ColumnInfo>(`DESCRIBE TABLE ${name}`);
   const toItem = (one: Step): MenuItem => ({ title: one.title, danger: one.danger, run: () => setStep(one) });
 
   /**
@@ -104,21 +104,21 @@ export function Structure({ table }: { table: DataTable }) {
 
   const tableSteps: Step[] = [
     {
-      title: 'Rename table', questions: [{ name: 'to', label: 'New name', value: table.name }],
+      title: 'Rename table', fields: [{ name: 'to', label: 'New name', value: table.name }],
       sql: ({ to }) => `ALTER TABLE ${name} RENAME TO ${quoteName(to!)}`,
       then: ({ to }) => leave({ ...table, name: to! }),
     },
     {
-      title: 'Comment on table', questions: [{ name: 'text', label: 'Comment', optional: true }],
+      title: 'Comment on table', fields: [{ name: 'text', label: 'Comment', optional: true }],
       sql: ({ text }) => `COMMENT ON TABLE ${name} IS ${text ? quoteText(text) : 'NULL'}`,
     },
     ...(table.kind !== 'shared' ? [] : [{
       title: 'Change access level',
-      questions: [{
+      fields: [{
         name: 'level', label: 'Readable by',
         options: { PRIVATE: 'service, dba and system', PUBLIC: 'all users', DBA: 'dba and system' },
       }],
-      sql: ({ level }: Answers) => `ALTER TABLE ${name} SET ACCESS LEVEL ${level}`,
+      sql: ({ level }: StepValues) => `ALTER TABLE ${name} SET ACCESS LEVEL ${level}`,
     }]),
     {
       title: 'Truncate table', danger: true, name: table.name,
@@ -136,7 +136,7 @@ export function Structure({ table }: { table: DataTable }) {
       <section>
         <header>
           <h2>Columns</h2><span class="grow" />
-          {isOurs && (
+          {isEditable && (
             <>
               <Button icon="plus" onClick={() => setStep(addColumn(name))}>Add column</Button>
               <Menu title="Table" icon="more" items={tableSteps.map(toItem)} />
@@ -160,8 +160,8 @@ export function Structure({ table }: { table: DataTable }) {
                   title: all.some((one) => one.column_comment) ? 'Comment' : '', wide: true, spare: true,
                   show: (one) => one.column_comment,
                 },
-                ...(isOurs ? [{
-                  title: '', show: (one: Described) => (
+                ...(isEditable ? [{
+                  title: '', show: (one: ColumnInfo) => (
                     <Menu
                       title={`Change ${one.column_name}`} icon="more" bare items={columnSteps(name, one).map(toItem)}
                     />
@@ -172,18 +172,18 @@ export function Structure({ table }: { table: DataTable }) {
           )}
         </States>
       </section>
-      {/user|shared/.test(table.kind) && <History table={table} ask={setStep} />}
-      {isOurs && <Rules table={table} ask={setStep} />}
-      {step && <Do step={step} close={() => setStep(undefined)} />}
+      {/user|shared/.test(table.kind) && <History table={table} start={setStep} />}
+      {isEditable && <Constraints table={table} start={setStep} />}
+      {step && <StepForm step={step} close={() => setStep(undefined)} />}
     </div>
   );
 }
 
-function History({ table, ask }: { table: DataTable; ask: (step: Step) => void }) {
-  const kept = table.historySeconds && duration(table.historySeconds * 1000);
+function History({ table, start }: { table: DataTable; start: (step: Step) => void }) {
+  const retention = table.historySeconds && duration(table.historySeconds * 1000);
   const change: Step = {
     title: 'Change history',
-    questions: [{
+    fields: [{
       name: 'time', label: 'Retention period', value: '7 days', proposals: histories, optional: true,
       hint: 'Leave empty to keep history only for changes by agents.',
     }],
@@ -192,10 +192,10 @@ function History({ table, ask }: { table: DataTable; ask: (step: Step) => void }
   return (
     <section>
       <header>
-        <h2>History</h2><span class="grow" /><Button icon="history" onClick={() => ask(change)}>Change</Button>
+        <h2>History</h2><span class="grow" /><Button icon="history" onClick={() => start(change)}>Change</Button>
       </header>
       <p class="quiet">
-        {kept ? `Earlier row versions are kept for ${kept}. You can view them and undo changes.`
+        {retention ? `Earlier row versions are kept for ${retention}. You can view them and undo changes.`
           : 'History is off. Only changes by agents can be undone.'}
       </p>
     </section>
@@ -204,7 +204,7 @@ function History({ table, ask }: { table: DataTable; ask: (step: Step) => void }
 
 const addColumn = (table: string): Step => ({
   title: 'Add column',
-  questions: [
+  fields: [
     { name: 'name', label: 'Name' },
     { name: 'type', label: 'Type', value: 'TEXT', proposals: types },
     { name: 'value', label: 'Default', optional: true, hint: 'Also applies to existing rows.' },
@@ -219,7 +219,7 @@ const kinds = {
 };
 
 /** Shows the table's indexes, foreign keys, check constraints, schema versions and CREATE TABLE statement. */
-function Rules({ table, ask }: { table: DataTable; ask: (step: Step) => void }) {
+function Constraints({ table, start }: { table: DataTable; start: (step: Step) => void }) {
   const name = fullName(table);
   const indexes = useSql<Index>(`SHOW INDEXES FROM ${name}`);
   const checks = useSql<{ constraint_name: string; check_clause: string }>('SELECT constraint_name, check_clause ' +
@@ -232,7 +232,7 @@ function Rules({ table, ask }: { table: DataTable; ask: (step: Step) => void }) 
 
   const newIndex: Step = {
     title: 'Create index',
-    questions: [
+    fields: [
       { name: 'columns', label: 'Columns', proposals: columns, hint: 'Up to 8, separated by commas.' },
       {
         name: 'kind', label: 'Type', optional: true,
@@ -247,9 +247,9 @@ function Rules({ table, ask }: { table: DataTable; ask: (step: Step) => void }) 
   };
   const newCheck: Step = {
     title: 'Add check',
-    questions: [
+    fields: [
       { name: 'name', label: 'Name' },
-      { name: 'check', label: 'Condition', hint: `For example: n > 0. ${readsAll}` },
+      { name: 'check', label: 'Condition', hint: `For example: n > 0. ${scanWarning}` },
     ],
     sql: ({ name: one, check }) => `ALTER TABLE ${name} ADD CONSTRAINT ${quoteName(one!)} CHECK (${check})`,
   };
@@ -259,7 +259,7 @@ function Rules({ table, ask }: { table: DataTable; ask: (step: Step) => void }) 
       <section>
         <header>
           <h2>Keys and indexes</h2><span class="grow" />
-          <Button icon="plus" onClick={() => ask(newIndex)}>New index</Button>
+          <Button icon="plus" onClick={() => start(newIndex)}>New index</Button>
         </header>
         <States of={indexes} empty={<p class="quiet">No indexes. Every query scans the whole table.</p>}>
           {(all) => (
@@ -279,7 +279,7 @@ function Rules({ table, ask }: { table: DataTable; ask: (step: Step) => void }) 
                   title: '', show: (one) => !one.is_primary && (
                     <Button
                       icon="bin" bare
-                      onClick={() => ask(drop('index', one.index_name.endsWith('_key')
+                      onClick={() => start(drop('index', one.index_name.endsWith('_key')
                         ? `ALTER TABLE ${name} DROP CONSTRAINT ${quoteName(one.index_name)}`
                         : `DROP INDEX ${fullName({ ...table, name: one.index_name })}`))}
                     >
@@ -292,10 +292,10 @@ function Rules({ table, ask }: { table: DataTable; ask: (step: Step) => void }) 
           )}
         </States>
       </section>
-      {/user|shared/.test(table.kind) && <ForeignKeys table={table} ask={ask} />}
+      {/user|shared/.test(table.kind) && <ForeignKeys table={table} start={start} />}
       <section>
         <header>
-          <h2>Checks</h2><span class="grow" /><Button icon="plus" onClick={() => ask(newCheck)}>New check</Button>
+          <h2>Checks</h2><span class="grow" /><Button icon="plus" onClick={() => start(newCheck)}>New check</Button>
         </header>
         <States of={checks} empty={<p class="quiet">No check constraints.</p>}>
           {(all) => (
@@ -307,7 +307,7 @@ function Rules({ table, ask }: { table: DataTable; ask: (step: Step) => void }) 
                 {
                   title: '', show: (one) => (
                     <Button
-                      icon="bin" bare onClick={() => ask(drop('check',
+                      icon="bin" bare onClick={() => start(drop('check',
                         `ALTER TABLE ${name} DROP CONSTRAINT ${quoteName(one.constraint_name)}`))}
                     >
                       {`Drop ${one.constraint_name}`}
@@ -325,7 +325,7 @@ function Rules({ table, ask }: { table: DataTable; ask: (step: Step) => void }) 
       </section>
       <section>
         <header><h2>Definition</h2></header>
-        <States of={statement}>{([made]) => <Copied text={made!.create_statement} label="CREATE TABLE" />}</States>
+        <States of={statement}>{([row]) => <CodeBlock text={row!.create_statement} label="CREATE TABLE" />}</States>
       </section>
     </>
   );
@@ -348,7 +348,7 @@ const FOREIGN_KEYS = `SELECT n.nspname AS namespace, t.relname AS name, c.connam
   ORDER BY n.nspname <> $1 OR t.relname <> $2, 1, 2, 3`;
 
 /** Lists the foreign keys of the table, followed by those that reference it. */
-function ForeignKeys({ table, ask }: { table: DataTable; ask: (step: Step) => void }) {
+function ForeignKeys({ table, start }: { table: DataTable; start: (step: Step) => void }) {
   const keys = useSql<ForeignKey>(FOREIGN_KEYS, [table.namespace, table.name]);
   const isOwn = (key: ForeignKey) => fullName(key) === fullName(table);
   const drop = (key: ForeignKey): Step => ({
@@ -375,7 +375,7 @@ function ForeignKeys({ table, ask }: { table: DataTable; ask: (step: Step) => vo
               },
               {
                 title: '', show: (key) => isOwn(key) && (
-                  <Button icon="bin" bare onClick={() => ask(drop(key))}>{`Drop ${key.constraint_name}`}</Button>
+                  <Button icon="bin" bare onClick={() => start(drop(key))}>{`Drop ${key.constraint_name}`}</Button>
                 ),
               },
             ]}
@@ -406,7 +406,7 @@ function Versions({ of: all }: { of: Version[] }) {
       label="Versions" rows={rows} keyOf={({ number }) => String(number)}
       columns={[
         { title: 'Version', number: true, show: ({ number }) => number },
-        { title: 'Created', show: ({ at }) => <Moment at={at} /> },
+        { title: 'Created', show: ({ at }) => <Timestamp at={at} /> },
         { title: 'Change', wide: true, show: ({ change }) => change },
       ]}
     />

@@ -2,10 +2,10 @@
 import { useState } from 'preact/hooks';
 import { href } from '../../app/route.js';
 import { tables, type Table } from '../../data/catalog.js';
-import { Branches, TableName } from '../../parts/Branches.js';
-import { Bars } from '../../parts/States.js';
+import { TableTree, TableName } from '../../parts/TableTree.js';
+import { Skeleton } from '../../parts/States.js';
 import { Filter } from '../../parts/Table.js';
-import { nameOf } from './place.js';
+import { nameOf } from './url.js';
 
 export function Tables({ open }: { open?: Table }) {
   const [typed, setTyped] = useState('');
@@ -14,14 +14,14 @@ export function Tables({ open }: { open?: Table }) {
     <nav class="tree" aria-label="Tables">
       <Filter label="Search tables" value={typed} set={setTyped} />
       {found ? (
-        <Branches tables={found} isOpen={(inside) => typed !== '' || inside.includes(open!)}>
+        <TableTree tables={found} isOpen={(inside) => typed !== '' || inside.includes(open!)}>
           {(table) => (
             <a class="branch" href={href('data', nameOf(table))} aria-current={table === open ? 'page' : undefined}>
               <TableName table={table} />
             </a>
           )}
-        </Branches>
-      ) : <Bars />}
+        </TableTree>
+      ) : <Skeleton />}
     </nav>
   );
 }

@@ -6,7 +6,7 @@ import { session } from '../../app/session.js';
 import { fullName, quoteName } from '../../data/catalog.js';
 import { toText } from '../../data/values.js';
 import type { DataRow } from './rows.js';
-import { as, isRow, keysOf, literal, type View } from './select.js';
+import { as, matchRow, keysOf, literal, type View } from './select.js';
 
 type Values = Readonly<Record<string, string | null>>;
 
@@ -41,23 +41,23 @@ export function undo(): void {
 export function discard(): void {
   stage(nothing);
 }
-const kept = new Map<string, Staged>();
+const stagedByView = new Map<string, Staged>();
 let current = '';
 /** Switches to the staged edits of another view (table and user). The edits of the previous view are retained. */
-export function turnTo(what: string): void {
+export function switchView(what: string): void {
   if (what !== current) {
-    kept.set(current, staged.peek());
+    stagedByView.set(current, staged.peek());
     current = what;
     before = [];
-    staged.value = kept.get(what) ?? nothing;
-    kept.delete(what);
+    staged.value = stagedByView.get(what) ?? nothing;
+    stagedByView.delete(what);
   }
 }
 
 export const countOf = ({ edits, added }: Staged) => edits.size + added.length;
 
 addEventListener('beforeunload', (event) => {
-  if (session.peek().state === 'in' && [staged.peek(), ...kept.values()].some((one) => countOf(one) > 0)) {
+  if (session.peek().state === 'in' && [staged.peek(), ...stagedByView.values()].some((one) => countOf(one) > 0)) {
     event.preventDefault(); // makes the browser confirm leaving with unsaved edits
   }
 });
@@ -84,11 +84,11 @@ export function change(view: View, row: DataRow, name: string, text: string | nu
 }
 
 /** Marks rows for deletion, or unmarks them if all of them are already marked. */
-export function toggleGone(rows: readonly DataRow[]): void {
+export function toggleDelete(rows: readonly DataRow[]): void {
   const edits = new Map(staged.value.edits);
-  const isBack = rows.every(({ key }) => edits.get(key)?.gone);
+  const isUnmark = rows.every(({ key }) => edits.get(key)?.gone);
   for (const row of rows) {
-    if (isBack) {
+    if (isUnmark) {
       edits.delete(row.key);
     } else {
       edits.set(row.key, { row: edits.get(row.key)?.row ?? row, values: {}, gone: true });
@@ -115,7 +115,7 @@ export function removeAdded(keys: readonly string[]): void {
  * concurrent change affected the same cells, marks the edit as a conflict for the user to resolve. Returns true if the
  * edit still has to be sent and has no conflict.
  */
-export function meet(view: View, key: string, now: Row | null): boolean {
+export function rebase(view: View, key: string, now: Row | null): boolean {
   const edit = staged.value.edits.get(key);
   if (!edit) {
     return false;
@@ -131,15 +131,15 @@ export function meet(view: View, key: string, now: Row | null): boolean {
   const values = Object.fromEntries(left);
   const names = edit.gone ? view.table.columns.map(({ name }) => name).filter((name) => !name.startsWith('_'))
     : Object.keys(values);
-  const clashes = !now || names.some((name) => text(edit.row.values, name) !== text(now, name));
-  const next = clashes ? { ...edit, values, theirs: now }
+  const conflicts = !now || names.some((name) => text(edit.row.values, name) !== text(now, name));
+  const next = conflicts ? { ...edit, values, theirs: now }
     : { ...edit, values, row: { ...edit.row, values: now }, theirs: undefined };
   staged.value = withEdit(key, next);
-  return !clashes;
+  return !conflicts;
 }
 
 /** Resolves a conflict: rebases the staged edit onto the other version if `isOurs`, or else discards the edit. */
-export function settle(key: string, isOurs: boolean): void {
+export function resolve(key: string, isOurs: boolean): void {
   const edit = staged.value.edits.get(key)!;
   const { theirs } = edit;
   stage(withEdit(key, isOurs && theirs
@@ -176,7 +176,7 @@ export function toChanges(view: View, { edits, added }: Staged, params?: string[
   const returning = `RETURNING ${keysOf(table).map(quoteName).join(', ')}`;
   const typeOf = (column: string) => table.columns.find((one) => one.name === column)?.type;
   const changes = [...edits.values()].filter(({ theirs }) => theirs === undefined).map((edit): Change => {
-    const row = isRow(table, edit.row.values, [...new Set([...keysOf(table), '_seq'])]);
+    const row = matchRow(table, edit.row.values, [...new Set([...keysOf(table), '_seq'])]);
     const set = Object.entries(edit.values).map(([column, text]) =>
       `${quoteName(column)} = ${write(text, typeOf(column))}`);
     const sql = edit.gone ? `DELETE FROM ${name} WHERE ${row}`
@@ -202,7 +202,7 @@ export function toSql(view: View, changes: readonly Change[]): string {
 }
 
 /** Removes the changes that were written from the staged edits, which leaves only those that were not applied. */
-export function written(done: readonly Change[]): void {
+export function markSaved(done: readonly Change[]): void {
   const edits = new Map(staged.value.edits);
   done.forEach(({ edit }) => edit && edits.delete(edit.row.key));
   before = [];

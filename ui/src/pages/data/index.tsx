@@ -12,9 +12,9 @@ import { Empty } from '../../parts/States.js';
 import { AsOf } from './AsOf.js';
 import { AsUser } from './AsUser.js';
 import './data.css';
-import { Everybody } from './Everybody.js';
+import { AllUsers } from './AllUsers.js';
 import { Import } from './Import.js';
-import { nameOf, readView, show, whoseRows } from './place.js';
+import { nameOf, readView, show, viewKeyOf } from './url.js';
 import { NewTable } from './NewTable.js';
 import { Policies } from './Policies.js';
 import { Rows } from './Rows.js';
@@ -94,7 +94,7 @@ export default function Data() {
     { title: 'Import a file', icon: 'into', run: () => setImports(true) },
   ] : []));
   const view = table && readView(table);
-  const everybody = part === 'rows' && table?.kind === 'user' && route.value.query.has('everybody');
+  const allUsers = part === 'rows' && table?.kind === 'user' && route.value.query.has('everybody');
 
   return (
     <Page
@@ -109,9 +109,9 @@ export default function Data() {
       <div class="data split" data-open={Boolean(name)}>
         <Tables open={table} />
         <div class="data-work" data-as={view?.asUser ?? view?.asOf}>
-          {view && everybody && <Everybody view={view} head={<Head view={view} />} />}
-          {view && part === 'rows' && !everybody && (
-            <Rows key={whoseRows(view)} view={view} head={<Head view={view} />} />
+          {view && allUsers && <AllUsers view={view} head={<Head view={view} />} />}
+          {view && part === 'rows' && !allUsers && (
+            <Rows key={viewKeyOf(view)} view={view} head={<Head view={view} />} />
           )}
           {view && part !== 'rows' && (
             <>
@@ -135,8 +135,8 @@ export default function Data() {
           )}
         </div>
       </div>
-      {imports && <Import beside={table} close={() => setImports(false)} />}
-      {creates && <NewTable beside={table} close={() => setCreates(false)} />}
+      {imports && <Import open={table} close={() => setImports(false)} />}
+      {creates && <NewTable open={table} close={() => setCreates(false)} />}
     </Page>
   );
 }

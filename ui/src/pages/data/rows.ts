@@ -8,12 +8,12 @@ import type { Column, KalamError, LiveEvent, QueryResult, Row } from '@kalamdb/c
 import { core } from '@kalamdb/client';
 import { compareRows } from '@kalamdb/client/order';
 import { client } from '../../app/server.js';
-import { writtenNow, type LiveRow } from '../../data/follow.js';
+import { changeTimes, type LiveRow } from '../../data/follow.js';
 import { allSql, canBeNull, hasVersions, keysOf, orderOf, pageSql, type Cursor, type View } from './select.js';
 
 export type DataRow = LiveRow;
 
-export interface Shown {
+export interface RowsState {
   columns: readonly Column[];
   rows: readonly DataRow[];
   /** True if all rows have been loaded. */
@@ -55,9 +55,9 @@ const ROWS_MAX = 1000;
 const ACK_MS = 1500;
 const COUNT_EVERY_MS = 5000;
 /** Number of deletions to remember while a page is loading, because the page may have been read before them. */
-const GONE_MAX = 1000;
+const DELETED_MAX = 1000;
 /** Number of deletions to remember otherwise, because the response to a write may arrive after a later deletion. */
-const GONE_MIN = 100;
+const DELETED_MIN = 100;
 
 const versionOf = (row: Row) => BigInt(String(row._seq ?? 0));
 
@@ -66,12 +66,12 @@ export const toRows = ({ schema, rows }: QueryResult): Row[] => rows!.map((cells
 
 export interface OpenOptions {
   follow: boolean;
-  told: (now: Shown) => void;
+  onUpdate: (now: RowsState) => void;
   /** Called if all rows must be reloaded, because the columns changed or the subscription lost track of the changes. */
-  renew: () => void;
+  reload: () => void;
 }
 
-export function openRows(view: View, { follow, told, renew }: OpenOptions): OpenRows {
+export function openRows(view: View, { follow, onUpdate, reload }: OpenOptions): OpenRows {
   const { table } = view;
   const keys = keysOf(table);
   /** False if the table has no primary key, in which case each version of a row counts as a separate row. */
@@ -81,25 +81,25 @@ export function openRows(view: View, { follow, told, renew }: OpenOptions): Open
 
   const rows: DataRow[] = [];
   const known = new Map<string, DataRow>();
-  const gone = new Map<string, bigint>();
-  const now: Shown = { columns: [], rows, ended: false, cut: false, loading: false, at: 0 };
+  const deleted = new Map<string, bigint>();
+  const now: RowsState = { columns: [], rows, ended: false, cut: false, loading: false, at: 0 };
   let compare: (a: Row, b: Row) => number = () => 0;
   let cursor: Cursor = { nulls: false };
   /** Changed rows that sort after the last page and arrived while the next page was loading. */
-  let meanwhile: Row[] = [];
+  let buffered: Row[] = [];
   let frame = 0;
   let counting: ReturnType<typeof setTimeout> | undefined;
   /** Number of rows that were requested through paging. */
-  let asked = 0;
+  let requested = 0;
 
-  function tell(): void {
+  function notify(): void {
     frame ||= requestAnimationFrame(() => {
       frame = 0;
-      told({ ...now, rows: rows.slice() }); // a copy keeps row indexes stable until the next update
+      onUpdate({ ...now, rows: rows.slice() }); // a copy keeps row indexes stable until the next update
     });
   }
 
-  function placeOf(row: Row): number {
+  function positionOf(row: Row): number {
     let [from, to] = [0, rows.length];
     while (from < to) {
       const middle = (from + to) >> 1;
@@ -108,15 +108,15 @@ export function openRows(view: View, { follow, told, renew }: OpenOptions): Open
     return from;
   }
 
-  function takeOut(row: DataRow): void {
+  function unlink(row: DataRow): void {
     known.delete(row.key);
-    rows.splice(placeOf(row.values), 1);
+    rows.splice(positionOf(row.values), 1);
   }
 
   /** Drops excess rows that live changes added beyond the scrolled range. Paging loads them again when needed. */
   function trim(): void {
-    if (hasVersions(table) && !now.loading && rows.length > asked + 2 * AHEAD_MAX) {
-      rows.splice(asked + AHEAD_MAX).forEach(({ key }) => known.delete(key));
+    if (hasVersions(table) && !now.loading && rows.length > requested + 2 * AHEAD_MAX) {
+      rows.splice(requested + AHEAD_MAX).forEach(({ key }) => known.delete(key));
       const last = rows.at(-1)!.values;
       cursor = { nulls: canBeNull(view) && last[view.by!] === null, last };
       now.ended = false;
@@ -126,31 +126,31 @@ export function openRows(view: View, { follow, told, renew }: OpenOptions): Open
   /**
    * Inserts or updates a row, unless a newer version is known. If `isLive` is true, its changed cells are highlighted.
    */
-  function put(values: Row, wet: boolean): void {
+  function put(values: Row, isLive: boolean): void {
     const key = keyOf(values);
     const old = known.get(key);
     const version = versionOf(values);
-    if (version <= (gone.get(key) ?? -1n) || (old && version <= versionOf(old.values))) {
+    if (version <= (deleted.get(key) ?? -1n) || (old && version <= versionOf(old.values))) {
       return;
     }
-    if (wet) {
+    if (isLive) {
       now.at = Date.now();
     }
-    const row = { key, values, written: wet ? writtenNow(now.columns, values, old) : old?.written ?? {} };
+    const row = { key, values, written: isLive ? changeTimes(now.columns, values, old) : old?.written ?? {} };
     if (old && compare(old.values, values) === 0) {
-      rows[placeOf(values)] = row;
+      rows[positionOf(values)] = row;
       known.set(key, row);
       return;
     }
     if (old) {
-      takeOut(old);
+      unlink(old);
     }
     if (!now.ended && (!cursor.last || compare(values, cursor.last) > 0)) {
       if (now.loading) {
-        meanwhile.push(values);
+        buffered.push(values);
       }
     } else {
-      rows.splice(placeOf(values), 0, row);
+      rows.splice(positionOf(values), 0, row);
       known.set(key, row);
     }
   }
@@ -158,12 +158,12 @@ export function openRows(view: View, { follow, told, renew }: OpenOptions): Open
   function remove(values: Row): void {
     const key = keyOf(values);
     const old = known.get(key);
-    gone.set(key, versionOf(values));
-    while (gone.size > (now.loading ? GONE_MAX : GONE_MIN)) {
-      gone.delete(gone.keys().next().value!);
+    deleted.set(key, versionOf(values));
+    while (deleted.size > (now.loading ? DELETED_MAX : DELETED_MIN)) {
+      deleted.delete(deleted.keys().next().value!);
     }
     if (old && versionOf(old.values) <= versionOf(values)) {
-      takeOut(old);
+      unlink(old);
     }
     now.at = Date.now();
   }
@@ -178,8 +178,8 @@ export function openRows(view: View, { follow, told, renew }: OpenOptions): Open
   }
 
   async function readPage(): Promise<void> {
-    const most = Math.min(PAGE_MAX, Math.ceil(PAGE_CELLS / table.columns.length));
-    const limit = Math.min(Math.max(rows.length, PAGE_MIN), most);
+    const maxRows = Math.min(PAGE_MAX, Math.ceil(PAGE_CELLS / table.columns.length));
+    const limit = Math.min(Math.max(rows.length, PAGE_MIN), maxRows);
     let page = await read(pageSql(view, cursor, limit));
     let isLast = page.length < limit;
     let { nulls } = cursor;
@@ -191,9 +191,9 @@ export function openRows(view: View, { follow, told, renew }: OpenOptions): Open
     }
     cursor = { nulls, last: page.at(-1) ?? cursor.last };
     now.ended = isLast;
-    asked = Math.max(asked, rows.length + page.length);
+    requested = Math.max(requested, rows.length + page.length);
     page.forEach((row) => put(row, false));
-    meanwhile.forEach((row) => put(row, true));
+    buffered.forEach((row) => put(row, true));
   }
 
   /** Loads only the first rows of a view or system table, which has no row versions to page by. */
@@ -209,8 +209,8 @@ export function openRows(view: View, { follow, told, renew }: OpenOptions): Open
       return;
     }
     now.loading = true;
-    meanwhile = [];
-    tell();
+    buffered = [];
+    notify();
     try {
       await (hasVersions(table) ? readPage() : readFirst());
       now.error = undefined;
@@ -219,7 +219,7 @@ export function openRows(view: View, { follow, told, renew }: OpenOptions): Open
     }
     now.loading = false;
     if (!stopped.signal.aborted) {
-      tell();
+      notify();
       count();
       refill();
     }
@@ -241,25 +241,25 @@ export function openRows(view: View, { follow, told, renew }: OpenOptions): Open
       counting = undefined; // later changes may need another count
       try {
         now.total = Number((await read(allSql(view, 'count(*) AS n')))[0]!.n);
-        tell();
+        notify();
       } catch {
         // Loading the rows reports the same error.
       }
     }, wait);
   }
 
-  function hear(event: LiveEvent): void {
+  function onEvent(event: LiveEvent): void {
     if (event.type === 'subscription_ack') {
       const columns = JSON.stringify(event.schema);
       if (event.resync || (acknowledged && acknowledged !== columns)) {
-        renew();
+        reload();
       }
       acknowledged = columns;
     } else if (event.type === 'initial_data_batch') { // Changes that were missed while the connection was down.
       if (hasKey) {
         event.rows.forEach((row) => put(row, true));
       } else if (event.rows.length > 0) {
-        renew(); // without a key, the replaced versions are unknown
+        reload(); // without a key, the replaced versions are unknown
       }
     } else if (event.type === 'change' && event.change_type !== 'flush') {
       if ('rows' in event) {
@@ -276,16 +276,16 @@ export function openRows(view: View, { follow, told, renew }: OpenOptions): Open
         refill();
       }
     }
-    tell();
+    notify();
   }
 
   let acknowledged: string | undefined;
   const subscription = follow && hasVersions(table)
-    ? client[core].live.subscribe({ sql: allSql(view), lastRows: 0 }, hear) : undefined;
+    ? client[core].live.subscribe({ sql: allSql(view), lastRows: 0 }, onEvent) : undefined;
   const late = new Promise((done) => setTimeout(done, ACK_MS, 'late'));
-  void Promise.race([subscription?.ready, late]).catch(() => undefined).then((what) => {
-    if (what === 'late') {
-      subscription!.ready.then(() => stopped.signal.aborted || renew(), () => undefined);
+  void Promise.race([subscription?.ready, late]).catch(() => undefined).then((outcome) => {
+    if (outcome === 'late') {
+      subscription!.ready.then(() => stopped.signal.aborted || reload(), () => undefined);
     }
     return more();
   });
@@ -297,11 +297,11 @@ export function openRows(view: View, { follow, told, renew }: OpenOptions): Open
     has: (row) => known.has(keyOf(row)),
     take: (found) => {
       found.forEach((row) => put(row, true));
-      tell();
+      notify();
     },
     drop: (found) => {
       found.forEach(remove);
-      tell();
+      notify();
     },
     stop() {
       stopped.abort();

@@ -1,9 +1,9 @@
 // Saves the staged edits, and detects rows that were changed concurrently.
 import type { KalamError, QueryResult, Row } from '@kalamdb/client';
-import { client, look } from '../../app/server.js';
+import { client, checkHealth } from '../../app/server.js';
 import { newId } from '../../app/settings.js';
 import { reloads } from '../../data/load.js';
-import { isAtomic, meet, staged, toChanges, written, type Change } from './edits.js';
+import { isAtomic, rebase, staged, toChanges, markSaved, type Change } from './edits.js';
 import { toRows, type OpenRows } from './rows.js';
 import { keysOf, rowSql, type View } from './select.js';
 
@@ -24,7 +24,7 @@ async function send(view: View, changes: readonly Change[], params: string[]): P
       if (!idempotencyKey || !(error as KalamError).retryable || i === TRIES) {
         throw error;
       }
-      await look();
+      await checkHealth();
     }
   }
 }
@@ -43,17 +43,17 @@ export async function readRows(view: View, keys: readonly Row[]): Promise<Row[]>
  * inserted rows that are outside the loaded range.
  */
 export async function save(view: View, open: OpenRows): Promise<Row[]> {
-  const farther: Row[] = [];
+  const offscreen: Row[] = [];
   for (let i = 0; i < TRIES; i++) {
     const params: string[] = [];
     const changes = toChanges(view, staged.value, params);
     if (changes.length === 0) {
       break;
     }
-    const answers = await send(view, changes, params);
-    const isDone = (_: Change, at: number) => answers[at]!.row_count > 0;
+    const results = await send(view, changes, params);
+    const isDone = (_: Change, at: number) => results[at]!.row_count > 0;
     const done = changes.filter(isDone);
-    const keysAt = (at: number) => ('rows' in answers[at]! ? toRows(answers[at]) : []);
+    const keysAt = (at: number) => ('rows' in results[at]! ? toRows(results[at]) : []);
     const read = (isAdded: boolean) =>
       readRows(view, changes.flatMap((change, at) => (Boolean(change.added) === isAdded ? keysAt(at) : [])));
     const [changed, added] = await Promise.all([read(false), read(true)]).catch(() => {
@@ -61,23 +61,23 @@ export async function save(view: View, open: OpenRows): Promise<Row[]> {
       return [[], []];
     });
     open.take([...changed, ...added]);
-    farther.push(...added.filter((row) => !open.has(row)));
+    offscreen.push(...added.filter((row) => !open.has(row)));
     const isNew = keysOf(view.table)[0] === '_seq'; // without a key, each version counts as a separate row
     open.drop(done.flatMap(({ edit }) => (edit && (edit.gone || isNew) ? [edit.row.values] : [])));
-    written(done);
+    markSaved(done);
 
     const missed = changes.filter((change, at) => !isDone(change, at));
-    const free = await Promise.all(missed.map(async (change) => {
+    const retryable = await Promise.all(missed.map(async (change) => {
       const { row, gone } = change.edit!;
       const [now = null] = await readRows(view, [row.values]);
       if (!now && gone) {
-        written([change]); // another client deleted the row first
+        markSaved([change]); // another client deleted the row first
       }
-      return meet(view, row.key, now);
+      return rebase(view, row.key, now);
     }));
-    if (!free.includes(true)) {
+    if (!retryable.includes(true)) {
       break;
     }
   }
-  return farther;
+  return offscreen;
 }

@@ -78,8 +78,8 @@ const inView = ({ asUser, asOf }: View, sql: string) =>
   as(asUser, asOf ? `${sql} AS OF TIMESTAMP ${quoteText(asOf)}` : sql);
 
 /** Returns a SELECT of all rows that match the view, for a subscription or a count. */
-export const allSql = (view: View, what = '*') => inView(view,
-  `SELECT ${what} FROM ${fullName(view.table)}${where(view.filters.map((filter) => condition(view.table, filter)))}`);
+export const allSql = (view: View, list = '*') => inView(view,
+  `SELECT ${list} FROM ${fullName(view.table)}${where(view.filters.map((filter) => condition(view.table, filter)))}`);
 
 /** Returns the sort keys of a view. NULLs come last in both directions. */
 export function orderOf({ table, by, down }: View): OrderKey[] {
@@ -124,9 +124,9 @@ const valueOf = (table: Table, row: Row, name: string) => {
 };
 
 /** Returns a WHERE condition that matches exactly this row. */
-export const isRow = (table: Table, row: Row, names = keysOf(table)) =>
+export const matchRow = (table: Table, row: Row, names = keysOf(table)) =>
   names.map((name) => `${quoteName(name)} = ${valueOf(table, row, name)}`).join(' AND ');
 
 /** Returns a SELECT of the current version of one row. */
 export const rowSql = ({ table, asUser }: View, row: Row) =>
-  as(asUser, `SELECT * FROM ${fullName(table)} WHERE ${isRow(table, row)}`);
+  as(asUser, `SELECT * FROM ${fullName(table)} WHERE ${matchRow(table, row)}`);

@@ -3,15 +3,15 @@ import type { ComponentChildren } from 'preact';
 import { useState } from 'preact/hooks';
 import { href } from '../../app/route.js';
 import { useSql } from '../../data/load.js';
-import { duration, moment } from '../../data/words.js';
-import { doingOf, isActive, titleOf, type Job } from '../../data/work.js';
-import { Act } from '../../parts/Act.js';
+import { duration, formatTime } from '../../data/format.js';
+import { summaryOf, isActive, titleOf, type Job } from '../../data/jobs.js';
+import { Action } from '../../parts/Action.js';
 import { Button } from '../../parts/controls.js';
 import { Progress } from '../../parts/Progress.js';
-import { Facts, Panel } from '../../parts/Table.js';
-import { Moment, Until } from '../../parts/Time.js';
-import { inSpan } from '../../parts/When.js';
-import { againOf } from '../../data/tasks.js';
+import { Properties, Panel } from '../../parts/Table.js';
+import { Timestamp, Until } from '../../parts/Time.js';
+import { spanQuery } from '../../parts/TimeRange.js';
+import { rerunSql } from '../../data/tasks.js';
 import { userName } from '../../data/users.js';
 
 const AROUND_MS = 1000;
@@ -31,13 +31,13 @@ function Log({ job: { job_id: id, started_at: from, finished_at: to } }: { job: 
   return (
     <section>
       <header class="with-acts">
-        <h2>Log</h2><span class="grow" /><a href={href('logs') + inSpan(span)}>View server log</a>
+        <h2>Log</h2><span class="grow" /><a href={href('logs') + spanQuery(span)}>View server log</a>
       </header>
       {lines.value?.length === 0 && <p class="quiet">No log entries</p>}
       <ul class="plain mono">
         {lines.value?.map(({ timestamp, level, message }, i) => (
           <li key={i}>
-            <span class="quiet">{moment(new Date(timestamp)).text.slice(11)}</span>{' '}
+            <span class="quiet">{formatTime(new Date(timestamp)).text.slice(11)}</span>{' '}
             <span class={level === 'ERROR' ? 'bad' : 'quiet'}>{level.toLowerCase()}</span> {message}
           </li>
         ))}
@@ -47,7 +47,7 @@ function Log({ job: { job_id: id, started_at: from, finished_at: to } }: { job: 
 }
 
 /** Returns the job parameters that are worth showing, keyed by their labels. */
-function askedOf({ parameters }: Job): Record<string, ComponentChildren> {
+function paramsOf({ parameters }: Job): Record<string, ComponentChildren> {
   const { table_id: table, user_id: user, namespace, path, storage } = (parameters ?? {}) as Record<string, string>;
   return {
     Table: table && <a href={href('data', table)}>{table}</a>,
@@ -60,23 +60,23 @@ function askedOf({ parameters }: Job): Record<string, ComponentChildren> {
 
 export function Detail({ job, again }: { job: Job; again: () => void }) {
   const [act, setAct] = useState<'kill' | 'again'>();
-  const does = doingOf(job);
-  const repeat = againOf(job);
+  const summary = summaryOf(job);
+  const repeat = rerunSql(job);
   const { started_at: from, finished_at: to } = job;
   return (
     <Panel title={titleOf(job)} back={href('jobs')}>
       {job.progress !== null && <Progress percent={job.progress} />}
-      {does && <p>{does}</p>}
+      {summary && <p>{summary}</p>}
       {job.exception_trace && <p class="bad">{job.exception_trace}</p>}
-      <Facts
+      <Properties
         of={{
-          ...askedOf(job),
+          ...paramsOf(job),
           Status: job.status,
           Attempt: job.retry_count > 0 ? `${job.retry_count + 1} of ${job.max_retries + 1}` : undefined,
           'Next attempt': job.next_try_at && <>in <Until at={job.next_try_at} /></>,
-          Created: <Moment at={job.created_at} />,
-          Started: from && <Moment at={from} />,
-          Finished: to && <Moment at={to} />,
+          Created: <Timestamp at={job.created_at} />,
+          Started: from && <Timestamp at={from} />,
+          Finished: to && <Timestamp at={to} />,
           Duration: from && to ? duration(+to - +from) : undefined,
           ID: <code>{job.job_id}</code>,
         }}
@@ -87,13 +87,13 @@ export function Detail({ job, again }: { job: Job; again: () => void }) {
       </div>
       {from && <Log key={job.status} job={job} />}
       {act === 'kill' && (
-        <Act
+        <Action
           title="Kill job" danger sql={`KILL JOB '${job.job_id}'`} done={again} close={() => setAct(undefined)}
         >
           <p>The job stops immediately. Its unfinished work is not applied.</p>
-        </Act>
+        </Action>
       )}
-      {act === 'again' && <Act title="Run again" sql={repeat} done={again} close={() => setAct(undefined)} />}
+      {act === 'again' && <Action title="Run again" sql={repeat} done={again} close={() => setAct(undefined)} />}
     </Panel>
   );
 }

@@ -3,8 +3,8 @@ import { useState } from 'preact/hooks';
 import { useCommands } from '../../app/commands.js';
 import { href, route } from '../../app/route.js';
 import { useSql } from '../../data/load.js';
-import { day, duration } from '../../data/words.js';
-import { copiesRunning, doingOf, isActive, titleOf, type Job, type Running as Statement } from '../../data/work.js';
+import { day, duration } from '../../data/format.js';
+import { copiesRunning, summaryOf, isActive, titleOf, type Job, type Running as Statement } from '../../data/jobs.js';
 import { Page } from '../../frame/Page.js';
 import { Button, Choice } from '../../parts/controls.js';
 import { Menu } from '../../parts/Dialog.js';
@@ -19,7 +19,7 @@ import { Detail } from './Detail.js';
 const JOBS_MAX = 1000; // the server retains at most this many finished jobs
 
 type Shown = 'all' | 'active' | 'failed';
-const shows: Record<Shown, (job: Job) => boolean> = {
+const filters: Record<Shown, (job: Job) => boolean> = {
   all: () => true,
   active: isActive,
   failed: ({ status }) => status === 'failed',
@@ -28,7 +28,7 @@ const shows: Record<Shown, (job: Job) => boolean> = {
 const ranks = ['running', 'retrying', 'queued'];
 const rankOf = ({ status }: Job) => (ranks.includes(status) ? ranks.indexOf(status) : ranks.length);
 
-function Took({ job: { started_at: from, finished_at: to } }: { job: Job }) {
+function Duration({ job: { started_at: from, finished_at: to } }: { job: Job }) {
   const now = useNow();
   if (!from) {
     return <>{'–'}</>;
@@ -66,7 +66,7 @@ export default function Jobs() {
   const [id] = route.value.rest;
   const open = jobs.value?.find((job) => job.job_id === id);
   const words = typed.toLowerCase();
-  const fits = (job: Job) => shows[shown](job) &&
+  const matches = (job: Job) => filters[shown](job) &&
     `${titleOf(job)} ${job.job_id} ${job.message} ${job.exception_trace}`.toLowerCase().includes(words);
   const items = (Object.keys(tasks) as Task[]).map((one) =>
     ({ title: `${tasks[one].title}…`, danger: one === 'restore', run: () => setTask(one) }));
@@ -94,7 +94,7 @@ export default function Jobs() {
         )}
       >
         {(all) => {
-          const rows = all.filter(fits).sort((a, b) => rankOf(a) - rankOf(b));
+          const rows = all.filter(matches).sort((a, b) => rankOf(a) - rankOf(b));
           return rows.length === 0 ? <p class="quiet">No matching jobs</p> : (
             <Table
               label="Jobs" rows={rows} keyOf={(job) => job.job_id} open={id}
@@ -107,9 +107,9 @@ export default function Jobs() {
                   title: 'Details', wide: true, spare: true,
                   show: (job) => (job.exception_trace && job.status !== 'completed'
                     ? <span title={job.exception_trace}>{job.exception_trace}</span>
-                    : <span class="quiet" title={job.message ?? ''}>{doingOf(job)}</span>),
+                    : <span class="quiet" title={job.message ?? ''}>{summaryOf(job)}</span>),
                 },
-                { title: 'Duration', number: true, spare: true, show: (job) => <Took job={job} /> },
+                { title: 'Duration', number: true, spare: true, show: (job) => <Duration job={job} /> },
                 { title: 'Created', show: (job) => <Ago at={job.created_at} />, sort: (job) => +job.created_at },
               ]}
             />

@@ -4,8 +4,8 @@ import { openSql } from '../../app/openSql.js';
 import { href } from '../../app/route.js';
 import { quoteText } from '../../data/catalog.js';
 import { userName } from '../../data/users.js';
-import { bytes, count, counted, programOf } from '../../data/words.js';
-import { Act, Copied } from '../../parts/Act.js';
+import { bytes, count, counted, clientName } from '../../data/format.js';
+import { Action, CodeBlock } from '../../parts/Action.js';
 import { Button } from '../../parts/controls.js';
 import { Panel, Table } from '../../parts/Table.js';
 import { Ago } from '../../parts/Time.js';
@@ -17,8 +17,8 @@ const KILLED_MAX = 500; // maximum number of KILL statements per request
 const states: Record<string, string> = { active: 'active', loading: 'loading', catching_up: 'catching up' };
 
 /** Shows the client and address of a subscription's session. A password or the local root token has no session. */
-const With = ({ of: { user_agent: agent, client_addr: address } }: { of: Subscription }) => (
-  <span class="quiet" title={`${agent ?? ''} ${address ?? ''}`}>{agent ? programOf(agent) : address}</span>
+const Client = ({ of: { user_agent: agent, client_addr: address } }: { of: Subscription }) => (
+  <span class="quiet" title={`${agent ?? ''} ${address ?? ''}`}>{agent ? clientName(agent) : address}</span>
 );
 
 export function Detail({ group, by, again }: { group: Group; by: By; again: () => void }) {
@@ -30,7 +30,7 @@ export function Detail({ group, by, again }: { group: Group; by: By; again: () =
     <Panel title={by === 'user' ? userName(title) : 'Live query'} back={href('live', by)}>
       {by !== 'user' && (
         <>
-          <Copied text={first.query} />
+          <CodeBlock text={first.query} />
           <p class="quiet">
             {first.kind === 'rows' ? 'Each row change is evaluated individually.'
               : 'The query runs again whenever its tables change.'}
@@ -57,7 +57,7 @@ export function Detail({ group, by, again }: { group: Group; by: By; again: () =
           by === 'user'
             ? { title: 'Query', wide: true, show: ({ query }) => <code title={query}>{query}</code> }
             : { title: 'User', show: ({ user_id: user }) => <a href={href('users', user)}>{userName(user)}</a> },
-          ...(by === 'user' ? [] : [{ title: 'Client', wide: true, show: (one: Subscription) => <With of={one} /> }]),
+          ...(by === 'user' ? [] : [{ title: 'Client', wide: true, show: (one: Subscription) => <Client of={one} /> }]),
           { title: 'Started', show: ({ created_at: at }) => <Ago at={at} /> },
           { title: 'Changes', number: true, show: ({ changes }) => count(Number(changes)) },
           ...(members.some((one) => one.queued_bytes !== '0')
@@ -71,7 +71,7 @@ export function Detail({ group, by, again }: { group: Group; by: By; again: () =
       />
       {members.length > SHOWN && <p class="quiet">Showing the first {SHOWN} of {count(members.length)}</p>}
       {killing && (
-        <Act
+        <Action
           title={killing.length === 1 ? 'Kill live query' : `Kill ${killing.length} live queries`} danger
           sql={killing.map(({ live_id: id }) => `KILL LIVE QUERY ${quoteText(id)}`).join(';\n')}
           done={again} close={() => kill(undefined)}
@@ -80,7 +80,7 @@ export function Detail({ group, by, again }: { group: Group; by: By; again: () =
             {killing.length === 1 ? userName(killing[0]!.user_id) : counted(killing.length, 'subscription')}
             {' '}will receive an error. The client can subscribe again.
           </p>
-        </Act>
+        </Action>
       )}
     </Panel>
   );

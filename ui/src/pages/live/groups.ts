@@ -42,7 +42,7 @@ export interface Group {
 }
 
 /** Returns a short hash of a string. */
-function shortOf(text: string): string {
+function hashOf(text: string): string {
   let hash = 5381n;
   for (let i = 0; i < text.length; i++) {
     hash = BigInt.asUintN(64, hash * 33n ^ BigInt(text.charCodeAt(i)));
@@ -73,7 +73,7 @@ export function group(all: readonly Subscription[], by: By): Group[] {
     }
   }
   return [...found].map(([key, members]) => ({
-    key: by === 'query' ? shortOf(key) : key,
+    key: by === 'query' ? hashOf(key) : key,
     title: by === 'user' ? key : members[0]!.query,
     members,
     pace: sum(members, ({ pace }) => pace),
@@ -86,7 +86,7 @@ export function group(all: readonly Subscription[], by: By): Group[] {
 }
 
 /** Returns a function that adds to each subscription its rate of changes since the previous call. */
-export function usePace(): (rows: Omit<Subscription, 'pace'>[]) => Subscription[] {
+export function useChangeRate(): (rows: Omit<Subscription, 'pace'>[]) => Subscription[] {
   const before = useRef({ at: 0, changes: new Map<string, number>() });
   return (rows) => {
     const { at, changes } = before.current;
@@ -100,18 +100,18 @@ export function usePace(): (rows: Omit<Subscription, 'pace'>[]) => Subscription[
 }
 
 /** Freezes the order of rows while the pointer is over the list, so that rows do not move under it. */
-export function useCalm<T extends { key: string }>(): {
+export function useStableOrder<T extends { key: string }>(): {
   order: (rows: T[]) => T[];
   hold: { onPointerEnter: () => void; onPointerLeave: () => void };
 } {
   const held = useRef(false);
-  const places = useRef(new Map<string, number>());
+  const ranks = useRef(new Map<string, number>());
   return {
     order(rows) {
-      const place = ({ key }: T) => places.current.get(key) ?? Infinity;
-      const ordered = held.current ? [...rows].sort((a, b) => (place(a) < place(b) ? -1 : Number(place(a) > place(b))))
+      const rank = ({ key }: T) => ranks.current.get(key) ?? Infinity;
+      const ordered = held.current ? [...rows].sort((a, b) => (rank(a) < rank(b) ? -1 : Number(rank(a) > rank(b))))
         : rows;
-      places.current = new Map(ordered.map(({ key }, i) => [key, i]));
+      ranks.current = new Map(ordered.map(({ key }, i) => [key, i]));
       return ordered;
     },
     hold: { onPointerEnter: () => (held.current = true), onPointerLeave: () => (held.current = false) },

@@ -2,22 +2,22 @@
 import { useMemo, useState } from 'preact/hooks';
 import { go, href, route } from '../../app/route.js';
 import { client } from '../../app/server.js';
-import { rates, recent, useHistory, worst, levels, type Sample } from '../../data/history.js';
+import { rates, recentMean, useHistory, recentMax, levels, type Sample } from '../../data/history.js';
 import { useLoad } from '../../data/load.js';
 import { userName, useUserId } from '../../data/users.js';
-import { bytes, count, duration, rate } from '../../data/words.js';
+import { bytes, count, duration, rate } from '../../data/format.js';
 import { Page } from '../../frame/Page.js';
-import { Copied } from '../../parts/Act.js';
+import { CodeBlock } from '../../parts/Action.js';
 import { Choice } from '../../parts/controls.js';
 import { Empty, States } from '../../parts/States.js';
 import { Filter, Table, type TableColumn } from '../../parts/Table.js';
 import { Ago } from '../../parts/Time.js';
 import { Detail } from './Detail.js';
-import { group, useCalm, usePace, type By, type Group } from './groups.js';
+import { group, useStableOrder, useChangeRate, type By, type Group } from './groups.js';
 
-const FIGURES = ['live_clients', 'live_messages_delivered', 'live_event_us_p99', 'live_stalled_clients'];
+const METRICS = ['live_clients', 'live_messages_delivered', 'live_event_us_p99', 'live_stalled_clients'];
 /** Uses an outer join, because a client that authenticated with a password or the local root token has no session. */
-const LISTED = `SELECT l.live_id, l.connection_id, l.user_id, l.query, l.options, l.status, l.kind, l.changes,
+const LIST_SQL = `SELECT l.live_id, l.connection_id, l.user_id, l.query, l.options, l.status, l.kind, l.changes,
     l.rows, l.run_us, l.queued_bytes, l.created_at, l.last_update, s.client_addr, s.user_agent
   FROM system.live AS l LEFT JOIN system.sessions AS s ON s.session_id = l.session_id`;
 const EXAMPLE = `client.live('SELECT * FROM chat.messages',
@@ -25,16 +25,16 @@ const EXAMPLE = `client.live('SELECT * FROM chat.messages',
 const SHOWN = 500;
 
 /** Shows totals and rates for all subscriptions. */
-function Sum({ samples, subscriptions }: { samples: Sample[]; subscriptions: number }) {
+function Totals({ samples, subscriptions }: { samples: Sample[]; subscriptions: number }) {
   const last = samples.at(-1)!;
-  const late = worst(levels(samples, 'live_event_us_p99'));
+  const latency = recentMax(levels(samples, 'live_event_us_p99'));
   const stalled = last.live_stalled_clients!;
   return (
     <p class="sum">
       <b>{count(subscriptions)}</b> {subscriptions === 1 ? 'subscription' : 'subscriptions'} from{' '}
       <b>{count(last.live_clients!)}</b> {last.live_clients === 1 ? 'client' : 'clients'}
-      <span><b>{rate(recent(rates(samples, 'live_messages_delivered')))}</b> events per second</span>
-      {late !== undefined && <span><b>{duration(late / 1000)}</b> delivery latency (p99)</span>}
+      <span><b>{rate(recentMean(rates(samples, 'live_messages_delivered')))}</b> events per second</span>
+      {latency !== undefined && <span><b>{duration(latency / 1000)}</b> delivery latency (p99)</span>}
       {stalled > 0 && (
         <span class="bad"><b>{count(stalled)}</b> {stalled === 1 ? 'client is' : 'clients are'} lagging</span>
       )}
@@ -79,16 +79,16 @@ const columnsOf = (by: By): TableColumn<Group>[] => [
 ];
 
 export default function LiveQueries() {
-  const withPace = usePace();
-  const all = useLoad(async (signal) => withPace(await client.sql(LISTED, [], { signal })), [], { live: true });
-  const samples = useHistory(FIGURES);
+  const withRate = useChangeRate();
+  const all = useLoad(async (signal) => withRate(await client.sql(LIST_SQL, [], { signal })), [], { live: true });
+  const samples = useHistory(METRICS);
   const [typed, setTyped] = useState('');
   const [by = 'query', key] = route.value.rest as [By?, string?];
   const words = typed.toLowerCase();
   const { id } = useUserId(typed);
   const groups = useMemo(() => group((all.value ?? []).filter(({ query, user_id: user }) =>
     user === id || `${query} ${user}`.toLowerCase().includes(words)), by), [all.value, by, words, id]);
-  const { order, hold } = useCalm<Group>();
+  const { order, hold } = useStableOrder<Group>();
   const open = groups.find((one) => one.key === key);
 
   return (
@@ -101,7 +101,7 @@ export default function LiveQueries() {
             of={{ query: 'By query', user: 'By user', each: 'Ungrouped' }}
           />
           {samples.value && samples.value.length > 0 && (
-            <Sum samples={samples.value} subscriptions={all.value.length} />
+            <Totals samples={samples.value} subscriptions={all.value.length} />
           )}
         </>
       )}
@@ -113,7 +113,7 @@ export default function LiveQueries() {
               A live query sends row changes to its client. In the <a href={href('sql')}>SQL editor</a>, turn on
               Live for any SELECT. In an application, use:
             </p>
-            <Copied label="Example" text={EXAMPLE} />
+            <CodeBlock label="Example" text={EXAMPLE} />
           </Empty>
         )}
       >

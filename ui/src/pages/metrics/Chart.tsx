@@ -4,8 +4,8 @@ import { useEffect, useRef } from 'preact/hooks';
 import uPlot from 'uplot';
 import 'uplot/dist/uPlot.min.css';
 import { theme } from '../../app/settings.js';
-import { beginOf, type Point } from '../../data/history.js';
-import { moment } from '../../data/words.js';
+import { chartStart, type Point } from '../../data/history.js';
+import { formatTime } from '../../data/format.js';
 
 export interface Line {
   title: string;
@@ -27,13 +27,13 @@ interface ChartProps {
 }
 
 /** Index of the sample under the cursor, shared by all charts. */
-const pointed = signal<number | undefined>();
+const cursorIndex = signal<number | undefined>();
 
 const HEIGHT = 132;
 const MINUTE = 60;
 const DRAGGED_PX = 4;
-const COLOURS = ['--ink', '--second', '--third', '--fourth', '--quiet'];
-const colourOf = (line: Line, i: number) => (line.bad ? '--bad' : COLOURS[i % COLOURS.length]!);
+const COLORS = ['--ink', '--second', '--third', '--fourth', '--quiet'];
+const colorOf = (line: Line, i: number) => (line.bad ? '--bad' : COLORS[i % COLORS.length]!);
 
 /** Resolves a CSS color variable to its value in the current theme. */
 function resolve(element: HTMLElement, name: string): string {
@@ -56,8 +56,8 @@ const dataOf = (lines: readonly Line[]): uPlot.AlignedData => [
 const LABEL_SHARE = 0.05;
 
 function draw(element: HTMLElement, { lines, show, zoom, least = 0 }: ChartProps, beginning: () => number): uPlot {
-  const colour = (name: string) => resolve(element, name);
-  const quiet = { stroke: colour('--quiet'), font: '11px system-ui', ticks: { show: false } };
+  const color = (name: string) => resolve(element, name);
+  const quiet = { stroke: color('--quiet'), font: '11px system-ui', ticks: { show: false } };
   return new uPlot({
     width: element.clientWidth,
     height: HEIGHT,
@@ -76,18 +76,18 @@ function draw(element: HTMLElement, { lines, show, zoom, least = 0 }: ChartProps
           if (Math.min(x!.max! - at, at - x!.min!) < (x!.max! - x!.min!) * LABEL_SHARE) {
             return '';
           }
-          return moment(new Date(at * 1000)).text.slice(11, step < MINUTE ? 19 : 16);
+          return formatTime(new Date(at * 1000)).text.slice(11, step < MINUTE ? 19 : 16);
         }),
       },
       {
-        ...quiet, size: 58, space: 34, grid: { stroke: colour('--line'), width: 1 }, values: (_, all) => all.map(show),
+        ...quiet, size: 58, space: 34, grid: { stroke: color('--line'), width: 1 }, values: (_, all) => all.map(show),
       },
     ],
     series: [{}, ...lines.flatMap((line, i) => (!isDrawn(line) ? [] : {
-      label: line.title, stroke: colour(colourOf(line, i)), width: 1.5, points: { show: false },
+      label: line.title, stroke: color(colorOf(line, i)), width: 1.5, points: { show: false },
     }))],
     hooks: {
-      setCursor: [({ cursor: { idx } }) => (pointed.value = idx ?? undefined)],
+      setCursor: [({ cursor: { idx } }) => (cursorIndex.value = idx ?? undefined)],
       setSelect: [(plot) => {
         const { left, width } = plot.select;
         if (width > DRAGGED_PX && plot.cursor.event) { // only the dragged chart, not the synced ones
@@ -102,7 +102,7 @@ function draw(element: HTMLElement, { lines, show, zoom, least = 0 }: ChartProps
 
 /** Moves the cursor of all charts between samples with the arrow, Home and End keys. */
 function move(event: KeyboardEvent, plot: uPlot, last: number): void {
-  const now = pointed.value ?? last;
+  const now = cursorIndex.value ?? last;
   const to = { ArrowLeft: now - 1, ArrowRight: now + 1, Home: 0, End: last }[event.key];
   if (to !== undefined) {
     event.preventDefault();
@@ -113,7 +113,7 @@ function move(event: KeyboardEvent, plot: uPlot, last: number): void {
 
 /** Shows the legend with the values at the cursor, or the latest values if there is no cursor. */
 function Values({ title, lines, show }: ChartProps) {
-  const at = pointed.value ?? lines[0]!.points.length - 1;
+  const at = cursorIndex.value ?? lines[0]!.points.length - 1;
   return (
     <table class="values" aria-label={title}>
       <tbody>
@@ -121,7 +121,7 @@ function Values({ title, lines, show }: ChartProps) {
           const value = line.points[at]?.value;
           return (
             <tr key={line.title}>
-              <th scope="row"><i style={{ background: `var(${colourOf(line, i)})` }} />{line.title}</th>
+              <th scope="row"><i style={{ background: `var(${colorOf(line, i)})` }} />{line.title}</th>
               <td>{value === null || value === undefined ? '–' : show(value)}</td>
             </tr>
           );
@@ -144,7 +144,7 @@ export function Chart(props: ChartProps) {
       plot.current?.destroy();
       plot.current = draw(element, latest.current, () => {
         const { part, lines: [{ points }] } = latest.current as ChartProps & { lines: [Line] };
-        return part ? points[0]!.at : beginOf(points);
+        return part ? points[0]!.at : chartStart(points);
       });
     };
     again();
@@ -165,14 +165,14 @@ export function Chart(props: ChartProps) {
 
   const { points } = props.lines[0]!;
   const last = points.length - 1;
-  const place = Math.min(pointed.value ?? last, last);
+  const index = Math.min(cursorIndex.value ?? last, last);
   return (
     <section class="chart">
       <header><h3>{props.title}</h3><Values {...props} /></header>
       <div
         ref={host} role="slider" tabIndex={0} aria-label={`${props.title}, time`}
-        aria-valuemin={0} aria-valuemax={last} aria-valuenow={place}
-        aria-valuetext={moment(new Date(points[place]!.at)).text.slice(11)}
+        aria-valuemin={0} aria-valuemax={last} aria-valuenow={index}
+        aria-valuetext={formatTime(new Date(points[index]!.at)).text.slice(11)}
         onKeyDown={(event) => move(event, plot.current!, last)}
       />
     </section>

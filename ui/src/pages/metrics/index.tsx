@@ -3,15 +3,15 @@ import { useMemo, useRef, useState } from 'preact/hooks';
 import { useKeys } from '../../app/keys.js';
 import { href } from '../../app/route.js';
 import { levels, rates, useHistory, type Point, type Sample } from '../../data/history.js';
-import { bytes, count, duration, moment, rate } from '../../data/words.js';
+import { bytes, count, duration, formatTime, rate } from '../../data/format.js';
 import { Page } from '../../frame/Page.js';
 import { Button, Choice } from '../../parts/controls.js';
 import { Empty, States } from '../../parts/States.js';
-import { inSpan, type Span } from '../../parts/When.js';
+import { spanQuery, type Span } from '../../parts/TimeRange.js';
 import { Chart, type Line } from './Chart.js';
 import './metrics.css';
 
-interface ChartOf {
+interface ChartSpec {
   title: string;
   show: (value: number) => string;
   least?: number;
@@ -25,7 +25,7 @@ const micros = (us: number) => (us ? duration(us / 1000) : '0');
 const percent = (n: number) => `${Math.round(n)} %`;
 const times = (of: string) => ({ p99: `${of}_us_p99`, median: `${of}_us_p50` });
 
-const groups: Record<string, ChartOf[]> = {
+const groups: Record<string, ChartSpec[]> = {
   Workload: [
     {
       title: 'Requests per second', show: rate,
@@ -71,21 +71,21 @@ const groups: Record<string, ChartOf[]> = {
   ],
 };
 
-const figures = [...new Set(Object.values(groups).flat().flatMap(({ lines }) => Object.values(lines)))];
-const grows = (figure: string) =>
-  /_total$|_delivered$|^topic_messages_/.test(figure) && figure !== 'open_files_total';
-const isBad = (figure: string) => /5xx|stalled|slow/.test(figure);
+const metrics = [...new Set(Object.values(groups).flat().flatMap(({ lines }) => Object.values(lines)))];
+const isCounter = (metric: string) =>
+  /_total$|_delivered$|^topic_messages_/.test(metric) && metric !== 'open_files_total';
+const isBad = (metric: string) => /5xx|stalled|slow/.test(metric);
 
-function linesOf(samples: readonly Sample[], { lines, show }: ChartOf): Line[] {
-  const of = (figure: string): Point[] => grows(figure) ? rates(samples, figure) : levels(samples, figure).slice(1);
-  return Object.entries(lines).map(([title, figure]) => ({ title, points: of(figure), bad: isBad(figure) }))
-    .filter((line) => show !== bytes || isThere([line])); // hides size series that are always zero
+function linesOf(samples: readonly Sample[], { lines, show }: ChartSpec): Line[] {
+  const of = (metric: string): Point[] => isCounter(metric) ? rates(samples, metric) : levels(samples, metric).slice(1);
+  return Object.entries(lines).map(([title, metric]) => ({ title, points: of(metric), bad: isBad(metric) }))
+    .filter((line) => show !== bytes || hasData([line])); // hides size series that are always zero
 }
-const isThere = (lines: Line[]) => lines.some(({ points }) => points.some(({ value }) => value));
+const hasData = (lines: Line[]) => lines.some(({ points }) => points.some(({ value }) => value));
 
 const MINUTE_MS = 60_000;
 const PART_MIN_MS = 20_000; // three samples plus the preceding one, for rates
-const clock = (at: Date) => moment(at).text.slice(11);
+const clock = (at: Date) => formatTime(at).text.slice(11);
 const spans = { 5: '5 minutes', 15: '15 minutes', 60: '1 hour' };
 
 function Charts({ samples, ...rest }: {
@@ -96,7 +96,7 @@ function Charts({ samples, ...rest }: {
   const drawn = useMemo(() => Object.entries(groups).map(([title, charts]) => ({
     title,
     charts: charts.map((chart) => ({ ...chart, lines: linesOf(samples, chart) }))
-      .filter(({ optional, lines }) => !optional || isThere(lines)),
+      .filter(({ optional, lines }) => !optional || hasData(lines)),
   })).filter(({ charts }) => charts.length > 0), [samples]);
   return drawn.map(({ title, charts }) => (
     <section key={title} class="metrics" aria-label={title}>
@@ -107,7 +107,7 @@ function Charts({ samples, ...rest }: {
 }
 
 export default function Metrics() {
-  const samples = useHistory(figures);
+  const samples = useHistory(metrics);
   const [span, setSpan] = useState<'5' | '15' | '60'>('15');
   const [part, setPart] = useState<Span>();
   const shown = useMemo(() => {
@@ -116,7 +116,7 @@ export default function Metrics() {
     return all.filter(({ at }) => at >= +from && (!to || at <= +to));
   }, [samples.value, span, part]);
   const zoom = useRef((from: Date, to: Date) => setPart({ from, to: new Date(Math.max(+to, +from + PART_MIN_MS)) }));
-  useKeys('Charts', part ? [{ keys: 'Escape', does: 'Reset zoom', run: () => setPart(undefined) }] : []);
+  useKeys('Charts', part ? [{ keys: 'Escape', label: 'Reset zoom', run: () => setPart(undefined) }] : []);
   return (
     <Page
       title="Metrics" follows tools={(
@@ -131,7 +131,7 @@ export default function Metrics() {
             <span class="part">
               <b class="num">{clock(part.from)} to {clock(part.to)}</b>
               <Button bare icon="close" keys="Escape" onClick={() => setPart(undefined)}>Reset zoom</Button>
-              <a href={href('logs') + inSpan(part)}>View server log</a>
+              <a href={href('logs') + spanQuery(part)}>View server log</a>
             </span>
           ) : <span class="quiet hint">Drag on a chart to zoom in</span>}
         </>

@@ -4,7 +4,7 @@ import { Icon } from '../../parts/Icon.js';
 import { Since } from '../../parts/Time.js';
 
 /** Link labels, keyed by the first segment of the target route. */
-const ways: Record<string, string> = {
+const linkLabels: Record<string, string> = {
   topics: 'Open topic', jobs: 'Open job', backups: 'Open backups', storage: 'Open storage',
   logs: 'Open server log', live: 'Open live queries',
   cluster: 'Open cluster',
@@ -20,7 +20,7 @@ export function Problems({ of: problems }: { of: readonly Problem[] }) {
             <p><strong>{message}</strong>{since && <span class="quiet"> for <Since at={since} /></span>}</p>
             <p class="quiet">{advice}</p>
           </div>
-          <a class="button" href={`#/${page}`} title={sql}>{ways[page.split('/')[0]!] ?? 'Open'}</a>
+          <a class="button" href={`#/${page}`} title={sql}>{linkLabels[page.split('/')[0]!] ?? 'Open'}</a>
         </li>
       ))}
     </ul>

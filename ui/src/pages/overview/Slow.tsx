@@ -1,7 +1,7 @@
 // Lists the slowest statements among the recent requests.
 import { useSql } from '../../data/load.js';
 import { openPlan, slowest, type SlowRun } from '../../data/slow.js';
-import { count, duration } from '../../data/words.js';
+import { count, duration } from '../../data/format.js';
 import { States } from '../../parts/States.js';
 import { Table } from '../../parts/Table.js';
 
@@ -27,7 +27,7 @@ export function Slow() {
                   </button>
                 ),
               },
-              { title: 'Max time', number: true, show: ({ most }) => duration(most) },
+              { title: 'Max time', number: true, show: ({ maxMs }) => duration(maxMs) },
               { title: 'Calls', number: true, show: ({ runs }) => count(runs) },
             ]}
           />

@@ -1,29 +1,29 @@
 // The Overview page: current problems, the metrics of the last hour, and failed, slow and running work.
 import { openSql } from '../../app/openSql.js';
-import { away } from '../../app/server.js';
-import { FIRST } from '../../data/first.js';
-import { levels, rates, recent, useHistory, worst, type Point, type Sample } from '../../data/history.js';
+import { outage } from '../../app/server.js';
+import { STARTER_SQL } from '../../data/starter.js';
+import { levels, rates, recentMean, useHistory, recentMax, type Point, type Sample } from '../../data/history.js';
 import { useSql } from '../../data/load.js';
 import { useProblems } from '../../data/problems.js';
-import { bytes, counted, duration, rate } from '../../data/words.js';
+import { bytes, counted, duration, rate } from '../../data/format.js';
 import { Page } from '../../frame/Page.js';
-import { Copied } from '../../parts/Act.js';
+import { CodeBlock } from '../../parts/Action.js';
 import { Button } from '../../parts/controls.js';
-import { Curve } from '../../parts/Curve.js';
+import { Sparkline } from '../../parts/Sparkline.js';
 import { States } from '../../parts/States.js';
 import { Failures } from './Failures.js';
-import { Failed, Now } from './Now.js';
+import { FailedJobs, RunningNow } from './Activity.js';
 import './overview.css';
 import { Problems } from './Problems.js';
 import { Slow } from './Slow.js';
 
-const FIGURES = [
+const METRICS = [
   'commits_total', 'commit_us_p99', 'live_messages_delivered', 'active_subscriptions', 'http_requests_total',
   'http_4xx_total', 'http_5xx_total', 'http_request_us_p99', 'memory_rss_bytes', 'cpu_usage_percent',
   'store_disk_bytes',
 ];
 
-interface Figure {
+interface Metric {
   title: string;
   points: Point[];
   show: (value: number) => string;
@@ -32,16 +32,16 @@ interface Figure {
   note: string;
 }
 
-const slowest = (us: number | undefined) => us === undefined ? '' : `p99 ${duration(us / 1000)}`;
+const p99Note = (us: number | undefined) => us === undefined ? '' : `p99 ${duration(us / 1000)}`;
 const sum = (a: readonly Point[], b: readonly Point[]): Point[] =>
   a.map(({ at, value }, i) => ({ at, value: value === null ? null : value + (b[i]!.value ?? 0) }));
 
-function figuresOf(samples: Sample[], free?: number): Figure[] {
+function metricsOf(samples: Sample[], free?: number): Metric[] {
   const last = samples.at(-1)!;
   return [
     {
       title: 'Requests per second', points: rates(samples, 'http_requests_total'), show: rate, mean: true,
-      note: slowest(worst(levels(samples, 'http_request_us_p99'))),
+      note: p99Note(recentMax(levels(samples, 'http_request_us_p99'))),
     },
     {
       title: 'Failed requests per second', show: rate, mean: true, note: 'client and server errors',
@@ -49,7 +49,7 @@ function figuresOf(samples: Sample[], free?: number): Figure[] {
     },
     {
       title: 'Commits per second', points: rates(samples, 'commits_total'), show: rate, mean: true,
-      note: slowest(worst(levels(samples, 'commit_us_p99'))),
+      note: p99Note(recentMax(levels(samples, 'commit_us_p99'))),
     },
     {
       title: 'Live events per second', points: rates(samples, 'live_messages_delivered'), show: rate, mean: true,
@@ -66,14 +66,14 @@ function figuresOf(samples: Sample[], free?: number): Figure[] {
   ];
 }
 
-function Figures({ samples, free }: { samples: Sample[]; free?: number }) {
+function Metrics({ samples, free }: { samples: Sample[]; free?: number }) {
   return (
     <div class="figures">
-      {figuresOf(samples, free).map(({ title, points, show, mean, note }) => (
+      {metricsOf(samples, free).map(({ title, points, show, mean, note }) => (
         <section key={title}>
           <h3>{title}</h3>
-          <p><b class="num">{show(mean ? recent(points) : points.at(-1)?.value ?? 0)}</b> <small>{note}</small></p>
-          <Curve label={title} points={points} show={show} />
+          <p><b class="num">{show(mean ? recentMean(points) : points.at(-1)?.value ?? 0)}</b> <small>{note}</small></p>
+          <Sparkline label={title} points={points} show={show} />
         </section>
       ))}
     </div>
@@ -90,7 +90,7 @@ function Headline({ nodes, problems }: { nodes: Node[]; problems: number }) {
   const health = problems > 0 ? counted(problems, 'problem') : 'Healthy';
   return (
     <div class="headline">
-      <h2>{away.value ? 'Not responding' : health}</h2>
+      <h2>{outage.value ? 'Not responding' : health}</h2>
       <p class="quiet">
         up {duration(Number(up) * 1000)} · {version} · {nodes.length === 1 ? '1 server' : `${nodes.length} servers`}
       </p>
@@ -99,15 +99,15 @@ function Headline({ nodes, problems }: { nodes: Node[]; problems: number }) {
 }
 
 /** Shows the starter script on a server that has no tables. */
-function First() {
+function GetStarted() {
   return (
     <section class="first">
       <h2>No tables yet</h2>
       <p>
         Start with a table that has private rows for each user, and a live query that shows their changes.
       </p>
-      <Copied text={FIRST} />
-      <Button main icon="sql" onClick={() => void openSql(FIRST, 'First table')}>Open in SQL</Button>
+      <CodeBlock text={STARTER_SQL} />
+      <Button main icon="sql" onClick={() => void openSql(STARTER_SQL, 'First table')}>Open in SQL</Button>
     </section>
   );
 }
@@ -122,7 +122,7 @@ const STORED = `SELECT
   (SELECT metric_value FROM system.stats WHERE metric_name = 'disk_free_bytes') AS free`;
 
 export default function Overview() {
-  const samples = useHistory(FIGURES);
+  const samples = useHistory(METRICS);
   const nodes = useSql<Node>('SELECT version, uptime_seconds FROM system.cluster', [], { live: true });
   const problems = useProblems();
   const stored = useSql<Stored>(STORED, [], { live: true }).value?.[0];
@@ -137,11 +137,11 @@ export default function Overview() {
             </>
           )}
         </States>
-        {stored?.tables === '0' && <First />}
+        {stored?.tables === '0' && <GetStarted />}
         <States of={samples} empty={<p class="quiet">Collecting metrics…</p>}>
-          {(all) => <Figures samples={all} free={Number(stored?.free)} />}
+          {(all) => <Metrics samples={all} free={Number(stored?.free)} />}
         </States>
-        <div class="columns"><Failures /><Slow /><div><Now /><Failed /></div></div>
+        <div class="columns"><Failures /><Slow /><div><RunningNow /><FailedJobs /></div></div>
       </div>
     </Page>
   );

@@ -1,16 +1,16 @@
 // Shows the server's EXPLAIN output. Index lookups are highlighted as fast, and full scans and sorts as slow.
-const told = /(index [^\s:,;]+|primary key|rows by _seq|\bsorted\b|archived files read|gave up|read whole)/i;
+const highlighted = /(index [^\s:,;]+|primary key|rows by _seq|\bsorted\b|archived files read|gave up|read whole)/i;
 // Matches lines about access paths that were rejected or abandoned, which are not highlighted.
-const isPassedBy = (line: string) => /^\s*(Not taken|Given up|Or,)/.test(line);
-const isQuick = (part: string) => /^(index|primary)/i.test(part);
+const isUnusedPath = (line: string) => /^\s*(Not taken|Given up|Or,)/.test(line);
+const isFast = (part: string) => /^(index|primary)/i.test(part);
 
 export function Plan({ lines }: { lines: string[] }) {
   return (
     <pre class="plan" tabIndex={0} aria-label="Plan">
       {lines.map((line, at) => (
         <span key={at}>
-          {isPassedBy(line) ? line : line.split(told).map((part, i) =>
-            (i % 2 ? <mark key={i} class={isQuick(part) ? 'quick' : 'slow'}>{part}</mark> : part))}
+          {isUnusedPath(line) ? line : line.split(highlighted).map((part, i) =>
+            (i % 2 ? <mark key={i} class={isFast(part) ? 'quick' : 'slow'}>{part}</mark> : part))}
           {'\n'}
         </span>
       ))}

@@ -7,14 +7,14 @@ import { session } from '../../app/session.js';
 import { fullName, tables } from '../../data/catalog.js';
 import { userName } from '../../data/users.js';
 import { timestamp } from '../../data/values.js';
-import { counted, duration } from '../../data/words.js';
+import { counted, duration } from '../../data/format.js';
 import { Button } from '../../parts/controls.js';
 import { Menu } from '../../parts/Dialog.js';
 import { Grid } from '../../parts/grid/Grid.js';
 import { Pulse } from '../../parts/Pulse.js';
-import { Empty, Trouble } from '../../parts/States.js';
+import { Empty, ErrorState } from '../../parts/States.js';
 import { useNow } from '../../parts/Time.js';
-import { layOut } from '../../parts/Value.js';
+import { formatJson } from '../../parts/Value.js';
 import { download, formats, tableOf, type Exported } from './export.js';
 import { Plan } from './Plan.js';
 import { ROWS_MAX, shownColumns, type Outcome } from './run.js';
@@ -48,7 +48,7 @@ function Rows({ outcome }: { outcome: Outcome }) {
   const rowCount = cut ? `Showing the first ${counted(ROWS_MAX, 'row')}` : counted(rows!.length, 'row');
   return (
     <>
-      <div class="told" role="status">
+      <div class="result-status" role="status">
         <strong class="num">
           {isPlan ? 'Plan' : rowCount}
         </strong>
@@ -72,10 +72,10 @@ function Rows({ outcome }: { outcome: Outcome }) {
   );
 }
 
-function One({ outcome }: { outcome: Outcome }) {
+function StatementResult({ outcome }: { outcome: Outcome }) {
   switch (outcome.state) {
     case 'failed':
-      return <Trouble error={outcome.error!} />;
+      return <ErrorState error={outcome.error!} />;
     case 'running':
       return null;
     case 'waiting':
@@ -101,7 +101,7 @@ function describe(event: LiveEvent): [string, string] {
 }
 
 /** Lists the events of a live query, newest first. */
-function Events({ events }: { events: readonly studio.Told[] }) {
+function Events({ events }: { events: readonly studio.LoggedEvent[] }) {
   return (
     <ol class="events" tabIndex={0} aria-label="Events">
       {events.toReversed().map(({ at, event }, i) => {
@@ -114,7 +114,7 @@ function Events({ events }: { events: readonly studio.Told[] }) {
                 <b data-kind={kind}>{kind}</b>
                 <code>{text}</code>
               </summary>
-              {text && <pre>{layOut(text)}</pre>}
+              {text && <pre>{formatJson(text)}</pre>}
             </details>
           </li>
         );
@@ -128,9 +128,9 @@ function Live({ live }: { live: studio.LiveResult }) {
   const now = useNow();
   const { columns, rows, error, at, state, sql, changes } = live;
   if (error) {
-    return <Trouble error={error} />;
+    return <ErrorState error={error} />;
   }
-  const { following, beside } = studio.result.value;
+  const { following, lastWrite } = studio.result.value;
   const on = following !== undefined;
   const shown = shownColumns(columns, sql);
   const result = {
@@ -141,7 +141,7 @@ function Live({ live }: { live: studio.LiveResult }) {
   const lastChange = since < 2000 ? 'changed just now' : `last change ${duration(since)} ago`;
   return (
     <>
-      <div class="told">
+      <div class="result-status">
         {on
           ? <b class="now"><i key={changes} class="dot beat" />{state === 'away' ? 'Reconnecting' : 'Live'}</b>
           : <b class="quiet">Stopped</b>}
@@ -150,12 +150,12 @@ function Live({ live }: { live: studio.LiveResult }) {
           {at ? lastChange : 'no changes yet'}
         </span>
         <span class="grow" />
-        {beside?.message && <span class="quiet" role="status">{beside.message}</span>}
+        {lastWrite?.message && <span class="quiet" role="status">{lastWrite.message}</span>}
         <Pulse count={changes} />
         <Button aria-pressed={events} onClick={() => showEvents(!events)}>Events</Button>
         <Export {...result} />
       </div>
-      {beside?.error && <Trouble error={beside.error} />}
+      {lastWrite?.error && <ErrorState error={lastWrite.error} />}
       {events ? <Events events={live.events} /> : (
         <Grid
           label="Live result" {...result} keyOf={(row) => rows[row]!.key}
@@ -185,7 +185,7 @@ export function Results() {
       )}
       {running && !live && <p class="note" role="status">Running <Elapsed since={running.since} /></p>}
       {live && <Live live={live} />}
-      {!live && outcome && <One outcome={outcome} />}
+      {!live && outcome && <StatementResult outcome={outcome} />}
       {!live && !outcome && !running && (
         <Empty title="Results appear here">
           <p class="quiet">

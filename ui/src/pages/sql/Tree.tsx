@@ -3,24 +3,24 @@
 import { useState } from 'preact/hooks';
 import { fullName, quoteName, tables, type Table } from '../../data/catalog.js';
 import { typeName } from '../../data/values.js';
-import { Branches, TableName } from '../../parts/Branches.js';
+import { TableTree, TableName } from '../../parts/TableTree.js';
 import { Button } from '../../parts/controls.js';
-import { Bars } from '../../parts/States.js';
+import { Skeleton } from '../../parts/States.js';
 import { current } from './studio.js';
 
 interface TreeProps {
   /** Inserts text into the editor at the cursor. */
   insert: (text: string) => void;
   /** Runs a query that shows the first rows of a table. */
-  look: (table: Table) => void;
+  preview: (table: Table) => void;
 }
 
-function Branch({ table, insert, look }: { table: Table } & TreeProps) {
+function Branch({ table, insert, preview }: { table: Table } & TreeProps) {
   const [open, setOpen] = useState(false);
   function toggle(): void {
     setOpen(!open);
     if (!open && !current.peek().text.trim()) {
-      look(table);
+      preview(table);
     }
   }
   return (
@@ -28,7 +28,7 @@ function Branch({ table, insert, look }: { table: Table } & TreeProps) {
       <button type="button" class="branch" aria-expanded={open} onClick={toggle}>
         <TableName table={table} />
       </button>
-      <Button bare icon="right" class="look" onClick={() => look(table)}>{`Rows of ${fullName(table)}`}</Button>
+      <Button bare icon="right" class="look" onClick={() => preview(table)}>{`Rows of ${fullName(table)}`}</Button>
       {open && (
         <ul>
           {table.columns.filter(({ name }) => !/^_(seq|deleted)$/.test(name)).map(({ name, type, key }) => (
@@ -48,8 +48,8 @@ export function Tree(props: TreeProps) {
   const all = tables.value;
   return (
     <nav class="tree" aria-label="Tables">
-      {!all && <Bars />}
-      {all && <Branches tables={all}>{(table) => <Branch table={table} {...props} />}</Branches>}
+      {!all && <Skeleton />}
+      {all && <TableTree tables={all}>{(table) => <Branch table={table} {...props} />}</TableTree>}
     </nav>
   );
 }

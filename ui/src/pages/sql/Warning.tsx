@@ -2,18 +2,18 @@
 // need confirmation only once per tab.
 import { client } from '../../app/server.js';
 import { useLoad } from '../../data/load.js';
-import { counted } from '../../data/words.js';
+import { counted } from '../../data/format.js';
 import { Button } from '../../parts/controls.js';
 import { Dialog } from '../../parts/Dialog.js';
-import { changesRows, counting, group, isDestructive, isTried, type Statement } from './statements.js';
+import { changesRows, countSql, group, isDestructive, isRolledBack, type Statement } from './statements.js';
 
 /** Returns the statements that need confirmation: destructive ones, except in a transaction that is rolled back. */
-export const dangers = (statements: Statement[]) =>
-  group(statements).flatMap((together) => (isTried(together) ? [] : together.filter(isDestructive)));
+export const needConfirmation = (statements: Statement[]) =>
+  group(statements).flatMap((together) => (isRolledBack(together) ? [] : together.filter(isDestructive)));
 
-function Touched({ statement, params }: { statement: Statement; params: readonly string[] }) {
+function AffectedRows({ statement, params }: { statement: Statement; params: readonly string[] }) {
   const { sql } = statement;
-  const count = counting(statement);
+  const count = countSql(statement);
   const { value: rows, error } = useLoad(async (signal) =>
     count && (await client.query(count, params.slice(0, statement.params), { signal })).results[0]!.rows![0]![0], []);
   const affected = rows ? counted(Number(rows), 'row') : 'counting…';
@@ -35,7 +35,7 @@ export function Warning({ statements, params, run, close }: {
     <Dialog title="Confirm destructive query" close={close}>
       <div class="act">
         <ul class="touched">
-          {statements.map((statement) => <Touched key={statement.from} statement={statement} params={params} />)}
+          {statements.map((statement) => <AffectedRows key={statement.from} statement={statement} params={params} />)}
         </ul>
         {statements.some(changesRows) && <p class="quiet">UPDATE and DELETE are confirmed once per tab.</p>}
         <div class="buttons">

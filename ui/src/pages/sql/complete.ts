@@ -2,19 +2,19 @@
 // completes keywords and the names that follow a dot.
 import { ifNotIn, type Completion, type CompletionSource } from '@codemirror/autocomplete';
 import { fullName, isSystem, quoteName, type Table } from '../../data/catalog.js';
-import { functions, own } from '../../data/functions.js';
+import { functions, kalamFunctions } from '../../data/functions.js';
 import { typeName } from '../../data/values.js';
 import { split, statementAt } from './statements.js';
 
 const callable: Completion[] = [
   ...functions.map((label) => ({ label, type: 'function', detail: '()' })),
-  ...Object.entries(own).map(([label, detail]) => ({ label, type: 'function', detail })),
+  ...Object.entries(kalamFunctions).map(([label, detail]) => ({ label, type: 'function', detail })),
 ];
 
 const name = /(?:\w+|"[^"]+")(?:\.(?:\w+|"[^"]+"))?/g;
 const afterTable = /\b(from|join|into|update|table|truncate|describe)\s+\w+$/i;
 
-export function proposals(tables: readonly Table[]): CompletionSource {
+export function completions(tables: readonly Table[]): CompletionSource {
   const byName = tables.filter((table) => !isSystem(table)).map((table) =>
     ({ label: fullName(table), type: 'type', detail: table.kind, boost: 2 }));
 

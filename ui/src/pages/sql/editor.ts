@@ -16,7 +16,7 @@ import { tags } from '@lezer/highlight';
 import { isSystem, type Table } from '../../data/catalog.js';
 import { types as columnTypes } from '../../data/functions.js';
 import { typeName } from '../../data/values.js';
-import { proposals } from './complete.js';
+import { completions } from './complete.js';
 import { split, statementAt, type Statement } from './statements.js';
 
 // Only keywords that start a statement or clause. PostgreSQL has many more, but most of them are common column names.
@@ -38,7 +38,7 @@ const dialect = SQLDialect.define({
   keywords, types,
 });
 
-const colours = HighlightStyle.define([
+const colors = HighlightStyle.define([
   { tag: tags.keyword, color: 'var(--ink)' },
   { tag: [tags.string, tags.special(tags.string)], color: 'var(--good)' },
   { tag: [tags.special(tags.name), tags.typeName], color: 'var(--text)' },
@@ -81,7 +81,7 @@ const statementsOf = StateField.define<Statement[]>({
   update: (old, { docChanged, state }) => (docChanged ? split(state.doc.toString()) : old),
 });
 
-const now = Decoration.line({ class: 'cm-now' });
+const currentLine = Decoration.line({ class: 'cm-now' });
 const param = Decoration.mark({ class: 'cm-param' });
 
 /** Decorates parameters such as `$1` and, if there are several statements, the one that Ctrl+Enter would run. */
@@ -94,7 +94,7 @@ function marks(view: EditorView): DecorationSet {
     for (let at = from; at <= to;) {
       const line = doc.lineAt(at);
       if (current && line.to >= current.from && line.from <= current.to) {
-        builder.add(line.from, line.from, now);
+        builder.add(line.from, line.from, currentLine);
       }
       for (const match of line.text.matchAll(/\$\d+/g)) {
         builder.add(line.from + match.index, line.from + match.index + match[0].length, param);
@@ -148,7 +148,7 @@ const typingOver = EditorView.domEventHandlers({
 
 const language = (tables: readonly Table[]) => [
   sql({ dialect, schema: namespaceOf(tables), upperCaseKeywords: true, defaultSchema: 'default' }),
-  dialect.language.data.of({ autocomplete: proposals(tables) }),
+  dialect.language.data.of({ autocomplete: completions(tables) }),
 ];
 
 /** Closes the completion list if the selected word is already typed in full, so that Enter inserts a line break. */
@@ -181,7 +181,7 @@ export interface Editor {
   insert(text: string): void;
   setTables(tables: readonly Table[]): void;
   /** Shows an error by underlining the word at offset `position`. */
-  complain(place: number, message: string): void;
+  showError(position: number, message: string): void;
   focus(): void;
   destroy(): void;
 }
@@ -191,10 +191,10 @@ export function createEditor(parent: HTMLElement, label: string, events: EditorE
   const completing = new Compartment();
   let tables: readonly Table[] = [];
 
-  const left = new Map<string, EditorState>();
+  const savedStates = new Map<string, EditorState>();
   let shown = '';
 
-  const begin = (doc: string) => EditorState.create({
+  const createState = (doc: string) => EditorState.create({
     doc,
     selection: { anchor: doc.trimEnd().length },
     extensions: [
@@ -203,7 +203,7 @@ export function createEditor(parent: HTMLElement, label: string, events: EditorE
         ({ key, preventDefault: true, run: () => (run(), true) })))),
       lineNumbers(), highlightSpecialChars(), history(), drawSelection(), indentOnInput(), bracketMatching(),
       closeBrackets(),
-      autocompletion({ icons: false }), completing.of(language(tables)), syntaxHighlighting(colours), theme,
+      autocompletion({ icons: false }), completing.of(language(tables)), syntaxHighlighting(colors), theme,
       statementsOf, marking, typingOver, placeholder('SELECT …'), EditorView.lineWrapping,
       keymap.of([
         { key: 'Tab', run: acceptCompletion }, ...completionKeymap, ...defaultKeymap, ...historyKeymap, ...lintKeymap,
@@ -213,7 +213,7 @@ export function createEditor(parent: HTMLElement, label: string, events: EditorE
       EditorView.updateListener.of(({ docChanged, state }) => docChanged && events.change(state.doc.toString())),
     ],
   });
-  const view = new EditorView({ root, parent: root, state: begin('') });
+  const view = new EditorView({ root, parent: root, state: createState('') });
 
   return {
     get text() {
@@ -228,9 +228,9 @@ export function createEditor(parent: HTMLElement, label: string, events: EditorE
       return statementAt(view.state.field(statementsOf), main.head);
     },
     open(id, text) {
-      left.set(shown, view.state);
-      const state = left.get(id);
-      view.setState(state?.doc.toString() === text ? state : begin(text));
+      savedStates.set(shown, view.state);
+      const state = savedStates.get(id);
+      view.setState(state?.doc.toString() === text ? state : createState(text));
       view.dispatch({ effects: completing.reconfigure(language(tables)) });
       shown = id;
     },
@@ -248,8 +248,8 @@ export function createEditor(parent: HTMLElement, label: string, events: EditorE
       tables = next;
       view.dispatch({ effects: completing.reconfigure(language(tables)) });
     },
-    complain(place, message) {
-      const from = Math.min(place, view.state.doc.length);
+    showError(position, message) {
+      const from = Math.min(position, view.state.doc.length);
       const to = Math.min(from + wordAfter(view.state.doc, from), view.state.doc.length);
       view.dispatch(setDiagnostics(view.state, [{ from, to, severity: 'error', message }]));
     },

@@ -2,7 +2,7 @@
 import type { Cell, Column } from '@kalamdb/client';
 import { quoteName, quoteText } from '../../data/catalog.js';
 import { saved } from '../../data/saved.js';
-import { save, toCsv, unformula } from '../../data/save.js';
+import { save, toCsv, escapeFormula } from '../../data/save.js';
 import { isNumber, toText } from '../../data/values.js';
 
 export interface Exported {
@@ -23,7 +23,7 @@ const textsOf = ({ columns, rows, cell }: Exported) => Array.from({ length: rows
 
 const csv: Writer = (result) => toCsv([result.columns.map(({ name }) => name), ...textsOf(result)]);
 const sheet: Writer = (result) =>
-  toCsv([result.columns.map(({ name }) => name), ...textsOf(result)].map((texts) => texts.map(unformula)));
+  toCsv([result.columns.map(({ name }) => name), ...textsOf(result)].map((texts) => texts.map(escapeFormula)));
 
 /**
  * Writes the rows as JSON. Large numbers remain strings, as the server sends them, and JSON values are copied as is.

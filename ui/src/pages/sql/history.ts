@@ -2,18 +2,18 @@
 // a secret are not recorded.
 import { stored } from '../../app/settings.js';
 
-export interface Past {
+export interface HistoryEntry {
   sql: string;
   at: number;
 }
 
-const KEPT = 500;
+const LIMIT = 500;
 const isSecret = (sql: string) => /password|secret|credential|token/i.test(sql);
 
-export const history = stored<Past[]>('sql.history', []);
+export const history = stored<HistoryEntry[]>('sql.history', []);
 
 export function remember(sql: string): void {
   if (!isSecret(sql) && !/^explain\b/i.test(sql)) {
-    history.value = [{ sql, at: Date.now() }, ...history.value.filter((past) => past.sql !== sql)].slice(0, KEPT);
+    history.value = [{ sql, at: Date.now() }, ...history.value.filter((past) => past.sql !== sql)].slice(0, LIMIT);
   }
 }

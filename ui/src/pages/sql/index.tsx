@@ -4,22 +4,22 @@ import { useCommands } from '../../app/commands.js';
 import { useKeys } from '../../app/keys.js';
 import { isUser } from '../../app/session.js';
 import { fullName, isSystem, tables, useCatalog, type Table } from '../../data/catalog.js';
-import { FIRST } from '../../data/first.js';
+import { STARTER_SQL } from '../../data/starter.js';
 import { Page } from '../../frame/Page.js';
-import { Copied } from '../../parts/Act.js';
+import { CodeBlock } from '../../parts/Action.js';
 import { Button, Switch } from '../../parts/controls.js';
 import { Menu } from '../../parts/Dialog.js';
 import { Empty } from '../../parts/States.js';
 import { createEditor, type Editor } from './editor.js';
 import { history } from './history.js';
 import { Results } from './Results.js';
-import { Save, Shelf } from './Shelf.js';
+import { Save, QueryLibrary } from './QueryLibrary.js';
 import { changesRows, isQuery, isSubscription, split, type Statement } from './statements.js';
 import * as studio from './studio.js';
 import './sql.css';
 import { Tabs } from './Tabs.js';
 import { Tree } from './Tree.js';
-import { dangers, Warning } from './Warning.js';
+import { needConfirmation, Warning } from './Warning.js';
 
 /** IDs of the tabs in which the user has already confirmed an UPDATE or DELETE. */
 const warned = new Set<string>();
@@ -42,15 +42,15 @@ function Params({ count, run }: { count: number; run: () => void }) {
 }
 
 /** Shows the starter script on a server that has no tables. */
-function First() {
+function GetStarted() {
   return (
     <section class="results">
       <Empty title="No tables yet">
         <p class="quiet">
           This script creates a table with private rows for each user, inserts a row and starts a live query.
         </p>
-        <Copied text={FIRST} />
-        <Button main onClick={() => studio.open(FIRST, 'First table', true)}>Run script</Button>
+        <CodeBlock text={STARTER_SQL} />
+        <Button main onClick={() => studio.open(STARTER_SQL, 'First table', true)}>Run script</Button>
       </Empty>
     </section>
   );
@@ -61,7 +61,7 @@ export default function Studio() {
   const editor = useRef<Editor>(undefined);
   /** Index of the history entry that is in the editor (-1 for none), and the text that it replaced. */
   const past = useRef({ at: -1, draft: '' });
-  const [asked, setAsked] = useState<{ statements: Statement[]; run: () => void }>();
+  const [warning, setWarning] = useState<{ statements: Statement[]; run: () => void }>();
   const [dialog, setDialog] = useState<'shelf' | 'save'>();
   const tab = studio.current.value;
   const { running, following, live, outcomes } = studio.result.value;
@@ -75,21 +75,21 @@ export default function Studio() {
     const before = isSubscription(last) ? chosen.slice(0, -1) : chosen;
     const failed = before.length ? await studio.execute(before, offset) : undefined;
     if (!failed && before !== chosen) {
-      studio.goLive(last);
+      studio.startLive(last);
     }
     if (failed?.place !== undefined) {
-      editor.current?.complain(failed.place, [failed.error!.message, failed.error!.hint].filter(Boolean).join('. '));
+      editor.current?.showError(failed.place, [failed.error!.message, failed.error!.hint].filter(Boolean).join('. '));
     }
   }
   function run(chosen = editor.current!.chosen()): void {
     const these = split(chosen?.sql ?? '');
-    const touching = dangers(these).filter((one) => !(warned.has(tab.id) && changesRows(one)));
+    const destructive = needConfirmation(these).filter((one) => !(warned.has(tab.id) && changesRows(one)));
     const go = () => void execute(these, chosen!.from);
     past.current.at = -1;
-    if (touching.length) {
-      setAsked({
-        statements: touching, run: () => {
-          if (touching.some(changesRows)) {
+    if (destructive.length) {
+      setWarning({
+        statements: destructive, run: () => {
+          if (destructive.some(changesRows)) {
             warned.add(tab.id);
           }
           go();
@@ -116,7 +116,7 @@ export default function Studio() {
     if (!on) {
       studio.stop();
     } else if (statement) {
-      studio.goLive(statement);
+      studio.startLive(statement);
     }
   }
   /** Steps through the query history, like the arrow keys in a shell. */
@@ -128,7 +128,7 @@ export default function Studio() {
       editor.current!.replace(history.value[to]?.sql ?? draft);
     }
   }
-  function look(table: Table): void {
+  function preview(table: Table): void {
     const order = table.columns.filter(({ key }) => key).map(({ name }) => name).join(', ');
     studio.open(`SELECT * FROM ${fullName(table)}${order && ` ORDER BY ${order}`}\nLIMIT 200`, table.name, true);
   }
@@ -136,7 +136,7 @@ export default function Studio() {
   const latest = useRef({ run, runAll, plan, recall, setLive });
   latest.current = { run, runAll, plan, recall, setLive };
   useEffect(() => {
-    const made = createEditor(host.current!, 'SQL', {
+    const created = createEditor(host.current!, 'SQL', {
       change: (text) => studio.change({ text }),
       keys: {
         'Mod-Enter': () => latest.current.run(),
@@ -147,19 +147,19 @@ export default function Studio() {
         'Alt-ArrowDown': () => latest.current.recall(-1),
       },
     });
-    editor.current = made;
-    const unsubscribe = tables.subscribe((found) => made.setTables(found ?? []));
+    editor.current = created;
+    const unsubscribe = tables.subscribe((found) => created.setTables(found ?? []));
     return () => {
       studio.stopAll();
       unsubscribe();
-      made.destroy();
+      created.destroy();
     };
   }, []);
   useEffect(() => {
     editor.current!.open(tab.id, tab.text);
     editor.current!.focus();
     past.current.at = -1;
-    if (studio.isEager(tab.id)) {
+    if (studio.takeAutoRun(tab.id)) {
       latest.current.runAll();
     }
   }, [tab.id]);
@@ -172,26 +172,26 @@ export default function Studio() {
 
   useCatalog();
   useKeys('SQL', [
-    { keys: 'Ctrl+Enter', does: 'Run the selection or the statement at the cursor' },
-    { keys: 'Ctrl+Shift+Enter', does: 'Run all' },
-    { keys: 'Ctrl+Shift+E', does: 'Explain' },
-    { keys: 'Ctrl+S', does: 'Save query' },
-    { keys: 'Alt+ArrowUp', does: 'Previous query in history' },
-    { keys: 'Escape', does: 'Cancel query', always: true, run: () => running && studio.cancel() },
-    { keys: '.', does: 'Toggle Live', run: () => setLive(!following) },
+    { keys: 'Ctrl+Enter', label: 'Run the selection or the statement at the cursor' },
+    { keys: 'Ctrl+Shift+Enter', label: 'Run all' },
+    { keys: 'Ctrl+Shift+E', label: 'Explain' },
+    { keys: 'Ctrl+S', label: 'Save query' },
+    { keys: 'Alt+ArrowUp', label: 'Previous query in history' },
+    { keys: 'Escape', label: 'Cancel query', always: true, run: () => running && studio.cancel() },
+    { keys: '.', label: 'Toggle Live', run: () => setLive(!following) },
   ]);
   useKeys('Cells', [
-    { keys: 'Space', does: 'Show full value' },
-    { keys: 'Shift+ArrowDown', does: 'Extend selection' },
-    { keys: 'Ctrl+C', does: 'Copy selection' },
+    { keys: 'Space', label: 'Show full value' },
+    { keys: 'Shift+ArrowDown', label: 'Extend selection' },
+    { keys: 'Ctrl+C', label: 'Copy selection' },
   ]);
   useCommands(() => (tables.value ?? []).filter((table) => !isSystem(table)).map((table) =>
-    ({ title: `SELECT from ${fullName(table)}`, note: 'preview rows', icon: 'sql', run: () => look(table) })));
+    ({ title: `SELECT from ${fullName(table)}`, note: 'preview rows', icon: 'sql', run: () => preview(table) })));
 
   return (
     <Page title="SQL" fill>
       <div class="studio split">
-        <Tree insert={(text) => editor.current!.insert(text)} look={look} />
+        <Tree insert={(text) => editor.current!.insert(text)} preview={preview} />
         <div>
           <Tabs />
           <div class="editor" data-roomy={!isNew && !running && !live && outcomes.length === 0} ref={host} />
@@ -215,11 +215,11 @@ export default function Studio() {
               ]}
             />
           </div>
-          {isNew ? <First /> : <Results />}
+          {isNew ? <GetStarted /> : <Results />}
         </div>
       </div>
-      {asked && <Warning {...asked} params={tab.params} close={() => setAsked(undefined)} />}
-      {dialog === 'shelf' && <Shelf close={() => setDialog(undefined)} />}
+      {warning && <Warning {...warning} params={tab.params} close={() => setWarning(undefined)} />}
+      {dialog === 'shelf' && <QueryLibrary close={() => setDialog(undefined)} />}
       {dialog === 'save' && <Save close={() => setDialog(undefined)} />}
     </Page>
   );

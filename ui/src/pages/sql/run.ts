@@ -2,8 +2,8 @@
 // from BEGIN to COMMIT are sent as one request, because the server ends a transaction with its request.
 import type { Column, KalamError, QueryResult } from '@kalamdb/client';
 import { client } from '../../app/server.js';
-import { placeOfByte } from './place.js';
-import { group, isLimited, isQuery, placeOfLimit, type Statement } from './statements.js';
+import { offsetOfByte } from './position.js';
+import { group, isLimited, isQuery, limitOffset, type Statement } from './statements.js';
 
 /** Row limit for a SELECT without its own LIMIT. */
 export const ROWS_MAX = 10_000;
@@ -35,22 +35,22 @@ export interface RunOptions {
   limited: boolean;
   signal: AbortSignal;
   /** Called whenever the state of a statement changes. */
-  told: (outcomes: Outcome[]) => void;
+  onUpdate: (outcomes: Outcome[]) => void;
 }
 
 /**
  * Returns the columns to display. `SELECT *` includes `_seq` and `_deleted`, which are hidden unless `sql` names them.
  */
 export function shownColumns(columns: readonly Column[], sql: string): Column[] {
-  const isAsked = (name: string) => !/^(_seq|_deleted)$/.test(name) || new RegExp(`\\b${name}\\b`, 'i').test(sql);
-  return columns.filter((column) => isAsked(column.name));
+  const isShown = (name: string) => !/^(_seq|_deleted)$/.test(name) || new RegExp(`\\b${name}\\b`, 'i').test(sql);
+  return columns.filter((column) => isShown(column.name));
 }
 
 function toOutcome(sql: string, result: QueryResult, took: number, limited: boolean): Outcome {
   const { schema, rows, message, as_user: asUser } = result as QueryResult & { message?: string };
   if (!schema) {
-    const said = message?.replace(/\b1 row\(s\)/, '1 row').replace('row(s)', 'rows');
-    return { sql, state: 'done', message: said, asUser, took };
+    const text = message?.replace(/\b1 row\(s\)/, '1 row').replace('row(s)', 'rows');
+    return { sql, state: 'done', message: text, asUser, took };
   }
   const columns = shownColumns(schema, sql);
   const cut = limited && rows!.length > ROWS_MAX;
@@ -61,31 +61,31 @@ function toOutcome(sql: string, result: QueryResult, took: number, limited: bool
 }
 
 export async function run(statements: Statement[], options: RunOptions): Promise<Outcome[]> {
-  const { params, offset, signal, told } = options;
+  const { params, offset, signal, onUpdate } = options;
   const outcomes: Outcome[] = statements.map(({ sql }) => ({ sql, state: 'waiting' }));
   let at = 0;
-  for (const together of group(statements)) {
-    const [first] = together;
-    const limited = options.limited && together.length === 1 && isQuery(first!) && !isLimited(first!);
-    const written = together.map((one) => one.sql).join(';\n');
-    const cut = limited ? placeOfLimit(first!) : written.length;
+  for (const batch of group(statements)) {
+    const [first] = batch;
+    const limited = options.limited && batch.length === 1 && isQuery(first!) && !isLimited(first!);
+    const written = batch.map((one) => one.sql).join(';\n');
+    const cut = limited ? limitOffset(first!) : written.length;
     const limit = limited ? `\nLIMIT ${ROWS_MAX + 1}${cut < written.length ? ' ' : ''}` : '';
     const sql = written.slice(0, cut) + limit + written.slice(cut);
     const here = at;
-    at += together.length;
+    at += batch.length;
     const set = (make: (statement: Statement, i: number) => Outcome) => {
-      together.forEach((statement, i) => (outcomes[here + i] = make(statement, i)));
-      told([...outcomes]);
+      batch.forEach((statement, i) => (outcomes[here + i] = make(statement, i)));
+      onUpdate([...outcomes]);
     };
 
     set((one) => ({ sql: one.sql, state: 'running' }));
     try {
-      const most = Math.max(...together.map((one) => one.params));
-      const { results, took } = await client.query(sql, params.slice(0, most), { signal });
+      const paramCount = Math.max(...batch.map((one) => one.params));
+      const { results, took } = await client.query(sql, params.slice(0, paramCount), { signal });
       set((one, i) => toOutcome(one.sql, results[i]!, took, limited));
     } catch (reason) {
       const error = reason as KalamError;
-      let place = error.position && offset + first!.from + placeOfByte(sql, error.position);
+      let place = error.position && offset + first!.from + offsetOfByte(sql, error.position);
       const end = offset + first!.from + cut;
       if (cut < written.length && place && place >= end + limit.length) { // the error is in the AS OF clause
         place -= limit.length;

@@ -90,8 +90,8 @@ export function split(script: string): Statement[] {
 }
 
 /** Returns the statement at an offset, or the last one before it. */
-export function statementAt(statements: Statement[], place: number): Statement | undefined {
-  return statements.findLast(({ from }) => from <= place) ?? statements[0];
+export function statementAt(statements: Statement[], offset: number): Statement | undefined {
+  return statements.findLast(({ from }) => from <= offset) ?? statements[0];
 }
 
 const main = /^(SELECT|VALUES|TABLE|INSERT|UPDATE|DELETE|MERGE)$/;
@@ -116,7 +116,7 @@ export const isWrite = (statement: Statement) =>
 export const isLimited = (statement: Statement) => has(statement, /^(LIMIT|FETCH|OPTIONS)$/);
 
 /** Returns the offset at which a LIMIT can be inserted into a query: before its AS OF clause, or else at its end. */
-export const placeOfLimit = ({ sql, words }: Statement) =>
+export const limitOffset = ({ sql, words }: Statement) =>
   words.findLast(({ text, at }) => text === 'AS' && /^AS\s+OF\s*('|\$|TIMESTAMP\b)/i.test(sql.slice(at)))?.at ??
     sql.length;
 
@@ -150,14 +150,14 @@ export function group(statements: Statement[]): Statement[][] {
 }
 
 /** Returns true if a group of statements ends with a rollback. */
-export const isTried = (together: Statement[]) => /^(ROLLBACK|ABORT)$/.test(together.at(-1)!.words[0]?.text ?? '');
+export const isRolledBack = (batch: Statement[]) => /^(ROLLBACK|ABORT)$/.test(batch.at(-1)!.words[0]?.text ?? '');
 
 /** Converts an identifier to a lowercase string literal, because table names are matched case-insensitively. */
 const literal = (name: string) =>
   `'${(name.startsWith('"') ? name.slice(1, -1).replaceAll('""', '"') : name).toLowerCase().replaceAll("'", "''")}'`;
 
 /** Returns a query that estimates how many rows a DROP TABLE or DROP NAMESPACE deletes, across all users. */
-function countingDropped(sql: string): string | undefined {
+function countDroppedSql(sql: string): string | undefined {
   const name = '("(?:[^"]|"")+"|[^\\s,;."]+)';
   const exists = '(?:IF\\s+EXISTS\\s+)?';
   const [, space] = new RegExp(`^DROP\\s+(?:NAMESPACE|SCHEMA)\\s+${exists}${name}`, 'i').exec(sql) ?? [];
@@ -172,7 +172,7 @@ function countingDropped(sql: string): string | undefined {
 /**
  * Returns a query that counts the rows an UPDATE, DELETE, TRUNCATE or DROP affects, or undefined if it is too complex.
  */
-export function counting(statement: Statement): string | undefined {
+export function countSql(statement: Statement): string | undefined {
   const { sql, words } = statement;
   const kind = verb(statement);
   const find = (text: string) => words.find((word) => word.text === text);
@@ -189,7 +189,7 @@ export function counting(statement: Statement): string | undefined {
     return `SELECT count(*) FROM ${sql.slice(after('UPDATE'), find('SET')!.at)}${where}`;
   }
   const table = /^(?:TRUNCATE(?:\s+TABLE)?|DROP\s+TABLE(?:\s+IF\s+EXISTS)?)\s+([^\s,;]+)\s*$/i.exec(sql)?.[1];
-  return countingDropped(sql) ?? (table && `SELECT count(*) FROM ${table}`);
+  return countDroppedSql(sql) ?? (table && `SELECT count(*) FROM ${table}`);
 }
 
 /** Splits a trailing `OPTIONS (last_rows = 20)` from a live query, because it is not part of the SELECT. */

@@ -4,7 +4,7 @@ import { computed, signal } from '@preact/signals';
 import type { LiveEvent } from '@kalamdb/client';
 import { newId, stored } from '../../app/settings.js';
 import { readCatalog } from '../../data/catalog.js';
-import { follow, type Followed, type Following } from '../../data/follow.js';
+import { follow, type LiveState, type LiveHandle } from '../../data/follow.js';
 import { remember } from './history.js';
 import { run, type Outcome } from './run.js';
 import { changesCatalog, isWrite, split, takeOptions, type Statement } from './statements.js';
@@ -17,15 +17,15 @@ export interface Tab {
   params: string[];
 }
 
-export interface Told {
+export interface LoggedEvent {
   at: number;
   event: LiveEvent;
 }
 
-export interface LiveResult extends Followed {
+export interface LiveResult extends LiveState {
   sql: string;
   /** The most recent events of the subscription. */
-  events: readonly Told[];
+  events: readonly LoggedEvent[];
 }
 
 export interface Result {
@@ -34,9 +34,9 @@ export interface Result {
   shown: number;
   running?: { stop: () => void; since: number };
   live?: LiveResult;
-  following?: Following;
+  following?: LiveHandle;
   /** Outcome of the last write statement that ran while the live result stayed on screen. */
-  beside?: Outcome;
+  lastWrite?: Outcome;
 }
 
 const newTab = (text = '', name = 'Query', params: string[] = []): Tab => ({ id: newId(), name, text, params });
@@ -70,17 +70,17 @@ export function change(changes: Partial<Tab>, id = current.value.id): void {
 }
 
 /** ID of a tab that must run as soon as its text is in the editor. */
-let eager = '';
-export function isEager(id: string): boolean {
-  const is = eager === id;
-  eager = is ? '' : eager;
+let autoRunId = '';
+export function takeAutoRun(id: string): boolean {
+  const is = autoRunId === id;
+  autoRunId = is ? '' : autoRunId;
   return is;
 }
 
 /** Opens a query in a new tab, which replaces the current tab if that one is empty. */
 export function open(text = '', name?: string, runs = false, params?: string[]): void {
   const tab = newTab(text, name, params);
-  eager = runs ? tab.id : '';
+  autoRunId = runs ? tab.id : '';
   const empty = !current.value.text.trim() && text !== '';
   tabs.value = empty ? tabs.value.map((old) => (old === current.value ? tab : old)) : [...tabs.value, tab];
   currentId.value = tab.id;
@@ -125,24 +125,24 @@ export const stopAll = () => tabs.value.forEach(({ id }) => stop(id));
  */
 export async function execute(statements: Statement[], offset: number): Promise<Outcome | undefined> {
   const { id, params } = current.value;
-  const isBeside = Boolean(results.value[id]?.following) && statements.every(isWrite);
+  const keepsLive = Boolean(results.value[id]?.following) && statements.every(isWrite);
   const control = new AbortController();
   const running = { stop: () => control.abort(), since: Date.now() };
-  if (isBeside) {
+  if (keepsLive) {
     results.value[id]!.running?.stop();
-    setResult(id, { running, beside: undefined });
+    setResult(id, { running, lastWrite: undefined });
   } else {
     stop(id);
     setResult(id, { outcomes: [], shown: 0, live: undefined, running });
   }
-  const told = (outcomes: Outcome[]) => {
+  const onUpdate = (outcomes: Outcome[]) => {
     if ((results.value[id]?.running ?? running) !== running) {
       return; // a newer run has replaced this one
     }
     const at = Math.max(0, outcomes.findLastIndex(({ state }) => state !== 'waiting'));
-    setResult(id, isBeside ? { beside: outcomes[at] } : { outcomes, shown: at });
+    setResult(id, keepsLive ? { lastWrite: outcomes[at] } : { outcomes, shown: at });
   };
-  const outcomes = await run(statements, { params, offset, limited: limited.value, signal: control.signal, told });
+  const outcomes = await run(statements, { params, offset, limited: limited.value, signal: control.signal, onUpdate });
   if (results.value[id]?.running === running) {
     setResult(id, { running: undefined });
   }
@@ -155,13 +155,13 @@ export async function execute(statements: Statement[], offset: number): Promise<
 
 const EVENTS_MAX = 500;
 
-export function goLive(statement: Statement): void {
+export function startLive(statement: Statement): void {
   const { id, params } = current.value;
   const { sql, lastRows } = takeOptions(statement.sql);
   stop(id);
-  let events: Told[] = [];
+  let events: LoggedEvent[] = [];
   const live: LiveResult = { sql, events, columns: [], rows: [], changes: 0, at: 0, state: 'loading' };
-  setResult(id, { outcomes: [], beside: undefined, live });
+  setResult(id, { outcomes: [], lastWrite: undefined, live });
   const query = { sql, params: params.slice(0, statement.params), lastRows };
   const following = follow(query, (now) => {
     setResult(id, { live: { ...now, sql, events }, ...(now.error && { following: undefined }) });

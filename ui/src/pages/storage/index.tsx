@@ -4,17 +4,17 @@ import { useState } from 'preact/hooks';
 import { href, route } from '../../app/route.js';
 import { useSql } from '../../data/load.js';
 import { userName } from '../../data/users.js';
-import { bytes, count } from '../../data/words.js';
+import { bytes, count } from '../../data/format.js';
 import { Page } from '../../frame/Page.js';
 import { Archive } from '../../parts/Archive.js';
-import { Do, type Step } from '../../parts/Ask.js';
+import { StepForm, type Step } from '../../parts/StepForm.js';
 import { Button, Choice } from '../../parts/controls.js';
 import { Empty, States } from '../../parts/States.js';
 import { Panel, Table } from '../../parts/Table.js';
-import { newStorage, Place, Places } from './Places.js';
+import { newStorage, StorageDetail, Storages } from './Storages.js';
 import './storage.css';
 
-interface Taken {
+interface Usage {
   /** The table name or user ID. */
   name: string;
   /** For a table, its number of partitions. For a user, the number of tables in which the user has rows. */
@@ -26,24 +26,24 @@ interface Taken {
   uploads: string;
 }
 
-const MOST = 500;
+const ROWS_MAX = 500;
 const sizes = 'sum(hot_bytes) AS hot, sum(cold_bytes) AS cold, sum(upload_bytes) AS uploads';
-const largest = `ORDER BY sum(hot_bytes + cold_bytes + upload_bytes) DESC LIMIT ${MOST}`;
-const taken = {
+const largest = `ORDER BY sum(hot_bytes + cold_bytes + upload_bytes) DESC LIMIT ${ROWS_MAX}`;
+const usageSql = {
   table: `SELECT namespace_id || '.' || table_name AS name, sum(partitions) AS others, sum(rows) AS rows, ${sizes}
     FROM system.table_stats GROUP BY 1 ${largest}`,
   user: `SELECT user_id AS name, count(*) AS others, sum(rows) AS rows, ${sizes}
     FROM system.user_stats GROUP BY 1 ${largest}`,
 };
-const figures = `SELECT metric_name, metric_value FROM system.stats
+const statsSql = `SELECT metric_name, metric_value FROM system.stats
   WHERE metric_name IN ('store_disk_bytes', 'store_memtable_bytes', 'disk_free_bytes', 'disk_total_bytes')`;
 const inFiles = `SELECT ${sizes} FROM system.table_stats`;
 
-const all = ({ hot, cold, uploads }: Taken) => Number(hot) + Number(cold) + Number(uploads);
+const all = ({ hot, cold, uploads }: Usage) => Number(hot) + Number(cold) + Number(uploads);
 
 /** Renders a stacked bar of the hot, archived and uploaded bytes. */
-function Bar({ hot, cold, uploads, most }: { hot: number; cold: number; uploads: number; most: number }) {
-  const width = (n: number) => ({ width: `${most ? n / most * 100 : 0}%` });
+function Bar({ hot, cold, uploads, max }: { hot: number; cold: number; uploads: number; max: number }) {
+  const width = (n: number) => ({ width: `${max ? n / max * 100 : 0}%` });
   const words = `${bytes(hot)} hot, ${bytes(cold)} archived, ${bytes(uploads)} uploaded`;
   return (
     <span class="bar" role="img" aria-label={words}>
@@ -54,23 +54,23 @@ function Bar({ hot, cold, uploads, most }: { hot: number; cold: number; uploads:
 }
 
 /** Shows the total usage as a full-width bar with a legend. */
-function Sum() {
-  const stats = useSql<{ metric_name: string; metric_value: string }>(figures, [], { live: true }).value;
-  const files = useSql<Taken>(inFiles, [], { live: true }).value?.[0];
+function Totals() {
+  const stats = useSql<{ metric_name: string; metric_value: string }>(statsSql, [], { live: true }).value;
+  const files = useSql<Usage>(inFiles, [], { live: true }).value?.[0];
   const [cold, uploads] = [Number(files?.cold ?? 0), Number(files?.uploads ?? 0)];
-  const figure = (what: string) => Number(stats?.find(({ metric_name }) => metric_name === what)?.metric_value ?? 0);
-  const hot = figure('store_disk_bytes') + figure('store_memtable_bytes');
-  const free = figure('disk_free_bytes'); // 0 if the operating system does not report it
+  const stat = (name: string) => Number(stats?.find(({ metric_name }) => metric_name === name)?.metric_value ?? 0);
+  const hot = stat('store_disk_bytes') + stat('store_memtable_bytes');
+  const free = stat('disk_free_bytes'); // 0 if the operating system does not report it
   const sum = hot + cold + uploads;
   return !stats ? null : (
     <section class="sums">
       <p>
         <b>{bytes(sum)}</b>{' '}
         <span class="quiet">
-          used{free > 0 && `, ${bytes(free)} of ${bytes(figure('disk_total_bytes'))} free on disk`}
+          used{free > 0 && `, ${bytes(free)} of ${bytes(stat('disk_total_bytes'))} free on disk`}
         </span>
       </p>
-      <Bar hot={hot} cold={cold} uploads={uploads} most={sum} />
+      <Bar hot={hot} cold={cold} uploads={uploads} max={sum} />
       <ul>
         <li><i class="hot" />Hot store <span class="quiet">{bytes(hot)}, including indexes, topics and logs</span></li>
         <li><i class="cold" />Archived rows <span class="quiet">{bytes(cold)}</span></li>
@@ -81,11 +81,11 @@ function Sum() {
 }
 
 function Tables({ open }: { open?: string }) {
-  const [by, setBy] = useState<keyof typeof taken>('table');
-  const found = useSql<Taken>(taken[by], [], { live: true });
-  const most = Math.max(...(found.value ?? []).map(all));
+  const [by, setBy] = useState<keyof typeof usageSql>('table');
+  const found = useSql<Usage>(usageSql[by], [], { live: true });
+  const max = Math.max(...(found.value ?? []).map(all));
   const isTable = by === 'table';
-  const shownName = ({ name }: Taken) => (isTable ? name : userName(name));
+  const shownName = ({ name }: Usage) => (isTable ? name : userName(name));
   return (
     <section>
       <header class="with-acts">
@@ -107,7 +107,7 @@ function Tables({ open }: { open?: string }) {
               {
                 title: '', wide: true, spare: true,
                 show: ({ hot, cold, uploads }) =>
-                  <Bar hot={Number(hot)} cold={Number(cold)} uploads={Number(uploads)} most={most} />,
+                  <Bar hot={Number(hot)} cold={Number(cold)} uploads={Number(uploads)} max={max} />,
               },
               { title: 'Size', number: true, show: (one) => <b>{bytes(all(one))}</b>, sort: all },
               {
@@ -129,27 +129,27 @@ function Tables({ open }: { open?: string }) {
           />
         )}
       </States>
-      {found.value?.length === MOST && <p class="quiet">Showing the {MOST} largest</p>}
+      {found.value?.length === ROWS_MAX && <p class="quiet">Showing the {ROWS_MAX} largest</p>}
     </section>
   );
 }
 
 export default function Storage() {
-  const [doing, setDoing] = useState<Step>();
+  const [step, setStep] = useState<Step>();
   const [kind, name] = route.value.rest;
   return (
     <Page
       title="Storage" follows
-      actions={<Button icon="plus" onClick={() => setDoing(newStorage)}>New storage</Button>}
+      actions={<Button icon="plus" onClick={() => setStep(newStorage)}>New storage</Button>}
     >
       <div class="storage">
-        <Sum />
+        <Totals />
         <Tables open={kind === 'table' ? name : undefined} />
-        <Places open={kind === 'place' ? name : undefined} />
+        <Storages open={kind === 'place' ? name : undefined} />
       </div>
       {kind === 'table' && name && <Panel title={name} back={href('storage')}><Archive name={name} /></Panel>}
-      {kind === 'place' && name && <Place id={name} act={setDoing} />}
-      {doing && <Do step={doing} close={() => setDoing(undefined)} />}
+      {kind === 'place' && name && <StorageDetail id={name} act={setStep} />}
+      {step && <StepForm step={step} close={() => setStep(undefined)} />}
     </Page>
   );
 }

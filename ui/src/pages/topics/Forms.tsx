@@ -2,18 +2,18 @@
 import { useState } from 'preact/hooks';
 import { go, href } from '../../app/route.js';
 import { quotePath, quoteText } from '../../data/catalog.js';
-import { Act } from '../../parts/Act.js';
+import { Action } from '../../parts/Action.js';
 import { Field } from '../../parts/controls.js';
 
 export function Create({ close }: { close: () => void }) {
   const [name, setName] = useState('');
   const [partitions, setPartitions] = useState('1');
   const id = name.trim();
-  const fits = /^[^.\s]+\.[^.\s]+$/.test(id);
+  const isValid = /^[^.\s]+\.[^.\s]+$/.test(id);
   return (
-    <Act
+    <Action
       title="Create topic" close={close} done={() => go(href('topics', id, 'sources'))}
-      sql={fits ? `CREATE TOPIC ${quotePath(id)}${partitions === '1' ? '' : ` PARTITIONS ${Number(partitions)}`}`
+      sql={isValid ? `CREATE TOPIC ${quotePath(id)}${partitions === '1' ? '' : ` PARTITIONS ${Number(partitions)}`}`
         : undefined}
     >
       <Field
@@ -23,7 +23,7 @@ export function Create({ close }: { close: () => void }) {
         label="Partitions" type="number" min={1} max={1024} value={partitions} set={setPartitions}
         hint="Messages with the same key go to the same partition, in order"
       />
-    </Act>
+    </Action>
   );
 }
 
@@ -31,7 +31,7 @@ export function Publish({ topic, done, close }: { topic: string; done: () => voi
   const [key, setKey] = useState('');
   const [value, setValue] = useState('{}');
   return (
-    <Act
+    <Action
       title="Publish" close={close} done={done}
       sql={`PUBLISH TO ${quotePath(topic)}${key && ` KEY ${quoteText(key)}`} VALUE ${quoteText(value)}`}
     >
@@ -43,6 +43,6 @@ export function Publish({ topic, done, close }: { topic: string; done: () => voi
           onInput={(event) => setValue(event.currentTarget.value)}
         />
       </div>
-    </Act>
+    </Action>
   );
 }

@@ -4,32 +4,32 @@ import { go, href } from '../../app/route.js';
 import { client } from '../../app/server.js';
 import { quotePath, quoteText } from '../../data/catalog.js';
 import { useLoad } from '../../data/load.js';
-import { count, counted } from '../../data/words.js';
-import { Act, Copied } from '../../parts/Act.js';
+import { count, counted } from '../../data/format.js';
+import { Action, CodeBlock } from '../../parts/Action.js';
 import { Button, Field, Select } from '../../parts/controls.js';
 import { Empty } from '../../parts/States.js';
 import { Panel, Table } from '../../parts/Table.js';
 import { Ago, Since } from '../../parts/Time.js';
-import { placeSql, type Group, type Partition, type Place, type Topic } from './topics.js';
+import { positionSql, type Group, type Partition, type Position, type Topic } from './topics.js';
 
 /**
  * Returns the number of messages from a position to the end of the partitions. A time is resolved to an offset with a
  * CONSUME that has no group, which does not affect any consumer.
  */
-async function ahead(place: Place, at: string, partitions: readonly Partition[], signal: AbortSignal) {
+async function countFrom(start: Position, at: string, partitions: readonly Partition[], signal: AbortSignal) {
   const counts = partitions.map(async (partition) => {
     const { topic_id: topic, partition_id: id, first_offset: first, next_offset: end } = partition;
-    const [found] = place !== 'time' ? [] : await client.sql<{ offset: string }>(
-      `CONSUME FROM ${quotePath(topic)} PARTITION ${id} FROM ${placeSql(place, at, { offset: '' })} LIMIT 1`, [],
+    const [found] = start !== 'time' ? [] : await client.sql<{ offset: string }>(
+      `CONSUME FROM ${quotePath(topic)} PARTITION ${id} FROM ${positionSql(start, at, { offset: '' })} LIMIT 1`, [],
       { signal });
-    const from = { latest: end, earliest: first, offset: at, time: found?.offset ?? end }[place];
+    const from = { latest: end, earliest: first, offset: at, time: found?.offset ?? end }[start];
     return Math.max(0, Number(end) - Math.max(Number(from), Number(first)));
   });
   return (await Promise.all(counts)).reduce((sum, n) => sum + n, 0);
 }
 
 /** Renders a bar for the fraction of the messages that a group has processed. */
-function Reach({ done, all }: { done: number; all: number }) {
+function GroupProgress({ done, all }: { done: number; all: number }) {
   return (
     <span class="reach" title={`${count(done)} of ${count(all)} messages processed`}>
       <i style={{ width: `${all ? done / all * 100 : 100}%` }} />
@@ -37,34 +37,34 @@ function Reach({ done, all }: { done: number; all: number }) {
   );
 }
 
-function Replay({ topic, group, partitions, done, close }: {
+function ResetOffset({ topic, group, partitions, done, close }: {
   topic: Topic;
   group: Group;
   partitions: readonly Partition[];
   done: () => void;
   close: () => void;
 }) {
-  const [place, setPlace] = useState<Place>('earliest');
+  const [start, setStart] = useState<Position>('earliest');
   const [at, setAt] = useState('');
   const [partition, setPartition] = useState('');
-  const where = placeSql(place, at, { offset: 'OFFSET ' });
+  const where = positionSql(start, at, { offset: 'OFFSET ' });
   const chosen = partitions.filter(({ partition_id: id }) => !partition || String(id) === partition);
-  const messages = useLoad(async (signal) => (where ? await ahead(place, at, chosen, signal) : undefined),
+  const messages = useLoad(async (signal) => (where ? await countFrom(start, at, chosen, signal) : undefined),
     [where, partition]).value;
   return (
-    <Act
+    <Action
       title="Reset offset" done={done} close={close}
       sql={where && `ALTER TOPIC ${quotePath(topic.topic_id)} SET GROUP ${quoteText(group.id)} ${where}${
         partition && ` PARTITION ${partition}`}`}
     >
       <Select
-        label={`Resume ${group.id} from`} value={place} set={setPlace}
+        label={`Resume ${group.id} from`} value={start} set={setStart}
         of={{ earliest: 'the first message', latest: 'the end (new only)', offset: 'an offset', time: 'a time' }}
       />
-      {place === 'offset' && (
+      {start === 'offset' && (
         <Field label="Offset" inputMode="numeric" value={at} set={setAt} />
       )}
-      {place === 'time' && (
+      {start === 'time' && (
         <Field label="Time (UTC)" type="datetime-local" step={1} value={at} set={setAt} />
       )}
       {topic.partitions > 1 && (
@@ -81,7 +81,7 @@ function Replay({ topic, group, partitions, done, close }: {
           {messages ? `The group will receive ${counted(messages, 'message')}.` : 'No messages after this position.'}
         </p>
       )}
-    </Act>
+    </Action>
   );
 }
 
@@ -93,14 +93,14 @@ export function Groups({ topic, groups, partitions, open, again }: {
   again: () => void;
 }) {
   const [setting, set] = useState<Group>();
-  const [leaving, leave] = useState<Group>();
+  const [dropping, setDropping] = useState<Group>();
   const all = Number(topic.messages);
   const chosen = groups.find(({ id }) => id === open);
   if (groups.length === 0) {
     return (
       <Empty title="No consumer groups yet">
         <p>A group is created when a consumer first uses it:</p>
-        <Copied text={`CONSUME FROM ${quotePath(topic.topic_id)} GROUP 'workers' FROM EARLIEST LIMIT 10`} />
+        <CodeBlock text={`CONSUME FROM ${quotePath(topic.topic_id)} GROUP 'workers' FROM EARLIEST LIMIT 10`} />
       </Empty>
     );
   }
@@ -113,7 +113,7 @@ export function Groups({ topic, groups, partitions, open, again }: {
           { title: 'Group', show: ({ id }) => id, sort: ({ id }) => id },
           {
             title: 'Progress', wide: true, spare: true,
-            show: ({ lag }) => <Reach done={Math.max(0, all - lag)} all={all} />,
+            show: ({ lag }) => <GroupProgress done={Math.max(0, all - lag)} all={all} />,
           },
           { title: 'Lag', number: true, show: ({ lag }) => <b>{count(lag)}</b>, sort: ({ lag }) => lag },
           { title: 'In flight', number: true, spare: true, show: ({ held }) => count(held), sort: ({ held }) => held },
@@ -133,8 +133,8 @@ export function Groups({ topic, groups, partitions, open, again }: {
               {
                 title: 'Progress', wide: true,
                 show: (part) => {
-                  const there = Number(partitions.find(({ partition_id: id }) => id === part.partition_id)?.messages);
-                  return <Reach done={Math.max(0, there - Number(part.lag))} all={there} />;
+                  const total = Number(partitions.find(({ partition_id: id }) => id === part.partition_id)?.messages);
+                  return <GroupProgress done={Math.max(0, total - Number(part.lag))} all={total} />;
                 },
               },
               {
@@ -152,25 +152,25 @@ export function Groups({ topic, groups, partitions, open, again }: {
           />
           <p class="quiet">Last updated <Ago at={chosen.moved} /></p>
           <div class="buttons">
-            <Button danger onClick={() => leave(chosen)}>Drop</Button>
+            <Button danger onClick={() => setDropping(chosen)}>Drop</Button>
             <Button icon="history" onClick={() => set(chosen)}>Reset offset</Button>
           </div>
         </Panel>
       )}
       {setting && (
-        <Replay topic={topic} group={setting} partitions={partitions} done={again} close={() => set(undefined)} />
+        <ResetOffset topic={topic} group={setting} partitions={partitions} done={again} close={() => set(undefined)} />
       )}
-      {leaving && (
-        <Act
-          title="Drop group" danger close={() => leave(undefined)}
-          sql={`ALTER TOPIC ${quotePath(topic.topic_id)} DROP GROUP ${quoteText(leaving.id)}`}
+      {dropping && (
+        <Action
+          title="Drop group" danger close={() => setDropping(undefined)}
+          sql={`ALTER TOPIC ${quotePath(topic.topic_id)} DROP GROUP ${quoteText(dropping.id)}`}
           done={() => {
             go(href('topics', topic.topic_id, 'groups'), { replace: true });
             again();
           }}
         >
           <p>The group’s offsets are deleted, but the messages are kept. A consumer that uses it starts over.</p>
-        </Act>
+        </Action>
       )}
     </>
   );

@@ -4,14 +4,14 @@ import { href } from '../../app/route.js';
 import { fullName, quotePath, quoteText, tables } from '../../data/catalog.js';
 import { useLoad } from '../../data/load.js';
 import { userName } from '../../data/users.js';
-import { Copied } from '../../parts/Act.js';
+import { CodeBlock } from '../../parts/Action.js';
 import { Button } from '../../parts/controls.js';
 import { Empty, States } from '../../parts/States.js';
-import { Facts, Panel } from '../../parts/Table.js';
-import { Moment } from '../../parts/Time.js';
-import { layOut } from '../../parts/Value.js';
-import { Standing } from './Standing.js';
-import { letterOf, readMessages, type GroupPart, type Letter, type Message } from './topics.js';
+import { Properties, Panel } from '../../parts/Table.js';
+import { Timestamp } from '../../parts/Time.js';
+import { formatJson } from '../../parts/Value.js';
+import { BlockedGroups } from './BlockedGroups.js';
+import { letterOf, readMessages, type GroupPart, type DeadLetter, type Message } from './topics.js';
 
 /** Returns a query for the row that a payload describes, or undefined if the row cannot be identified. */
 function rowOf(payload: string): string | undefined {
@@ -27,9 +27,9 @@ function rowOf(payload: string): string | undefined {
   }
 }
 
-const story = ({
+const letterDetails = ({
   topic_id: topic, partition_id: partition, offset, group_id: group, deliveries, reason,
-}: Letter) => ({
+}: DeadLetter) => ({
   'Consumer group': group,
   Attempts: deliveries > 0 ? deliveries : undefined,
   Reason: reason,
@@ -37,13 +37,13 @@ const story = ({
 });
 
 /** Renders the panel. `id` is the partition and offset. The message is fetched unless it is passed as `known`. */
-export function Detail({ id, topic, groups, again, known, sendAgain }: {
+export function Detail({ id, topic, groups, again, known, republish }: {
   id: string;
   topic: string;
   groups: readonly GroupPart[];
   again: () => void;
   known?: Message;
-  sendAgain: (message: Message) => void;
+  republish: (message: Message) => void;
 }) {
   const [partition, offset] = id.split('-') as [string, string];
   const found = useLoad(async (signal) => known ? [known] : (await readMessages(
@@ -51,7 +51,7 @@ export function Detail({ id, topic, groups, again, known, sendAgain }: {
     .filter((message) => message.offset === offset), [id]);
   return (
     <Panel title={`Message ${offset}`} back={href('topics', topic)}>
-      <Standing
+      <BlockedGroups
         again={again} groups={groups.filter((at) => at.deliveries && String(at.partition_id) === partition &&
           at.oldest_unacknowledged_offset === offset)}
       />
@@ -63,17 +63,17 @@ export function Detail({ id, topic, groups, again, known, sendAgain }: {
           return (
             <div class="message">
               {text === undefined ? <p class="quiet">The payload was too large to store.</p>
-                : <Copied text={layOut(text)} label="Payload" />}
+                : <CodeBlock text={formatJson(text)} label="Payload" />}
               <div class="buttons">
                 {row && <Button icon="table" onClick={() => void openSql(row, 'Row')}>View current row</Button>}
                 {letter && text !== undefined &&
-                  <Button icon="again" onClick={() => sendAgain(message!)}>Republish</Button>}
+                  <Button icon="again" onClick={() => republish(message!)}>Republish</Button>}
               </div>
-              <Facts
+              <Properties
                 of={{
-                  ...(letter ? story(letter) : { Event: message!.op }),
+                  ...(letter ? letterDetails(letter) : { Event: message!.op }),
                   Key: message!.key === null ? undefined : <code>{message!.key}</code>,
-                  Published: <Moment at={new Date(Number(message!.timestamp_ms))} />,
+                  Published: <Timestamp at={new Date(Number(message!.timestamp_ms))} />,
                   User: message!.user_id && userName(message!.user_id),
                   Partition: message!.partition_id,
                 }}

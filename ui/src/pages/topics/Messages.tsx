@@ -3,18 +3,18 @@ import { useRef, useState } from 'preact/hooks';
 import { href } from '../../app/route.js';
 import { quotePath, useCatalog } from '../../data/catalog.js';
 import { useLoad } from '../../data/load.js';
-import { counted } from '../../data/words.js';
+import { counted } from '../../data/format.js';
 import { Button, Choice } from '../../parts/controls.js';
 import { Empty, States } from '../../parts/States.js';
 import { Filter, Table, type TableColumn } from '../../parts/Table.js';
 import { Ago } from '../../parts/Time.js';
-import { SendAgain } from './Letters.js';
+import { Republish } from './Republish.js';
 import { Detail } from './Message.js';
-import { letterOf, places, placeSql, readMessages, type GroupPart, type Message, type Place, type Topic }
+import { letterOf, positions, positionSql, readMessages, type GroupPart, type Message, type Position, type Topic }
   from './topics.js';
 
 const STEP = 100;
-const MOST = 1000;
+const ROWS_MAX = 1000;
 
 const idOf = (message: Message) => `${message.partition_id}-${message.offset}`;
 
@@ -48,7 +48,7 @@ export function Messages({ topic, letters, groups, again, open }: {
   again: () => void;
   open?: string;
 }) {
-  const [place, setPlace] = useState<Place>('latest');
+  const [start, setStart] = useState<Position>('latest');
   const [at, setAt] = useState('');
   const [partition, setPartition] = useState('');
   const [typed, setTyped] = useState('');
@@ -56,15 +56,15 @@ export function Messages({ topic, letters, groups, again, open }: {
   const seen = useRef(new Map<string, number>());
   useCatalog(); // needed to link a message to its row
 
-  const from = placeSql(place, at, { offset: '' });
+  const from = positionSql(start, at, { offset: '' });
   const log = `${quotePath(topic.topic_id)}${partition && ` PARTITION ${partition}`}`;
   const sql = `CONSUME FROM ${log} FROM ${from} LIMIT ${limit}`;
   const messages = useLoad(async (signal) => {
     const found = from ? await readMessages(sql, signal) : [];
     const first = seen.current.size === 0;
     seen.current = new Map(found.map((one) => [idOf(one), seen.current.get(idOf(one)) ?? (first ? 0 : Date.now())]));
-    return place === 'latest' ? found.reverse() : found;
-  }, [sql], { live: place === 'latest' });
+    return start === 'latest' ? found.reverse() : found;
+  }, [sql], { live: start === 'latest' });
   const words = typed.toLowerCase();
   const shown = (messages.value ?? []).filter(({ key, payload: text }) =>
     `${key} ${text}`.toLowerCase().includes(words));
@@ -74,14 +74,14 @@ export function Messages({ topic, letters, groups, again, open }: {
   return (
     <>
       <div class="toolbar inner">
-        <Choice label="From" of={places} value={place} set={setPlace} />
-        {place === 'offset' && (
+        <Choice label="From" of={positions} value={start} set={setStart} />
+        {start === 'offset' && (
           <input
             aria-label="Offset" inputMode="numeric" size={10} placeholder="0" value={at}
             onInput={(event) => setAt(event.currentTarget.value)}
           />
         )}
-        {place === 'time' && (
+        {start === 'time' && (
           <input
             aria-label="Time (UTC)" type="datetime-local" step={1} value={at}
             onInput={(event) => setAt(event.currentTarget.value)}
@@ -104,21 +104,21 @@ export function Messages({ topic, letters, groups, again, open }: {
       <States
         of={messages} empty={(
           <Empty title="No messages">
-            <p>{from ? 'There are no messages from this position.' : `Enter the start ${place}.`}</p>
+            <p>{from ? 'There are no messages from this position.' : `Enter the start ${start}.`}</p>
           </Empty>
         )}
       >
         {(all) => (
           <>
             <Table
-              label="Messages" keyOf={idOf} open={open} wetSince={(one) => seen.current.get(idOf(one))}
+              label="Messages" keyOf={idOf} open={open} changedAt={(one) => seen.current.get(idOf(one))}
               rows={shown} columns={columnsOf(topic, letters)}
               hrefOf={(message) => href('topics', topic.topic_id, 'messages', idOf(message))}
             />
             {all.length === limit && (
               <p class="cut">
-                Showing the {place === 'latest' ? 'latest' : 'first'} {counted(limit, 'message')}
-                {limit < MOST && <Button onClick={() => setLimit(Math.min(MOST, limit * 3))}>Show more</Button>}
+                Showing the {start === 'latest' ? 'latest' : 'first'} {counted(limit, 'message')}
+                {limit < ROWS_MAX && <Button onClick={() => setLimit(Math.min(ROWS_MAX, limit * 3))}>Show more</Button>}
               </p>
             )}
           </>
@@ -128,10 +128,10 @@ export function Messages({ topic, letters, groups, again, open }: {
         <Detail
           key={open} id={open} topic={topic.topic_id} groups={groups} again={again}
           known={messages.value?.find((message) => idOf(message) === open)}
-          sendAgain={(message) => send([message])}
+          republish={(message) => send([message])}
         />
       )}
-      {sending && <SendAgain letters={sending} close={() => send(undefined)} />}
+      {sending && <Republish letters={sending} close={() => send(undefined)} />}
     </>
   );
 }

@@ -3,8 +3,8 @@ import { useState } from 'preact/hooks';
 import { quoteName, quotePath, quoteText } from '../../data/catalog.js';
 import { useSql } from '../../data/load.js';
 import { userName } from '../../data/users.js';
-import { count, unturned } from '../../data/words.js';
-import { Do, type Step } from '../../parts/Ask.js';
+import { count, escapeBidi } from '../../data/format.js';
+import { StepForm, type Step } from '../../parts/StepForm.js';
 import { Button } from '../../parts/controls.js';
 import { States } from '../../parts/States.js';
 import { Table } from '../../parts/Table.js';
@@ -29,7 +29,7 @@ export function Queries({ topic }: { topic: string }) {
   const forUser = (user?: string | null) => (user ? ` FOR USER ${quoteText(user)}` : '');
   const add: Step = {
     title: 'Add query',
-    questions: [
+    fields: [
       { name: 'name', label: 'Name' },
       { name: 'query', label: 'SELECT', hint: 'For example: SELECT id, title FROM app.tasks WHERE due < now()' },
       { name: 'user', label: 'User', optional: true, hint: 'Leave empty for all users' },
@@ -51,12 +51,12 @@ export function Queries({ topic }: { topic: string }) {
             <Table
               label="Standing queries" rows={all} keyOf={({ name, user_id: user }) => JSON.stringify([name, user])}
               columns={[
-                { title: 'Name', show: ({ name }) => unturned(name) },
+                { title: 'Name', show: ({ name }) => escapeBidi(name) },
                 {
                   title: 'User', spare: true,
                   show: ({ user_id: id }) => (id === null ? <span class="quiet">all users</span> : userName(id)),
                 },
-                { title: 'Query', wide: true, show: ({ query }) => <code title={query}>{unturned(query)}</code> },
+                { title: 'Query', wide: true, show: ({ query }) => <code title={query}>{escapeBidi(query)}</code> },
                 {
                   title: 'Status',
                   show: ({ state, error }) => (error ? <span class="bad" title={error}>{state}: {error}</span> : state),
@@ -72,7 +72,7 @@ export function Queries({ topic }: { topic: string }) {
         )}
       </States>
       <p><Button icon="plus" onClick={() => setStep(add)}>Add query</Button></p>
-      {step && <Do step={step} close={() => setStep(undefined)} />}
+      {step && <StepForm step={step} close={() => setStep(undefined)} />}
     </section>
   );
 }

@@ -2,11 +2,11 @@
 import { useState } from 'preact/hooks';
 import { go, href } from '../../app/route.js';
 import { fullName, isSystem, quotePath, quoteText, tables, useCatalog } from '../../data/catalog.js';
-import { bytes, count, counted, duration } from '../../data/words.js';
-import { Act } from '../../parts/Act.js';
-import { Do, type Step } from '../../parts/Ask.js';
+import { bytes, count, counted, duration } from '../../data/format.js';
+import { Action } from '../../parts/Action.js';
+import { StepForm, type Step } from '../../parts/StepForm.js';
 import { Button, Field, named, Select } from '../../parts/controls.js';
-import { Facts, Table } from '../../parts/Table.js';
+import { Properties, Table } from '../../parts/Table.js';
 import { Queries } from './Queries.js';
 import type { Source, Topic } from './topics.js';
 
@@ -20,7 +20,7 @@ function AddSource({ topic, done, close }: { topic: Topic; done: () => void; clo
   useCatalog();
   const own = (tables.value ?? []).filter((one) => !isSystem(one) && one.kind !== 'view').map(fullName);
   return (
-    <Act
+    <Action
       title="Add source" done={done} close={close}
       sql={table && `ALTER TOPIC ${quotePath(topic.topic_id)} ADD SOURCE ${table} ON ${op}${
         where.trim() && ` WHERE ${where.trim()}`}${payload === 'full' ? '' : ` WITH (payload = '${payload}')`}`}
@@ -32,7 +32,7 @@ function AddSource({ topic, done, close }: { topic: Topic; done: () => void; clo
       />
       <Select label="Payload" value={payload} set={setPayload} of={payloads} />
       <Field label="Condition" value={where} set={setWhere} placeholder="paid AND total > 100" />
-    </Act>
+    </Action>
   );
 }
 
@@ -57,7 +57,7 @@ function optionsOf({ topic_id: id, ...now }: Topic, topics: readonly string[]): 
   };
   return {
     title: 'Change options',
-    questions: [
+    fields: [
       { name: 'days', label: 'Retention (days)', type: 'number', value: before.days, hint: '0 keeps messages forever' },
       { name: 'size', label: 'Partition size limit (MiB)', type: 'number', value: before.size, hint: '0 for no limit' },
       { name: 'held', label: 'Visibility timeout (seconds)', type: 'number', value: before.held },
@@ -68,10 +68,10 @@ function optionsOf({ topic_id: id, ...now }: Topic, topics: readonly string[]): 
         },
       },
     ],
-    sql(answers) {
-      const changed = (Object.keys(before) as (keyof typeof before)[]).filter((one) => answers[one] !== before[one]);
+    sql(values) {
+      const changed = (Object.keys(before) as (keyof typeof before)[]).filter((one) => values[one] !== before[one]);
       return changed.length === 0 ? ''
-        : `ALTER TOPIC ${quotePath(id)} SET (${changed.map((one) => written[one](answers[one]!)).join(', ')})`;
+        : `ALTER TOPIC ${quotePath(id)} SET (${changed.map((one) => written[one](values[one]!)).join(', ')})`;
     },
   };
 }
@@ -111,7 +111,7 @@ export function Sources({ topic, topics, again }: {
       <Queries topic={topic.topic_id} />
       <section>
         <h2>Options</h2>
-        <Facts
+        <Properties
           of={{
             Partitions: topic.partitions,
             Retention: topic.retention_seconds ? duration(Number(topic.retention_seconds) * 1000) : 'forever',
@@ -130,27 +130,27 @@ export function Sources({ topic, topics, again }: {
         <Button danger onClick={() => setAct('drop')}>Drop…</Button>
       </section>
       {act === 'add' && <AddSource topic={topic} done={again} close={close} />}
-      {act === 'options' && <Do step={{ ...optionsOf(topic, topics), then: again }} close={close} />}
+      {act === 'options' && <StepForm step={{ ...optionsOf(topic, topics), then: again }} close={close} />}
       {act === 'clear' && (
-        <Act title="Clear topic" danger name={topic.topic_id} sql={`CLEAR TOPIC ${name}`} done={again} close={close}>
+        <Action title="Clear topic" danger name={topic.topic_id} sql={`CLEAR TOPIC ${name}`} done={again} close={close}>
           <p>This deletes {messages}, consumed or not. Groups and sources are kept.</p>
-        </Act>
+        </Action>
       )}
       {act === 'drop' && (
-        <Act
+        <Action
           title="Drop topic" danger name={topic.topic_id} sql={`DROP TOPIC ${name}`} close={close}
           done={() => go(href('topics'))}
         >
           <p>This also deletes {messages} and all sources and groups.</p>
-        </Act>
+        </Action>
       )}
       {typeof act === 'object' && (
-        <Act
+        <Action
           title="Drop source" danger sql={`ALTER TOPIC ${name} DROP SOURCE ${quotePath(act.table)} ON ${
             act.op.toUpperCase()}`} done={again} close={close}
         >
           <p>Existing messages are kept.</p>
-        </Act>
+        </Action>
       )}
     </div>
   );

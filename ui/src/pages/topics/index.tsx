@@ -4,9 +4,9 @@ import { openSql } from '../../app/openSql.js';
 import { useCommands } from '../../app/commands.js';
 import { go, href, route } from '../../app/route.js';
 import { useSql, type Loaded } from '../../data/load.js';
-import { bytes, count, counted } from '../../data/words.js';
+import { bytes, count, counted } from '../../data/format.js';
 import { Page } from '../../frame/Page.js';
-import { Copied } from '../../parts/Act.js';
+import { CodeBlock } from '../../parts/Action.js';
 import { Button, Choice } from '../../parts/controls.js';
 import { Empty, States } from '../../parts/States.js';
 import { Table } from '../../parts/Table.js';
@@ -35,7 +35,7 @@ function List({ topics, partitions, groups }: Parts & { topics: Topic[] }) {
     all.filter((one) => one.topic_id === id);
   const last = (topic: Topic) => mine(partitions, topic).flatMap(({ last_at: at }) => at ?? [])
     .sort((a, b) => +b - +a)[0] ?? null;
-  const worst = (topic: Topic): Group | undefined => groupsOf(mine(groups, topic)).sort((a, b) => b.lag - a.lag)[0];
+  const slowest = (topic: Topic): Group | undefined => groupsOf(mine(groups, topic)).sort((a, b) => b.lag - a.lag)[0];
   return (
     <Table
       label="Topics" rows={topics} keyOf={({ topic_id: id }) => id} hrefOf={({ topic_id: id }) => href('topics', id)}
@@ -49,9 +49,9 @@ function List({ topics, partitions, groups }: Parts & { topics: Topic[] }) {
           title: 'Size', number: true, spare: true, show: (one) => bytes(Number(one.bytes)), sort: (one) => +one.bytes,
         },
         {
-          title: 'Highest lag', sort: (one) => worst(one)?.lag ?? -1,
+          title: 'Highest lag', sort: (one) => slowest(one)?.lag ?? -1,
           show: (one) => {
-            const group = worst(one);
+            const group = slowest(one);
             return group ? <>{count(group.lag)} <span class="quiet">{group.id}</span></>
               : <span class="quiet">no consumers</span>;
           },
@@ -67,7 +67,7 @@ function List({ topics, partitions, groups }: Parts & { topics: Topic[] }) {
 
 type Tab = 'messages' | 'groups' | 'sources';
 
-function One({ topic, topics, partitions, groups, again }: Parts & {
+function TopicDetail({ topic, topics, partitions, groups, again }: Parts & {
   topic: Topic;
   topics: readonly Topic[];
   again: () => void;
@@ -75,7 +75,7 @@ function One({ topic, topics, partitions, groups, again }: Parts & {
   const [id, tab = 'messages', open] = route.value.rest as [string, Tab?, string?];
   const parts = groups.filter((part) => part.topic_id === id);
   const mine = groupsOf(parts);
-  const letters = topics.some(({ dead_letter: box }) => box === id);
+  const letters = topics.some(({ dead_letter: target }) => target === id);
   return (
     <>
       <p class="topic-head">
@@ -129,7 +129,7 @@ export default function Topics() {
         of={topics} empty={(
           <Empty title="No topics yet">
             <p>A topic is a message log for consumers. Row changes can be published to it in the same commit:</p>
-            <Copied text={EXAMPLE} />
+            <CodeBlock text={EXAMPLE} />
             <Button main icon="sql" onClick={() => void openSql(EXAMPLE, 'First topic')}>Open in SQL</Button>
           </Empty>
         )}
@@ -139,7 +139,7 @@ export default function Topics() {
           if (!id) {
             return <List topics={found} {...parts} />;
           }
-          return topic ? <One key={id} topic={topic} topics={found} {...parts} again={again} />
+          return topic ? <TopicDetail key={id} topic={topic} topics={found} {...parts} again={again} />
             : <Empty title={`Topic ${id} not found`}><p><a href={href('topics')}>All topics</a></p></Empty>;
         }}
       </States>

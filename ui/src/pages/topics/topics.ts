@@ -89,7 +89,7 @@ export async function readMessages(consume: string, signal: AbortSignal): Promis
 }
 
 /** A dead letter: a message that a topic stopped delivering, as it is stored in the dead-letter topic. */
-export interface Letter {
+export interface DeadLetter {
   topic_id: string;
   partition_id: number;
   offset: number;
@@ -104,9 +104,9 @@ export interface Letter {
  * Parses a message as a dead letter, or returns undefined if it is not one. A JSON payload is extracted from the raw
  * text, so that large numbers keep their precision.
  */
-export function letterOf({ payload: text }: Message): Letter | undefined {
+export function letterOf({ payload: text }: Message): DeadLetter | undefined {
   try {
-    const letter = JSON.parse(text) as Letter & { payload: unknown };
+    const letter = JSON.parse(text) as DeadLetter & { payload: unknown };
     const [, payload] = /^.*?"payload":(.*)\}\s*$/s.exec(text) ?? [];
     if (letter.topic_id === undefined || payload === undefined) {
       return undefined;
@@ -121,19 +121,19 @@ export function letterOf({ payload: text }: Message): Letter | undefined {
 }
 
 /** The position at which reading starts or a consumer group resumes. */
-export type Place = 'latest' | 'earliest' | 'offset' | 'time';
-export const places: Record<Place, string> = {
+export type Position = 'latest' | 'earliest' | 'offset' | 'time';
+export const positions: Record<Position, string> = {
   latest: 'Latest', earliest: 'Earliest', offset: 'Offset', time: 'Time',
 };
 
 /** Formats a position for CONSUME or SET GROUP. Returns undefined if `at` is not a valid offset or UTC time. */
-export function placeSql(place: Place, at: string, of: { offset: string }): string | undefined {
-  switch (place) {
+export function positionSql(position: Position, at: string, of: { offset: string }): string | undefined {
+  switch (position) {
     case 'offset':
       return /^\d+$/.test(at.trim()) ? `${of.offset}${at.trim()}` : undefined;
     case 'time':
       return Number.isNaN(Date.parse(`${at}Z`)) ? undefined : `TIMESTAMP ${quoteText(at.replace('T', ' '))}`;
     default:
-      return place.toUpperCase();
+      return position.toUpperCase();
   }
 }

@@ -4,18 +4,18 @@ import { base } from '../../app/server.js';
 import { href } from '../../app/route.js';
 import { useSql } from '../../data/load.js';
 import { targetName } from '../../data/users.js';
-import { bytes, count } from '../../data/words.js';
-import type { Step } from '../../parts/Ask.js';
+import { bytes, count } from '../../data/format.js';
+import type { Step } from '../../parts/StepForm.js';
 import { Button } from '../../parts/controls.js';
 import { Icon } from '../../parts/Icon.js';
 import { States } from '../../parts/States.js';
-import { Facts, Panel, Table } from '../../parts/Table.js';
-import { Ago, Moment } from '../../parts/Time.js';
-import { actsOn, useGraceDays, useStorages } from './acts.js';
+import { Properties, Panel, Table } from '../../parts/Table.js';
+import { Ago, Timestamp } from '../../parts/Time.js';
+import { actionsFor, useGraceDays, useStorages } from './actions.js';
 import type { User } from './index.js';
 import { Sessions } from './Sessions.js';
 
-interface Taken {
+interface Usage {
   name: string;
   rows: string;
   bytes: string;
@@ -34,19 +34,19 @@ interface Entry {
   target: string;
 }
 
-export function Detail({ user, act }: { user: User; act: (doing: Step) => void }) {
+export function Detail({ user, act }: { user: User; act: (step: Step) => void }) {
   const id = user.user_id;
   const name = nameOfAccount(user);
   const days = useGraceDays();
   const storages = useStorages();
   return (
     <Panel title={name} back={href('users')}>
-      <Facts
+      <Properties
         of={{
           ID: name === id ? undefined : <code>{id}</code>,
-          Role: user.role, Email: user.email, Created: <Moment at={user.created_at} />,
-          'Last login': <Moment at={user.last_login_at} />,
-          Dropped: user.deleted_at && <Moment at={user.deleted_at} />,
+          Role: user.role, Email: user.email, Created: <Timestamp at={user.created_at} />,
+          'Last login': <Timestamp at={user.last_login_at} />,
+          Dropped: user.deleted_at && <Timestamp at={user.deleted_at} />,
           Storage: user.storage_id && <a href={href('storage', 'place', user.storage_id)}>{user.storage_id}</a>,
           Agents: !user.deleted_at
             ? <a href={`${href('agents')}?as=${encodeURIComponent(id)}`}>tokens and changes</a> : undefined,
@@ -55,7 +55,7 @@ export function Detail({ user, act }: { user: User; act: (doing: Step) => void }
         }}
       />
       <div class="acts">
-        {actsOn(user, days, storages).map((one) => (
+        {actionsFor(user, days, storages).map((one) => (
           <Button key={one.title} danger={one.danger} onClick={() => act(one)}>{one.title}</Button>
         ))}
       </div>
@@ -68,7 +68,7 @@ export function Detail({ user, act }: { user: User; act: (doing: Step) => void }
 }
 
 function Stored({ id }: { id: string }) {
-  const found = useSql<Taken>(`SELECT namespace_id || '.' || table_name AS name, rows,
+  const found = useSql<Usage>(`SELECT namespace_id || '.' || table_name AS name, rows,
     hot_bytes + cold_bytes + upload_bytes AS bytes FROM system.user_stats WHERE user_id = $1 ORDER BY 3 DESC`, [id]);
   return (
     <section>
@@ -102,7 +102,7 @@ function Exports({ id }: { id: string }) {
       <h2>Exports</h2>
       {found.value.map((one) => (
         <p key={one.job_id} class="with-acts">
-          <span class="grow"><Moment at={one.created_at} /><br /><span class="quiet">{one.message}</span></span>
+          <span class="grow"><Timestamp at={one.created_at} /><br /><span class="quiet">{one.message}</span></span>
           {one.download_url && (
             <a class="button" href={base + new URL(one.download_url).pathname} download={`${id}.zip`}>
               <Icon name="out" /> Download

@@ -2,8 +2,8 @@
 import { useState } from 'preact/hooks';
 import { quoteText } from '../../data/catalog.js';
 import { useSql } from '../../data/load.js';
-import { programOf } from '../../data/words.js';
-import { Act } from '../../parts/Act.js';
+import { clientName } from '../../data/format.js';
+import { Action } from '../../parts/Action.js';
 import { Button } from '../../parts/controls.js';
 import { States } from '../../parts/States.js';
 import { Table } from '../../parts/Table.js';
@@ -34,7 +34,7 @@ export function Sessions({ id }: { id: string }) {
               {
                 title: 'Client', wide: true,
                 show: ({ user_agent: agent }) =>
-                  <span title={agent ?? ''}>{agent ? programOf(agent) : 'unknown'}</span>,
+                  <span title={agent ?? ''}>{agent ? clientName(agent) : 'unknown'}</span>,
               },
               { title: 'Address', show: ({ client_addr: address }) => <code>{address}</code> },
               { title: 'Last seen', show: (one) => <Ago at={one.last_seen_at} /> },
@@ -44,13 +44,13 @@ export function Sessions({ id }: { id: string }) {
         )}
       </States>
       {ending && (
-        <Act
+        <Action
           title={ending.length === 1 ? 'End session' : `End ${ending.length} sessions`} danger
           sql={ending.map((one) => `KILL SESSION ${quoteText(one.session_id)}`).join(';\n')} done={found.again}
           close={() => end(undefined)}
         >
           <p>{id} is logged out immediately, but can log in again.</p>
-        </Act>
+        </Action>
       )}
     </section>
   );

@@ -4,14 +4,14 @@ import { nameOfAccount } from '../../app/account.js';
 import { href, route } from '../../app/route.js';
 import { useSql } from '../../data/load.js';
 import { useUserId } from '../../data/users.js';
-import { count } from '../../data/words.js';
+import { count } from '../../data/format.js';
 import { Page } from '../../frame/Page.js';
-import { Do, type Step } from '../../parts/Ask.js';
+import { StepForm, type Step } from '../../parts/StepForm.js';
 import { Button } from '../../parts/controls.js';
 import { Empty, States } from '../../parts/States.js';
 import { Filter, Table } from '../../parts/Table.js';
 import { Ago } from '../../parts/Time.js';
-import { newUser } from './acts.js';
+import { newUser } from './actions.js';
 import { Detail } from './Detail.js';
 
 export interface User {
@@ -28,7 +28,7 @@ export interface User {
 }
 
 const ROWS_MAX = 500;
-const listed = `SELECT u.user_id, u.role, u.email, u.last_login_at, u.created_at, u.deleted_at, u.storage_id,
+const listSql = `SELECT u.user_id, u.role, u.email, u.last_login_at, u.created_at, u.deleted_at, u.storage_id,
   (SELECT count(*) FROM system.sessions AS s WHERE s.user_id = u.user_id) AS sessions,
   (SELECT count(*) FROM system.live AS l WHERE l.user_id = u.user_id) AS follows
 FROM system.users AS u WHERE strpos(lower(u.user_id || ' ' || coalesce(u.email, '')), lower($1)) > 0
@@ -39,19 +39,19 @@ const otherEmail = (user: User) => (nameOfAccount(user) === user.email ? null : 
 
 export default function Users() {
   const [typed, setTyped] = useState('');
-  const [doing, setDoing] = useState<Step | undefined>(() => (route.value.query.has('new') ? newUser : undefined));
-  const users = useSql<User>(listed, [typed], { live: true });
+  const [step, setStep] = useState<Step | undefined>(() => (route.value.query.has('new') ? newUser : undefined));
+  const users = useSql<User>(listSql, [typed], { live: true });
   const { id } = useUserId(route.value.rest[0] ?? '');
   const open = users.value?.find((user) => user.user_id === id);
-  const isCut = (users.value?.length ?? 0) > ROWS_MAX;
+  const isTruncated = (users.value?.length ?? 0) > ROWS_MAX;
 
   return (
     <Page
-      title="Users" follows actions={<Button icon="plus" onClick={() => setDoing(newUser)}>New user</Button>}
+      title="Users" follows actions={<Button icon="plus" onClick={() => setStep(newUser)}>New user</Button>}
       tools={(
         <>
           <Filter label="Name or email" value={typed} set={setTyped} />
-          {isCut && <span class="quiet">Showing the first {count(ROWS_MAX)}. Search to find others.</span>}
+          {isTruncated && <span class="quiet">Showing the first {count(ROWS_MAX)}. Search to find others.</span>}
         </>
       )}
     >
@@ -87,8 +87,8 @@ export default function Users() {
           />
         )}
       </States>
-      {open && <Detail user={open} act={setDoing} />}
-      {doing && <Do step={doing} close={() => setDoing(undefined)} />}
+      {open && <Detail user={open} act={setStep} />}
+      {step && <StepForm step={step} close={() => setStep(undefined)} />}
     </Page>
   );
 }

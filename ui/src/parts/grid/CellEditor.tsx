@@ -18,29 +18,29 @@ interface CellEditorProps {
  * Applies an edit to the original text, preserving the line endings of the unchanged parts. This is necessary because a
  * textarea normalizes all line endings to `\n`.
  */
-function retype(text: string | null, now: string): string | null {
-  const signs = text?.match(/\r\n|[^]/g) ?? [];
-  const old = signs.map((sign) => (sign[0] === '\r' ? '\n' : sign)).join('');
+function applyEdit(text: string | null, now: string): string | null {
+  const chars = text?.match(/\r\n|[^]/g) ?? [];
+  const old = chars.map((char) => (char[0] === '\r' ? '\n' : char)).join('');
   if (now === old) {
     return text;
   }
-  const most = Math.min(old.length, now.length);
-  let [before, behind] = [0, 0];
-  while (before < most && old[before] === now[before]) {
-    before++;
+  const limit = Math.min(old.length, now.length);
+  let [prefix, suffix] = [0, 0];
+  while (prefix < limit && old[prefix] === now[prefix]) {
+    prefix++;
   }
-  while (behind < most - before && old.at(-1 - behind) === now.at(-1 - behind)) {
-    behind++;
+  while (suffix < limit - prefix && old.at(-1 - suffix) === now.at(-1 - suffix)) {
+    suffix++;
   }
-  return signs.slice(0, before).join('') + now.slice(before, now.length - behind) +
-    signs.slice(signs.length - behind).join('');
+  return chars.slice(0, prefix).join('') + now.slice(prefix, now.length - suffix) +
+    chars.slice(chars.length - suffix).join('');
 }
 
-export function CellEditor({ column, text, typed: first, input: tell, end }: CellEditorProps) {
+export function CellEditor({ column, text, typed: first, input: onText, end }: CellEditorProps) {
   const input = useRef<HTMLTextAreaElement & HTMLSelectElement>(null);
   const left = useRef(false);
-  const isMissing = text === null;
-  const begun = ({ t: 'true', f: 'false' } as Record<string, string>)[first?.toLowerCase() ?? ''];
+  const isNull = text === null;
+  const typedBoolean = ({ t: 'true', f: 'false' } as Record<string, string>)[first?.toLowerCase() ?? ''];
 
   function leave(now: string | null | undefined, to?: 'below' | 'right'): void {
     if (!left.current) {
@@ -48,7 +48,7 @@ export function CellEditor({ column, text, typed: first, input: tell, end }: Cel
       end(now === text ? undefined : now, to);
     }
   }
-  const typed = () => retype(text, input.current!.value);
+  const typed = () => applyEdit(text, input.current!.value);
 
   useLayoutEffect(() => { // a layout effect runs before the next key press
     input.current!.focus();
@@ -76,27 +76,27 @@ export function CellEditor({ column, text, typed: first, input: tell, end }: Cel
   }
 
   /** Props for a button that does not take the focus from the editor. */
-  const stay = { type: 'button', onMouseDown: (event: Event) => event.preventDefault() } as const;
+  const keepFocus = { type: 'button', onMouseDown: (event: Event) => event.preventDefault() } as const;
   const canBeNull = !column.flags?.includes('nn');
   const common = {
     ref: input, 'aria-label': column.name, onBlur: () => input.current && leave(typed()),
-    onInput: () => tell(input.current!.value),
+    onInput: () => onText(input.current!.value),
   };
   return (
     <div class="typing" onKeyDown={press} onDblClick={(event) => event.stopPropagation()}>
       {column.data_type === 'Boolean' ? (
-        <select {...common} value={begun ?? text ?? ''}>
-          {isMissing && <option value="">NULL</option>}
+        <select {...common} value={typedBoolean ?? text ?? ''}>
+          {isNull && <option value="">NULL</option>}
           <option value="true">true</option>
           <option value="false">false</option>
         </select>
       ) : (
-        <textarea {...common} rows={1} spellcheck={false} placeholder={isMissing ? 'NULL' : undefined}>
+        <textarea {...common} rows={1} spellcheck={false} placeholder={isNull ? 'NULL' : undefined}>
           {first ?? text ?? ''}
         </textarea>
       )}
-      {canBeNull && !isMissing && <button {...stay} onClick={() => leave(null)}>NULL</button>}
-      {isMissing && column.data_type === 'Text' && <button {...stay} onClick={() => leave('')}>Empty string</button>}
+      {canBeNull && !isNull && <button {...keepFocus} onClick={() => leave(null)}>NULL</button>}
+      {isNull && column.data_type === 'Text' && <button {...keepFocus} onClick={() => leave('')}>Empty string</button>}
     </div>
   );
 }

@@ -3,9 +3,9 @@
 import type { Column } from '@kalamdb/client';
 import { isNumber, toCell } from '../../data/values.js';
 import { CellEditor } from './CellEditor.js';
-import type { Editing, GridProps, Place } from './props.js';
+import type { Editing, GridProps, Position } from './props.js';
 
-const DRY_MS = 2000;
+const HIGHLIGHT_MS = 2000;
 
 export interface CellsProps extends Pick<GridProps, 'columns' | 'cell' | 'written' | 'edits'> {
   row: number;
@@ -15,7 +15,7 @@ export interface CellsProps extends Pick<GridProps, 'columns' | 'cell' | 'writte
   starts: readonly number[];
   now: number;
   /** The focused cell (`at`) and its element ID (`id`). */
-  at: Place;
+  at: Position;
   id: string;
   isChosen: (row: number, column: number) => boolean;
   editing?: Editing;
@@ -55,10 +55,10 @@ function drawCell(props: CellsProps, column: number) {
   const value = draft?.text === undefined ? props.cell(row, column) : draft.text;
   const time = props.written?.(row, column) ?? 0;
   const open = editing?.row === row && editing.column === column;
-  const wet = !open && now - time < DRY_MS; // a highlight remounts the cell, which would lose typed text
+  const isNew = !open && now - time < HIGHLIGHT_MS; // a highlight remounts the cell, which would lose typed text
   const chosen = props.isChosen(row, column);
-  const away = column < first || column >= last;
-  const position = away ? { left: `${starts[column]}px`, width: `${starts[column + 1]! - starts[column]!}px` }
+  const isOffscreen = column < first || column >= last;
+  const position = isOffscreen ? { left: `${starts[column]}px`, width: `${starts[column + 1]! - starts[column]!}px` }
     : undefined;
   const shownType = draft?.text === undefined ? type : 'Text';
   let kind = '';
@@ -67,16 +67,16 @@ function drawCell(props: CellsProps, column: number) {
   } else if (isNumber(type)) {
     kind = 'number';
   }
-  if (value === null || draft || wet || chosen || open || away) {
-    kind = [kind, value === null && 'null', draft?.kind, wet && 'wet', chosen && 'chosen', open && 'open',
-      away && 'away'].filter(Boolean).join(' ');
+  if (value === null || draft || isNew || chosen || open || isOffscreen) {
+    kind = [kind, value === null && 'null', draft?.kind, isNew && 'wet', chosen && 'chosen', open && 'open',
+      isOffscreen && 'away'].filter(Boolean).join(' ');
   }
   return (
     <div
-      key={wet ? `${column} ${time}` : column} role="gridcell" class={kind || undefined}
+      key={isNew ? `${column} ${time}` : column} role="gridcell" class={kind || undefined}
       id={row === at.row && column === at.column ? props.id : undefined} aria-colindex={column + 1}
       aria-selected={chosen}
-      style={wet ? { '--age': now - time } : position}
+      style={isNew ? { '--age': now - time } : position}
     >
       {open
         ? (

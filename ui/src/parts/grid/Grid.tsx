@@ -12,48 +12,48 @@ import { isNumber, toText, typeName } from '../../data/values.js';
 import { Value, type ValueProps } from '../Value.js';
 import { Cells } from './Cells.js';
 import './grid.css';
-import type { Editing, GridProps, Held, Place } from './props.js';
-import { clamp, columnsInSight, HEAD_HEIGHT, ROW_HEIGHT, useSight, useSteady } from './sight.js';
+import type { Editing, GridProps, Anchor, Position } from './props.js';
+import { clamp, visibleColumns, HEAD_HEIGHT, ROW_HEIGHT, useViewport, useScrollAnchor } from './viewport.js';
 import { measure, measuredRows } from './widths.js';
 
 /** Maximum distance, in rows, that is searched for a row that has moved. */
 const MOVED_MAX = 1000;
 
 export function Grid(props: GridProps) {
-  const { label, columns, rows, cell, keyOf = (row) => row, written, order, edits, near, choose, of } = props;
+  const { label, columns, rows, cell, keyOf = (row) => row, written, order, edits, onNearEnd, onSelect, of } = props;
   const { reveal, addressOf } = props;
-  const { root, look, width: room, left: scrolled, from, to, page } = useSight(rows);
-  const hold = ({ row, column }: Place): Held => ({ row, column, key: row < rows ? keyOf(row) : undefined });
-  const settle = <T extends Held | undefined>(held: T): T => {
+  const { root, onScroll, width: viewWidth, left: scrolled, from, to, page } = useViewport(rows);
+  const hold = ({ row, column }: Position): Anchor => ({ row, column, key: row < rows ? keyOf(row) : undefined });
+  const relocate = <T extends Anchor | undefined>(held: T): T => {
     const row = held?.key === undefined ? undefined : find(held.key, held.row);
     return row === undefined ? held : { ...held, row };
   };
 
-  const [heldAt, setAt] = useState<Held>({ row: 0, column: 0 });
+  const [heldAt, setAt] = useState<Anchor>({ row: 0, column: 0 });
   /** The corner of the selection that is opposite the focused cell. */
-  const [heldCorner, setCorner] = useState<Held>({ row: 0, column: 0 });
+  const [heldCorner, setCorner] = useState<Anchor>({ row: 0, column: 0 });
   const [heldEditing, setEditing] = useState<Editing>();
-  const [at, corner] = [settle(heldAt), settle(heldCorner)];
+  const [at, corner] = [relocate(heldAt), relocate(heldCorner)];
   const editedRow = heldEditing && find(heldEditing.key!, heldEditing.row, Infinity);
   const editing = editedRow === undefined ? undefined : { ...heldEditing!, row: editedRow };
   const [focused, setFocused] = useState(false);
   /** Whether the grid has ever had the focus. Until then, no selection is shown. */
   const [used, setUsed] = useState(false);
-  const [whole, setWhole] = useState<Omit<ValueProps, 'close'>>();
+  const [fullValue, setFullValue] = useState<Omit<ValueProps, 'close'>>();
   /** The current text in the cell editor. */
   const typing = useRef('');
   const [dragged, setDragged] = useState<Record<string, number>>({});
   const names = columns.map(({ name }) => name).join('\n');
   const now = Date.now();
   const longest = useMemo(() => columns.map(() => 4), [names]);
-  const measured = useMemo(() => measure(props, room, longest),
-    [names, room, rows <= measuredRows(columns) ? cell : 0]);
+  const measured = useMemo(() => measure(props, viewWidth, longest),
+    [names, viewWidth, rows <= measuredRows(columns) ? cell : 0]);
   const id = useMemo(() => `grid-${Math.random().toString(36).slice(2)}`, []);
 
   const widths = columns.map(({ name }, i) => dragged[name] ?? measured.widths[i]!);
   const starts = [0];
   widths.forEach((width, i) => starts.push(starts[i]! + width));
-  const { first, last } = columnsInSight(starts, scrolled, room);
+  const { first, last } = visibleColumns(starts, scrolled, viewWidth);
   const fixed = widths.slice(first, last).map((width) => `${width}px`).join(' ');
   // The last column takes the remaining width, unless it is numeric: right-aligned values would be far from the rest.
   const template = last < columns.length || isNumber(columns.at(-1)?.data_type ?? 'Text') ? fixed
@@ -67,17 +67,17 @@ export function Grid(props: GridProps) {
       move({ row: rows - 1, column: at.column });
     }
   }, [rows]);
-  useEffect(() => void (to >= rows - page && near?.()), [to, rows]);
+  useEffect(() => void (to >= rows - page && onNearEnd?.()), [to, rows]);
   useEffect(() => {
     if (used) {
-      choose?.(top, bottom, { row: at.row, column: at.column });
+      onSelect?.(top, bottom, { row: at.row, column: at.column });
     }
   }, [used, top, bottom, at.row, at.column]);
 
   useLayoutEffect(() => { // a layout effect runs before the next key press
     const row = reveal === undefined ? undefined : find(reveal, 0);
     if (row !== undefined) {
-      letGo();
+      release();
       const needed = columns.findIndex((_, column) => edits?.draft(row, column)?.needed);
       move({ row, column: Math.max(0, needed) });
       root.current!.focus();
@@ -85,23 +85,23 @@ export function Grid(props: GridProps) {
   }, [reveal]);
 
   /** Returns the current index of the row with `key`, searching outward from its previous index `row`. */
-  function find(key: string | number, row: number, most = MOVED_MAX): number | undefined {
-    for (let by = 0; by < Math.min(rows + row, most); by++) {
-      for (const there of [row + by, row - by]) {
-        if (there >= 0 && there < rows && keyOf(there) === key) {
-          return there;
+  function find(key: string | number, row: number, limit = MOVED_MAX): number | undefined {
+    for (let by = 0; by < Math.min(rows + row, limit); by++) {
+      for (const candidate of [row + by, row - by]) {
+        if (candidate >= 0 && candidate < rows && keyOf(candidate) === key) {
+          return candidate;
         }
       }
     }
     return undefined;
   }
 
-  const { pointer, letGo } = useSteady({
+  const { pointer, release } = useScrollAnchor({
     root, rows, editing: editing?.row, of, find, hold: (row) => hold({ row, column: 0 }),
   });
 
-  function move(place: Place, extend = false): void {
-    const next = hold({ row: clamp(place.row, rows - 1), column: clamp(place.column, columns.length - 1) });
+  function move(pos: Position, extend = false): void {
+    const next = hold({ row: clamp(pos.row, rows - 1), column: clamp(pos.column, columns.length - 1) });
     setAt(next);
     if (!extend) {
       setCorner(next);
@@ -126,7 +126,7 @@ export function Grid(props: GridProps) {
       PageUp: { row: row - page, column },
       Home: { row: far ? 0 : row, column: 0 },
       End: { row: far ? rows : row, column: Infinity },
-    } as Record<string, Place>)[event.key];
+    } as Record<string, Position>)[event.key];
     if (to && rows > 0) {
       move(to, event.shiftKey);
     } else if (edits && isLetter && rows > 0 && (event.key !== ' ' || edits.isNew(row))) {
@@ -136,7 +136,7 @@ export function Grid(props: GridProps) {
     } else if (edits && event.key === 'Escape') { // typed letters act as page shortcuts again
       root.current!.blur();
     } else if (event.key === ' ' && rows > 0) {
-      showWhole(at);
+      showFullValue(at);
     } else if (far && event.key === 'a') {
       setAt(hold({ row: rows - 1, column: columns.length - 1 }));
       setCorner(hold({ row: 0, column: 0 }));
@@ -152,28 +152,28 @@ export function Grid(props: GridProps) {
     event.preventDefault();
   }
 
-  const showWhole = (place: Place | undefined) => setWhole(place && {
-    column: columns[place.column]!, text: textOf(place.row, place.column), href: hrefOf(place.row, place.column),
+  const showFullValue = (pos: Position | undefined) => setFullValue(pos && {
+    column: columns[pos.column]!, text: textOf(pos.row, pos.column), href: hrefOf(pos.row, pos.column),
   });
   useLayoutEffect(() => {
     if (heldEditing && !editing) {
       // The edited row is gone. Close the editor, so that further typing cannot change another row.
       setEditing(undefined);
       const column = columns[heldEditing.column]!;
-      setWhole({ column, text: typing.current, note: 'This row is no longer available. Your input:' });
+      setFullValue({ column, text: typing.current, note: 'This row is no longer available. Your input:' });
     }
   });
 
   /** Opens the editor for a cell, or shows the full value if the cell is read-only. */
-  function edit(place: Place | undefined, typed?: string): void {
-    if (place && edits?.instead(place.row, place.column)) {
+  function edit(pos: Position | undefined, typed?: string): void {
+    if (pos && edits?.openCustom(pos.row, pos.column)) {
       setEditing(undefined);
-    } else if (place && edits?.can(place.row, place.column)) {
-      edits.begin(place.row);
-      typing.current = typed ?? textOf(place.row, place.column) ?? '';
-      setEditing({ ...hold(place), typed });
+    } else if (pos && edits?.can(pos.row, pos.column)) {
+      edits.begin(pos.row);
+      typing.current = typed ?? textOf(pos.row, pos.column) ?? '';
+      setEditing({ ...hold(pos), typed });
     } else {
-      showWhole(place);
+      showFullValue(pos);
     }
   }
   /** Closes the cell editor and stages `text`, unless it is undefined. `to` moves the focus to an adjacent cell. */
@@ -212,7 +212,7 @@ export function Grid(props: GridProps) {
   }
 
   /** Resizes a column while its edge is dragged. */
-  function stretch(event: PointerEvent, column: number): void {
+  function resize(event: PointerEvent, column: number): void {
     const handle = event.currentTarget as HTMLElement;
     const start = event.clientX;
     const width = widths[column]!;
@@ -222,20 +222,20 @@ export function Grid(props: GridProps) {
     handle.onpointerup = () => (handle.onpointermove = null);
   }
 
-  function placeOf(event: MouseEvent): Place | undefined {
+  function positionOf(event: MouseEvent): Position | undefined {
     const cell = (event.target as HTMLElement).closest('[role=gridcell]');
     return cell ? { row: Number(cell.parentElement!.ariaRowIndex) - 2, column: Number(cell.ariaColIndex) - 1 }
       : undefined;
   }
   function point(event: MouseEvent): void {
-    const place = placeOf(event);
+    const pos = positionOf(event);
     const pressed = event.type === 'mousedown';
     pointer.current = event.clientY;
-    if (place && !editing && event.buttons === 1 &&
-      (pressed || place.row !== at.row || place.column !== at.column)) {
-      setAt(hold(place));
+    if (pos && !editing && event.buttons === 1 &&
+      (pressed || pos.row !== at.row || pos.column !== at.column)) {
+      setAt(hold(pos));
       if (pressed && !event.shiftKey) {
-        setCorner(hold(place));
+        setCorner(hold(pos));
       }
     }
   }
@@ -256,15 +256,15 @@ export function Grid(props: GridProps) {
   } else if (editing && editing.row >= to && editing.row < rows) {
     drawn.push(editing.row);
   }
-  const isInSight = at.row >= from && at.row < to && at.column >= first && at.column < last;
+  const isVisible = at.row >= from && at.row < to && at.column >= first && at.column < last;
   const shared = {
     columns, cell, written, edits, first, last, starts, now, at, id: `${id}-at`, isChosen, editing, textOf, hrefOf,
     end: endEdit, input: (text: string) => (typing.current = text),
   };
   // Caches the rendered rows, so that scrolling renders only the rows that come into view.
-  const kept = useMemo(() => ({ rows: new Map<number, VNode>() }),
+  const cache = useMemo(() => ({ rows: new Map<number, VNode>() }),
     [props, first, last, measured, dragged, heldAt, heldCorner, heldEditing]);
-  kept.rows = new Map(drawn.map((row) => [row, kept.rows.get(row) ?? (
+  cache.rows = new Map(drawn.map((row) => [row, cache.rows.get(row) ?? (
     <div key={keyOf(row)} role="row" aria-rowindex={row + 2} style={{ top: `${row * ROW_HEIGHT}px` }}>
       <Cells row={row} {...shared} />
     </div>
@@ -275,10 +275,10 @@ export function Grid(props: GridProps) {
         ref={root} class="grid" role="grid" tabIndex={0} aria-label={label} aria-rowcount={rows + 1}
         aria-colcount={columns.length} aria-multiselectable="true" data-focused={focused} data-used={used}
         data-typed={measured.typed}
-        aria-activedescendant={rows > 0 && isInSight ? `${id}-at` : undefined}
-        onScroll={look} onKeyDown={press} onCopy={copy} onMouseDown={point} onMouseOver={point}
+        aria-activedescendant={rows > 0 && isVisible ? `${id}-at` : undefined}
+        onScroll={onScroll} onKeyDown={press} onCopy={copy} onMouseDown={point} onMouseOver={point}
         onMouseMove={(event) => (pointer.current = event.clientY)} onMouseLeave={() => (pointer.current = undefined)}
-        onDblClick={(event) => editing || edit(placeOf(event))}
+        onDblClick={(event) => editing || edit(positionOf(event))}
         onFocus={() => {
           setFocused(true);
           setUsed(true);
@@ -295,20 +295,20 @@ export function Grid(props: GridProps) {
                 class={isNumber(column.data_type) && !column.flags?.includes('pk') ? 'number' : undefined}
               >
                 {drawTitle(column)}
-                <i onPointerDown={(event) => stretch(event, first + i)} />
+                <i onPointerDown={(event) => resize(event, first + i)} />
               </div>
             ))}
           </div>
         </div>
         <div role="rowgroup" class="body" style={{ height: `${rows * ROW_HEIGHT}px` }}>
-          {[...kept.rows.values()]}
+          {[...cache.rows.values()]}
         </div>
       </div>
-      {whole && (
+      {fullValue && (
         <Value
-          {...whole}
+          {...fullValue}
           close={() => {
-            setWhole(undefined);
+            setFullValue(undefined);
             root.current!.focus();
           }}
         />

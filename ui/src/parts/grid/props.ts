@@ -16,9 +16,9 @@ export interface GridProps {
   /** Makes the grid editable. Typed letters then go into the cell instead of triggering page shortcuts. */
   edits?: GridEdits;
   /** Called when the user scrolls near the last row, so that more rows can be loaded. */
-  near?: () => void;
+  onNearEnd?: () => void;
   /** Called with the range of selected rows and the focused cell. */
-  choose?: (from: number, to: number, at: Place) => void;
+  onSelect?: (from: number, to: number, at: Position) => void;
   /** Identifies the displayed data set. When it changes, the grid scrolls to the top. */
   of?: string;
   /** Key of a row to scroll to and focus, once. */
@@ -34,7 +34,7 @@ export interface GridEdits {
   /** Returns true for a row that is not saved yet. In such a row, Space starts editing instead of showing the value. */
   isNew: (row: number) => boolean;
   /** Opens a custom editor for a cell and returns true, or returns false to use the inline editor. */
-  instead: (row: number, column: number) => boolean;
+  openCustom: (row: number, column: number) => boolean;
   /** Called when editing starts. The row may change before `set` is called. */
   begin: (row: number) => void;
   /** Stages a new value for a cell. A `text` of null means SQL NULL. */
@@ -51,15 +51,15 @@ export interface Draft {
   needed?: boolean;
 }
 
-export interface Place {
+export interface Position {
   row: number;
   column: number;
 }
 /** A cell position together with its row's key, so that it can be found again after the row moves. */
-export interface Held extends Place {
+export interface Anchor extends Position {
   key?: string | number;
 }
-export interface Editing extends Held {
+export interface Editing extends Anchor {
   /** The typed character that started the edit. */
   typed?: string;
 }

@@ -7,7 +7,7 @@ const PADDING = 28;
 /** Extra padding of the first column, which aligns its text with the page's text. */
 const INDENT = 6;
 /** Widths to which text and JSON columns can shrink when space is short. */
-const SNUG: Partial<Record<string, number>> = { Text: 240, Json: 140 };
+const MIN_WIDTHS: Partial<Record<string, number>> = { Text: 240, Json: 140 };
 const WIDTH_MAX = 420;
 /** Number of rows that are sampled for the widths. MEASURED_CELLS reduces it for tables with many columns. */
 const MEASURED_ROWS = 60;
@@ -24,7 +24,7 @@ export const measuredRows = (columns: readonly Column[]) =>
  *
  * `longest` holds the maximum length seen in each column. It only grows, so that columns do not shrink as rows change.
  */
-export function measure({ columns, rows, cell, order }: GridProps, room: number, longest: number[]) {
+export function measure({ columns, rows, cell, order }: GridProps, available: number, longest: number[]) {
   const measured = Math.min(rows, measuredRows(columns));
   const texts = columns.map(({ data_type: type }, column) => {
     for (let row = 0; row < measured; row++) {
@@ -39,14 +39,14 @@ export function measure({ columns, rows, cell, order }: GridProps, room: number,
   });
 
   const full = make(true);
-  const left = room - sum(full);
+  const left = available - sum(full);
   if (left >= 0) {
     const wanted = texts.map((text) => Math.max(0, text + PADDING - WIDTH_MAX));
     const share = Math.min(1, left / Math.max(1, sum(wanted)));
     return { widths: full.map((width, i) => width + Math.floor(wanted[i]! * share)), typed: true };
   }
   const widths = make(false);
-  const spare = widths.map((width, i) => Math.max(0, width - (SNUG[String(columns[i]!.data_type)] ?? width)));
-  const part = Math.max(0, sum(widths) - room) / Math.max(1, sum(spare));
+  const spare = widths.map((width, i) => Math.max(0, width - (MIN_WIDTHS[String(columns[i]!.data_type)] ?? width)));
+  const part = Math.max(0, sum(widths) - available) / Math.max(1, sum(spare));
   return { widths: part > 1 ? widths : widths.map((width, i) => Math.floor(width - spare[i]! * part)), typed: false };
 }

@@ -1,0 +1,90 @@
+/* Registers the types that DuckDB lacks, such as INET. To DuckDB, each is a VARCHAR or BLOB with an alias such as
+ * kl_inet, and is compared, sorted and grouped as that base type. Only the casts to and from text need KalamDB's codec.
+ *
+ * Everything here runs on the instance's thread. */
+#include "duck/internal.h"
+
+#include <stdlib.h>
+
+struct custom_cast {
+    struct kl_duck *duck;
+    struct kl_type from, to;
+};
+
+/* Casts `n` rows, and returns false if any of them fails. In a TRY_CAST, a failed row becomes NULL; otherwise it fails
+ * the statement. */
+static bool cast_rows(const struct custom_cast *c, duckdb_function_info info, size_t n, const struct kl_duck_column *in,
+    struct kl_duck_writer *out) {
+    struct kl_arena *arena = &c->duck->native_arena;
+    bool lenient = kl_dk.cast_function_get_cast_mode(info) == DUCKDB_CAST_TRY, ok = true;
+    for (size_t row = 0; row < n; row++) {
+        struct kl_val v, converted;
+        struct kl_err err = {0};
+        kl_arena_reset(arena);
+        enum kl_rc rc = kl_duck__read(in, row, arena, &v, &err);
+        rc = rc == KL_OK ? kl_val_cast(&v, c->to, KL_CAST_EXPLICIT, arena, &converted, &err) : rc;
+        if (rc == KL_OK) {
+            rc = kl_duck__write(out, row, &converted);
+        }
+        if (rc != KL_OK && lenient) {
+            converted = kl_val_null(c->to.id);
+            kl_duck__write(out, row, &converted);
+            ok = false;
+        } else if (rc != KL_OK) {
+            kl_duck__fail(c->duck, &err);
+            kl_dk.cast_function_set_error(info, err.msg);
+            return false;
+        }
+    }
+    return ok;
+}
+
+static bool run_cast(duckdb_function_info info, idx_t n, duckdb_vector in, duckdb_vector out) {
+    const struct custom_cast *c = kl_dk.cast_function_get_extra_info(info);
+    struct kl_duck_reader reader;
+    struct kl_duck_column column;
+    struct kl_duck_writer writer;
+    kl_duck__reader_init(&reader, kl_duck__logical(c->from));
+    kl_duck__column_init(&column, &reader, in);
+    kl_duck__writer_init(&writer, c->to, out);
+    bool ok = cast_rows(c, info, n, &column, &writer);
+    kl_duck__reader_deinit(&reader);
+    return ok;
+}
+
+/* Registers a cast. If `implicitly` is set, DuckDB also applies it automatically, for example when a string is compared
+ * with a value of the type. */
+static duckdb_state add_cast(struct kl_duck *d, struct kl_type from, struct kl_type to, bool implicitly) {
+    duckdb_logical_type source = kl_duck__logical(from), target = kl_duck__logical(to);
+    duckdb_cast_function f = kl_dk.create_cast_function();
+    struct custom_cast *c = kl_xcalloc(1, sizeof(*c));
+    *c = (struct custom_cast){.duck = d, .from = from, .to = to};
+    kl_dk.cast_function_set_source_type(f, source);
+    kl_dk.cast_function_set_target_type(f, target);
+    kl_dk.cast_function_set_function(f, run_cast);
+    kl_dk.cast_function_set_extra_info(f, c, free);
+    if (implicitly) {
+        kl_dk.cast_function_set_implicit_cast_cost(f, 1);
+    }
+    duckdb_state state = kl_dk.register_cast_function(d->con, f);
+    kl_dk.destroy_cast_function(&f);
+    kl_dk.destroy_logical_type(&source);
+    kl_dk.destroy_logical_type(&target);
+    return state;
+}
+
+duckdb_state kl_duck__register_types(struct kl_duck *d) {
+    duckdb_state state = DuckDBSuccess;
+    for (uint8_t id = 0; id < KL_T_LIMIT && state == DuckDBSuccess; id++) {
+        struct kl_type type = {.id = id};
+        if (!kl_duck_lacks_type(id)) {
+            continue;
+        }
+        duckdb_logical_type logical = kl_duck__logical(type);
+        state = kl_dk.register_logical_type(d->con, logical, NULL);
+        kl_dk.destroy_logical_type(&logical);
+        state = state == DuckDBSuccess ? add_cast(d, KL_TYPE(TEXT), type, true) : state;
+        state = state == DuckDBSuccess ? add_cast(d, type, KL_TYPE(TEXT), false) : state;
+    }
+    return state;
+}

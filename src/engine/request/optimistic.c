@@ -1,0 +1,163 @@
+/* Optimistic execution of writes that are too slow for the writer thread: statements with many rows, expensive
+ * expressions, archived rows or a nested query, as well as long transactions and imports.
+ *
+ *   pool: run in a workspace over a snapshot, validate ──> writer: validate again, commit ──> event loop
+ *    ^──────────────── conflict: retry at a new snapshot ────────────────┘
+ *
+ * After HOLD_AFTER conflicts, the write closes its partitions to other commits (txn/hold.c) until it ends or
+ * execution.transaction_timeout_ms has passed. For the role `user`, that time is at most KL__LOCK_CONTENDED_MS. */
+#include "engine/request/run.h"
+#include "engine/txn/locks.h"
+
+#define CONFLICTS_MAX 8
+#define HOLD_AFTER 3
+
+static void run_in_pool(struct kl__run *r);
+static void finish_attempt(struct kl__run *r);
+
+static void start_attempt(struct kl__run *r) {
+    enum kl_rc rc = kl__run_to_pool(r, run_in_pool);
+    if (rc != KL_OK) { /* the server is shutting down or overloaded */
+        r->optimistic->rc = rc;
+        kl__run_to_loop(r, finish_attempt);
+    }
+}
+
+/* Starts the next attempt once the partitions are closed. Called on a writer thread. Other users wait from now on, so
+ * one deadline covers all further attempts, including their time in the pool's queue. */
+static void on_hold_acquired(void *run) {
+    struct kl__run *r = run;
+    struct kl__optimistic *b = r->optimistic;
+    int64_t limit_ms = r->e->o.transaction_timeout_ms;
+    if (r->x->session.actor_role <= KL_ROLE_USER && (limit_ms == 0 || limit_ms > KL__LOCK_CONTENDED_MS)) {
+        limit_ms = KL__LOCK_CONTENDED_MS;
+    }
+    int64_t until_ns = kl_clock_mono_ns() + limit_ms * 1000000;
+    b->original_deadline_ns = r->ctx.until.deadline_ns;
+    b->deadline_shortened = limit_ms > 0 && (b->original_deadline_ns == 0 || until_ns < b->original_deadline_ns);
+    if (b->deadline_shortened) {
+        r->ctx.until.deadline_ns = until_ns;
+    }
+    start_attempt(r);
+}
+
+/* Retries after a conflict, or else reports the result through the `done` callback. Called on the event loop after each
+ * attempt. */
+static void finish_attempt(struct kl__run *r) {
+    struct kl__optimistic *b = r->optimistic;
+    if (b->rc == KL_E_CONFLICT && ++b->conflicts <= CONFLICTS_MAX) {
+        if (b->conflicts < HOLD_AFTER || b->hold != NULL) {
+            start_attempt(r);
+            return;
+        }
+        b->hold = kl__workspace_hold(b->ws, r->x->session.actor_role);
+        kl__txn_hold_begin(b->hold, on_hold_acquired, r);
+        return;
+    }
+    if (b->deadline_shortened) {
+        r->ctx.until.deadline_ns = b->original_deadline_ns;
+    }
+    if (b->rc == KL_E_CONFLICT || (b->rc == KL_E_TIMEOUT && b->deadline_shortened)) {
+        b->rc = kl_fail(&b->err, KL_E_CONFLICT,
+            "could not serialize access: rows that the statement reads or changes kept changing; try again");
+    }
+    b->done(r);
+}
+
+/* ---- on the writer thread ---- */
+
+static struct kl__optimistic *from_command(const struct kl__txn_command *c) {
+    return KL_CONTAINER_OF(c, struct kl__optimistic, command);
+}
+
+static bool is_closed(const struct kl__txn_command *c, uint16_t *ret_shard) {
+    const struct kl__optimistic *b = from_command(c);
+    return b->hold == NULL && kl__workspace_is_closed(b->ws, ret_shard);
+}
+
+static enum kl_rc run_commit(struct kl__txn_command *c, struct kl__writer *w, struct kl_err *err) {
+    struct kl__optimistic *b = from_command(c);
+    enum kl_rc rc = b->commit != NULL ? b->commit(b->run, w, err) : kl__workspace_commit(b->ws, w, err);
+    if (rc == KL_OK) {
+        /* Release the hold now, so that other users do not wait for standing queries, which may delay the response. */
+        kl__txn_hold_end(b->hold);
+        b->hold = NULL;
+    }
+    return rc;
+}
+
+static void commit_done(struct kl_task *t) {
+    struct kl__optimistic *b =
+        from_command(KL_CONTAINER_OF(KL_CONTAINER_OF(t, struct kl__cmd, task), struct kl__txn_command, cmd));
+    b->rc = b->command.cmd.rc;
+    b->err = b->command.cmd.err;
+    finish_attempt(b->run);
+}
+
+static enum kl_rc post_commit(struct kl__run *r) {
+    struct kl__optimistic *b = r->optimistic;
+    b->command = (struct kl__txn_command){.cmd = {.engine = r->e, .loop = r->l->loop, .finish = commit_done},
+        .shards = b->shards,
+        .n_shards = b->n_shards,
+        .alone = kl__workspace_is_large(b->ws),
+        .run = run_commit,
+        .closed = is_closed};
+    return kl__txn_command_post(&b->command);
+}
+
+/* ---- in the query pool ---- */
+
+static enum kl_rc run_write(struct kl__run *r, struct kl_err *err) {
+    struct kl__optimistic *b = r->optimistic;
+    KL_TRY(kl__workspace_begin(b->ws, err));
+    r->snap = kl__workspace_snapshot(b->ws);
+    enum kl_rc rc = b->write(r, b->ws, kl_pool_thread_state(), err);
+    r->snap = NULL;
+    kl__workspace_pause(b->ws);
+    rc = rc == KL_OK ? kl__workspace_prepare(b->ws, err) : rc;
+    return kl__workspace_error(b->ws, rc, err);
+}
+
+static void run_in_pool(struct kl__run *r) {
+    struct kl__optimistic *b = r->optimistic;
+    kl_err_clear(&b->err);
+    kl__workspace_free(b->ws);
+    kl_charge_end(&b->charge);
+    kl_charge_begin(&b->charge, r->e->long_writes, r->x->session.actor);
+    b->ws = kl__workspace_new(r->e, &b->charge);
+    enum kl_rc rc = run_write(r, &b->err);
+    rc = rc == KL_OK ? post_commit(r) : rc;
+    if (rc != KL_OK) { /* on success, the writer thread owns the run */
+        b->rc = rc;
+        kl__run_to_loop(r, finish_attempt);
+    }
+}
+
+void kl__optimistic_start(struct kl__run *r, struct kl__optimistic *b) {
+    b->run = r;
+    b->ws = NULL;
+    b->hold = NULL;
+    b->conflicts = 0;
+    b->deadline_shortened = false;
+    b->charge = (struct kl_charge){0};
+    kl_err_clear(&b->err);
+    r->optimistic = b;
+    start_attempt(r);
+}
+
+void kl__optimistic_copy_result(struct kl__run *r) {
+    r->rc = r->optimistic->rc;
+    if (r->rc != KL_OK) {
+        *r->err = r->optimistic->err;
+    }
+}
+
+void kl__optimistic_end(struct kl__run *r) {
+    struct kl__optimistic *b = r->optimistic;
+    if (b != NULL) {
+        r->optimistic = NULL;
+        kl__txn_hold_end(b->hold);
+        kl__workspace_free(b->ws);
+        kl_charge_end(&b->charge);
+    }
+}

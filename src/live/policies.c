@@ -1,0 +1,166 @@
+/* The writer thread's support for subscriptions to tables with policies. Runs on the writer thread of the shared shard.
+ *
+ * Policy sets. Each policy subquery of a subscription has a *watcher*, which is registered like a group at the table
+ * that the subquery reads. If a commit would change the subquery's set, the subscription falls behind before the first
+ * change of that commit, so no row of the commit is sent under the old memberships. The subscription then reads its
+ * sets again (sets.c), and a load sends the rows that have become visible or hidden (load_sets.c).
+ *
+ * Column histories. Storage contains only the newest version of a row. If that version is hidden, a load cannot know
+ * whether the client has an older version that was visible, and sending the key of every hidden row would leak those
+ * keys. The writer thread therefore records when an UPDATE last changed each column. As long as no column that the
+ * policies read has changed, the visibility of a row is unchanged. Otherwise the client receives all its rows again. A
+ * table's history starts with the first subscription whose policies read that table. */
+#include "live/registry.h"
+
+struct history {
+    uint32_t version; /* schema version of the table */
+    bool has_watchers;
+    uint64_t commit_no; /* latest commit that changed the table; the next three fields refer to that commit */
+    int64_t steps;      /* remaining step budget; once it is spent, further changes are treated as unknown */
+    size_t n_changes;
+    bool all_stale;    /* all watchers are already stale, so further changes need not be matched */
+    int64_t since;     /* changes up to this _seq are unknown */
+    int64_t changed[]; /* for each column, the _seq of the last UPDATE that changed its value */
+};
+
+static struct kl_slice table_key(const uint32_t *id) { return kl_slice((const char *)id, sizeof(*id)); }
+
+/* ---- column histories ---- */
+
+static struct history *find_history(const struct kl_live__registry *r, uint32_t table) {
+    return r->histories.count > 0 ? kl_map_get(&r->histories, table_key(&table)) : NULL;
+}
+
+bool kl_live__has_history(const struct kl_live__registry *r, uint32_t table) { return find_history(r, table) != NULL; }
+
+void kl_live__forget_history(struct kl_live__registry *r, uint32_t table) {
+    free(kl_map_del(&r->histories, table_key(&table)));
+}
+
+/* Returns the latest _seq at which one of the given columns may have changed in any row, and starts the table's history
+ * if necessary. Primary key columns never change. */
+static int64_t last_change(struct kl_live__registry *r, const struct kl_table *t, const int16_t *cols, size_t n) {
+    struct history *h = find_history(r, t->id);
+    int64_t last = 0;
+    if (h == NULL || h->version != t->version) {
+        bool has_watchers = h != NULL && h->has_watchers;
+        h = kl_xcalloc(1, sizeof(*h) + t->n_cols * sizeof(h->changed[0]));
+        h->has_watchers = has_watchers;
+        h->version = t->version;
+        h->since = kl_engine_cursor(r->live->engine, KL_TABLE_SHARED);
+        free(kl_map_put(&r->histories, table_key(&t->id), h));
+    }
+    for (size_t i = 0; i < n; i++) {
+        last = t->cols[cols[i]].pk_pos > 0 ? last : KL_MAX(last, KL_MAX(h->since, h->changed[cols[i]]));
+    }
+    return last;
+}
+
+/* ---- at a sync point ---- */
+
+void kl_live__policies_sync(struct kl_live__registry *r, struct kl_live__group *g, struct kl_live__sync_point *p) {
+    const struct kl_plan *plan = g->query->plan;
+    struct kl_live__policy_sets *x = g->policy_sets;
+    if (kl_table_is_stored(plan->table)) {
+        p->rows_changed_seq = last_change(r, plan->table, plan->policy_filter->cols, plan->policy_filter->n_cols);
+    }
+    for (size_t i = 0; i < plan->n_subqueries; i++) {
+        const struct kl_subquery *q = plan->subqueries[i];
+        p->sets_changed_seq = KL_MAX(p->sets_changed_seq, last_change(r, q->table, q->slots, q->n_slots - 1));
+        find_history(r, q->table->id)->has_watchers = true;
+    }
+    if (x == NULL) {
+        return;
+    }
+    if (x->is_stale) {
+        kl_sets_unref(p->sets);
+        p->sets = NULL;
+    }
+    x->is_stale = false;
+    g->lost = p->sets == NULL;
+    kl_live__registry_set_sets(r, g, p->sets);
+}
+
+/* ---- after a commit ---- */
+
+/* Returns true if the row belongs to the watcher's set. Also returns true if that cannot be decided, for example
+ * because a nested set has not been read yet. */
+static bool belongs_to_set(
+    struct kl_live__registry *r, const struct kl_live__group *w, const struct kl_live__row *row) {
+    const struct kl_subquery *q = w->query->plan->subqueries[w->subquery - 1];
+    bool belongs = false;
+    return row->vals != NULL &&
+           (kl_live__subquery_test(w->query, q, w->policy_sets->active, row, &r->arena, &belongs) != KL_OK || belongs);
+}
+
+static bool alters_set(struct kl_live__registry *r, const struct kl_live__group *w, const struct history *h,
+    const struct kl_live__versions *v) {
+    const struct kl_subquery *q = w->query->plan->subqueries[w->subquery - 1];
+    bool differs = v->change->op != KL_CHANGE_UPDATE;
+    for (size_t i = 0; !differs && i + 1 < q->n_slots; i++) {
+        differs = h->changed[q->slots[i]] == v->change->seq;
+    }
+    return differs && (belongs_to_set(r, w, &v->old) || belongs_to_set(r, w, &v->new_row));
+}
+
+/* Records one change in the table's history, and stops the groups whose policy sets it changes. `first_seq` is the
+ * first _seq of the commit. */
+static void track_change(struct kl_live__registry *r, struct history *h, const struct kl_change *c, int64_t first_seq) {
+    struct kl_live__partition *p = h->has_watchers ? kl_live__registry_partition(r, c->table->id, KL_SLICE_NONE) : NULL;
+    struct kl_live__versions v = {.change = c};
+    if (h->commit_no != r->commit_no) {
+        h->commit_no = r->commit_no;
+        h->steps = KL_LIVE__COMMIT_STEPS;
+        h->n_changes = 0;
+        h->all_stale = false;
+    }
+    bool unknown = c->op == KL_CHANGE_MANY || c->table->version != h->version || h->steps <= 0;
+    kl_arena_reset(&r->arena);
+    if (!unknown && (p != NULL || c->op == KL_CHANGE_UPDATE)) {
+        kl_live__decode_versions(&r->arena, &v, c->table);
+        unknown = v.broken;
+    }
+    if (unknown) {
+        h->since = c->seq;
+    } else if (c->op == KL_CHANGE_UPDATE) {
+        for (size_t i = 0; i < v.table->n_cols; i++) {
+            if (!kl_val_same(&v.old.vals[i], &v.new_row.vals[i])) {
+                h->changed[i] = c->seq;
+            }
+        }
+    }
+    if (p == NULL || h->all_stale) {
+        h->steps -= v.table != NULL ? kl_live__change_steps(c, ++h->n_changes, 0) : 0;
+        return;
+    }
+    if (unknown) {
+        kl_live__registry_find_partition(r, p);
+    } else {
+        kl_live__registry_find_versions(r, p, &v);
+    }
+    h->steps -= kl_live__change_steps(c, ++h->n_changes, r->n_matches);
+    h->all_stale = unknown;
+    for (size_t i = 0; i < r->n_matches; i++) {
+        struct kl_live__group *w = r->matches[i];
+        if (w->subquery > 0 && !w->policy_sets->is_stale && (unknown || alters_set(r, w, h, &v))) {
+            w->policy_sets->is_stale = true;
+            kl_live__batch_sets_changed(r, w->policy_sets->group, first_seq);
+        }
+    }
+}
+
+void kl_live__policies_commit(struct kl_live__registry *r, const struct kl_change *changes, size_t n) {
+    int64_t first_seq = INT64_MAX;
+    for (size_t i = 0; i < n; i++) {
+        const struct kl_change *c = &changes[i];
+        if (c->table->type == KL_TABLE_SHARED) {
+            first_seq = KL_MIN(first_seq, c->op == KL_CHANGE_MANY ? c->prev_seq : c->seq);
+        }
+    }
+    for (size_t i = 0; first_seq < INT64_MAX && i < n; i++) {
+        struct history *h = find_history(r, changes[i].table->id);
+        if (h != NULL) {
+            track_change(r, h, &changes[i], first_seq);
+        }
+    }
+}

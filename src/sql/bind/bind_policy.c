@@ -1,0 +1,255 @@
+/* Combines the policies of a table into a policy filter. As in PostgreSQL, a row must pass at least one permissive
+ * policy and all restrictive ones, and USING applies if a policy has no WITH CHECK. */
+#include "sql/bind/policy.h"
+#include "sql/plan/fingerprint.h"
+
+#define ATTEMPTS 1000
+
+/* Parses and binds one USING or WITH CHECK expression. Aggregates and volatile functions are rejected. */
+static enum kl_rc bind_text(struct kl_policy_scope *s, const char *text, struct kl_expr **ret, struct kl_err *err) {
+    PgQuery__ParseResult *tree;
+    const PgQuery__Node *n;
+    char *plain;
+    KL_TRY(kl_sql__plain_text(kl_slice_str(text), s->b.eb.arena, &plain, err));
+    KL_TRY(kl_sql__parse_stored(kl_slice_str(plain), s->b.eb.arena, &tree, &n, err));
+    *s->attempts = ATTEMPTS;
+    enum kl_rc rc;
+    if (n == NULL) {
+        rc = kl_fail(err, KL_E_INVALID_SQL, "USING and WITH CHECK of a policy must each contain a single condition");
+    } else if (kl_sql__has_aggregate(n)) {
+        rc = kl_fail(err, KL_E_INVALID_SQL, "aggregate functions are not allowed in policy expressions");
+    } else {
+        rc = kl_sql__policy_condition(s, n, ret, err);
+    }
+    pg_query__parse_result__free_unpacked(tree, NULL);
+    if (rc == KL_OK && s->b.uses & KL_USES_RANDOM) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "volatile functions are not allowed in a policy");
+    }
+    return rc;
+}
+
+static void note_columns(const struct kl_expr *e, int16_t *cols, size_t *n) {
+    size_t i = 0;
+    while (e->kind == KL_EXPR_KIND_SLOT && i < *n && cols[i] != (int16_t)e->index) {
+        i++;
+    }
+    if (e->kind == KL_EXPR_KIND_SLOT && i == *n) {
+        cols[(*n)++] = (int16_t)e->index;
+    }
+    for (uint32_t k = 0; k < e->n_args; k++) {
+        note_columns(e->args[k], cols, n);
+    }
+}
+
+/* Combines the filter's parts into g->test, and lists the columns that they read in g->cols. */
+static enum kl_rc combine_parts(struct kl_policy_filter *g, struct kl_expr_builder *eb, struct kl_err *err) {
+    struct kl_expr *any[KL_POLICIES_MAX + 1], *all[KL_POLICIES_MAX + 2], *test;
+    int16_t *cols = KL_ARENA_ARRAY(eb->arena, int16_t, g->table->n_cols);
+    size_t n_any = 0, n_all = 1;
+    if (cols == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    for (size_t i = 0; i < g->n_parts; i++) {
+        *(g->parts[i].restrictive ? &all[n_all++] : &any[n_any++]) = (struct kl_expr *)g->parts[i].test;
+        note_columns(g->parts[i].test, cols, &g->n_cols);
+    }
+    if (n_any == 0) {
+        KL_TRY(kl_expr_const(eb, kl_val_bool(false), &any[n_any++], err));
+    }
+    KL_TRY(kl_sql__combine_conditions(eb, KL_EXPR_OR, any, n_any, &all[0], err));
+    KL_TRY(kl_sql__combine_conditions(eb, KL_EXPR_AND, all, n_all, &test, err));
+    g->test = test;
+    g->cols = cols;
+    return KL_OK;
+}
+
+/* Returns true if all users may read the table. A PUBLIC table is readable until a SELECT policy or ENABLE ROW LEVEL
+ * SECURITY restricts it. */
+static bool is_public_read(const struct kl_table *t, unsigned command) {
+    return command == KL_POLICY_SELECT && t->options.access == KL_ACCESS_PUBLIC &&
+           t->options.row_security == KL_ROW_SECURITY_UNSET;
+}
+
+enum kl_rc kl_sql__bind_policy_filter(const struct kl_sql_ctx *ctx, struct kl_plan *plan, const struct kl_table *t,
+    struct kl_policy_use use, const struct kl_policy_filter **list, struct kl_err *err) {
+    struct kl_policy_scope s;
+    struct kl_expr *test;
+    unsigned attempts;
+    if (!kl_auth_has_policy_filter(ctx->session, t)) {
+        return KL_OK;
+    }
+    struct kl_policy_filter *g = KL_ARENA_NEW(&plan->arena, struct kl_policy_filter);
+    struct kl_policy_filter_part *parts = KL_ARENA_ARRAY(&plan->arena, struct kl_policy_filter_part, t->n_policies + 1);
+    if (g == NULL || parts == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    KL_TRY(kl_sql__policy_scope(&s, ctx, plan, t, &attempts, err));
+    *g = (struct kl_policy_filter){.table = t, .command = use.command, .parts = parts, .next = *list};
+    if (is_public_read(t, use.command)) {
+        KL_TRY(kl_expr_const(&s.b.eb, kl_val_bool(true), &test, err));
+        parts[g->n_parts++] = (struct kl_policy_filter_part){.policy = "ACCESS LEVEL PUBLIC", .test = test};
+    }
+    for (size_t i = 0; i < t->n_policies; i++) {
+        const struct kl_policy *p = &t->policies[i];
+        const char *text = use.is_check && p->check[0] != '\0' ? p->check : p->using;
+        if (!kl_auth_policy_applies(ctx->session, p, use.command) || text[0] == '\0') {
+            continue;
+        }
+        enum kl_rc rc = bind_text(&s, text, &test, err);
+        if (rc != KL_OK) { /* Never return KL_E_UNSUPPORTED, which would make the caller try another executor. */
+            kl_err_prefix(err, "policy \"%s\" of table %s", p->name, t->qualified.ptr);
+            return rc == KL_E_UNSUPPORTED ? KL_E_EXEC : rc;
+        }
+        parts[g->n_parts++] = (struct kl_policy_filter_part){p->name, p->restrictive, test};
+    }
+    g->uses = s.b.uses;
+    KL_TRY(combine_parts(g, &s.b.eb, err));
+    *list = g;
+    return KL_OK;
+}
+
+/* ---- validating a single policy, for DDL ---- */
+
+static uint64_t mix(uint64_t hash, uint64_t value) { return (hash ^ value) * 0x9E3779B97F4A7C15u + 1; }
+
+/* Adds to the hash the ID of each column and the name of each table that e refers to. Tables are hashed by name because
+ * a restore changes their IDs. */
+static uint64_t hash_names(uint64_t hash, const struct kl_plan *plan, const struct kl_table *t, const int16_t *slots,
+    const struct kl_expr *e) {
+    if (e == NULL) {
+        return hash;
+    }
+    hash = e->kind == KL_EXPR_KIND_SLOT ? mix(hash, t->cols[slots[e->index]].id) : hash;
+    for (uint32_t i = 0; i < e->n_args; i++) {
+        hash = hash_names(mix(hash, i), plan, t, slots, e->args[i]);
+    }
+    if (e->kind == KL_EXPR_KIND_SUBQUERY) {
+        const struct kl_subquery *q = plan->subqueries[e->index];
+        const struct kl_expr *inner[] = {q->fixed, q->rest, q->value};
+        for (size_t i = 0; i < KL_LEN(inner); i++) {
+            hash = hash_names(mix(hash, kl_slice_hash(q->table->qualified)), plan, q->table, q->slots, inner[i]);
+        }
+    }
+    return hash;
+}
+
+/* Rejects a comparison of text with JSON, for which PostgreSQL has no operator either. A JSON string includes its
+ * quotes and never equals the text, so the policy would silently admit no rows, or all rows with <>. */
+static enum kl_rc reject_text_json_comparison(const struct kl_plan *plan, const struct kl_expr *e, struct kl_err *err) {
+    if (e == NULL) {
+        return KL_OK;
+    }
+    bool compares = e->kind == KL_EXPR_KIND_CMP || e->kind == KL_EXPR_KIND_DISTINCT || e->kind == KL_EXPR_KIND_IN;
+    bool has_text = false, has_json = false;
+    for (uint32_t i = 0; i < e->n_args; i++) {
+        KL_TRY(reject_text_json_comparison(plan, e->args[i], err));
+        has_text = has_text || (compares && e->args[i]->type.id == KL_T_TEXT);
+        has_json = has_json || (compares && e->args[i]->type.id == KL_T_JSON);
+    }
+    if (has_text && has_json) {
+        kl_fail(err, KL_E_TYPE, "a policy cannot compare text with JSON");
+        kl_err_hint(err,
+            "The -> operator returns JSON, including the quotes. Use ->> to get text, as in auth.jwt() ->> 'email'.");
+        return KL_E_TYPE;
+    }
+    if (e->kind == KL_EXPR_KIND_SUBQUERY) {
+        const struct kl_subquery *q = plan->subqueries[e->index];
+        KL_TRY(reject_text_json_comparison(plan, q->fixed, err));
+        KL_TRY(reject_text_json_comparison(plan, q->rest, err));
+        KL_TRY(reject_text_json_comparison(plan, q->value, err));
+    }
+    return KL_OK;
+}
+
+/* Binds both conditions of a policy into `plan`, hashes the names that they use, and checks that the caller may read
+ * the tables in their subqueries. */
+static enum kl_rc check_policy(const struct kl_sql_ctx *ctx, struct kl_plan *plan, const struct kl_table *t,
+    const struct kl_policy *p, uint64_t *ret_names, struct kl_err *err) {
+    const char *texts[] = {p->using, p->check};
+    struct kl_policy_scope s;
+    unsigned attempts;
+    *ret_names = 0;
+    KL_TRY(kl_sql__policy_scope(&s, ctx, plan, t, &attempts, err));
+    for (size_t i = 0; i < KL_LEN(texts); i++) {
+        struct kl_expr *test = NULL;
+        if (texts[i][0] != '\0') {
+            KL_TRY(bind_text(&s, texts[i], &test, err));
+        }
+        KL_TRY(reject_text_json_comparison(plan, test, err));
+        *ret_names = hash_names(*ret_names, plan, t, s.b.slots, test);
+    }
+    for (size_t i = 0; i < plan->n_subqueries; i++) {
+        const struct kl_table *read = plan->subqueries[i]->table;
+        KL_TRY(kl_auth_may_read(kl_auth_role_for_table(ctx->session, read), read, err));
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_sql_check_policy(const struct kl_sql_ctx *ctx, const struct kl_table *t, const struct kl_policy *p,
+    uint64_t *ret_names, struct kl_err *err) {
+    struct kl_plan *plan = kl_sql__plan_new(KL_PLAN_SELECT, ctx);
+    enum kl_rc rc = check_policy(ctx, plan, t, p, ret_names, err);
+    kl_plan_unref(plan);
+    return rc;
+}
+
+/* ---- tables that policies read ---- */
+
+/* Returns the first table that a subquery of policy p reads and that `matches` accepts, or NULL. The catalog owns the
+ * result. `of` is the policy's table. */
+static const struct kl_table *find_read(const struct kl_cat *cat, const struct kl_table *of, const struct kl_policy *p,
+    bool (*matches)(const struct kl_table *read, const struct kl_table *t), const struct kl_table *t) {
+    const struct kl_session admin = {.role = KL_ROLE_SYSTEM};
+    const struct kl_sql_ctx ctx = {.cat = (struct kl_cat *)cat, .session = &admin};
+    struct kl_plan *plan = kl_sql__plan_new(KL_PLAN_SELECT, &ctx);
+    struct kl_err ignored = {0};
+    uint64_t names;
+    const struct kl_table *found = NULL;
+    /* errors are ignored, because an invalid policy admits no rows */
+    (void)check_policy(&ctx, plan, of, p, &names, &ignored);
+    for (size_t i = 0; found == NULL && i < plan->n_subqueries; i++) {
+        found = matches(plan->subqueries[i]->table, t) ? plan->subqueries[i]->table : NULL;
+    }
+    kl_plan_unref(plan);
+    return found;
+}
+
+static bool is_same(const struct kl_table *read, const struct kl_table *t) { return read->id == t->id; }
+
+static bool is_same_or_has_row_security(const struct kl_table *read, const struct kl_table *t) {
+    return is_same(read, t) || kl_table_has_row_security(read);
+}
+
+const struct kl_table *kl_sql__protected_table_read(
+    const struct kl_cat *cat, const struct kl_table *t, const struct kl_policy *p) {
+    return find_read(cat, t, p, is_same_or_has_row_security, t);
+}
+
+const struct kl_table *kl_sql__policy_reader(const struct kl_cat *cat, const struct kl_table *t) {
+    for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
+        const struct kl_table *other = kl_cat_table_at(cat, i);
+        for (size_t k = 0; k < other->n_policies; k++) {
+            if (find_read(cat, other, &other->policies[k], is_same, t) != NULL) {
+                return other;
+            }
+        }
+    }
+    return NULL;
+}
+
+enum kl_rc kl_sql__may_change_policy_source(
+    const struct kl_sql_ctx *ctx, const struct kl_table *t, struct kl_err *err) {
+    if (t->type != KL_TABLE_SHARED || kl_auth_bypasses_policies(ctx->session)) {
+        return KL_OK;
+    }
+    const struct kl_table *reader = kl_sql__policy_reader(ctx->cat, t);
+    if (reader == NULL) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_PERMISSION_DENIED,
+        "a policy of %s reads table %s, so a service account that is bound with FOR cannot change it",
+        reader->qualified.ptr, t->qualified.ptr);
+    kl_err_hint(
+        err, "Create policies on that table that define what the account may write, or use an account without FOR.");
+    return KL_E_PERMISSION_DENIED;
+}

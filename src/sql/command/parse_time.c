@@ -1,0 +1,81 @@
+/* Parses the timestamps and durations in statements about history and tokens. */
+#include "sql/command/parse_time.h"
+
+#define HISTORY_MAX_DAYS 3650
+
+static bool ends_with_ago(struct kl_slice text) {
+    text = kl_slice_trim(text);
+    return text.len > 3 && kl_slice_ieq_str(kl_slice_from(text, text.len - 3), "ago");
+}
+
+bool kl_sql__parse_duration(struct kl_slice text, struct kl_interval *ret) {
+    int64_t number;
+    return !kl_parse_i64(kl_slice_trim(text), &number) && kl_interval_parse(text, ret, NULL) == KL_OK;
+}
+
+static bool parse_timestamp(struct kl_parser *p, struct kl_slice text, int64_t *ret_us) {
+    struct kl_interval ago;
+    struct kl_val v;
+    if (ends_with_ago(text)) {
+        return kl_interval_parse(text, &ago, NULL) == KL_OK &&
+               kl_timestamp_add(kl_clock_wall_us(), ago, ret_us) == KL_OK;
+    }
+    bool parsed = kl_val_parse(KL_TYPE(TIMESTAMP), text, p->arena, &v, NULL) == KL_OK;
+    *ret_us = parsed ? v.i : 0;
+    return parsed;
+}
+
+/* Returns the value of the current token if it is a parameter that has a value, and NULL otherwise. */
+static const struct kl_val *next_param(const struct kl_parser *p) {
+    int64_t n;
+    bool is_param = p->tok.kind == KL_TOK_PARAM && kl_parse_i64(kl_slice_from(p->tok.text, 1), &n);
+    return is_param && n >= 1 && (uint64_t)n <= p->params.n ? &p->params.vals[n - 1] : NULL;
+}
+
+enum kl_rc kl_sql__take_timestamp(struct kl_parser *p, int64_t *ret_us) {
+    struct kl_slice text;
+    int64_t us;
+    (void)(kl_sql__take(p, "timestamp") || kl_sql__take(p, "timestamptz"));
+    int at = kl_sql__here(p);
+    const struct kl_val *v = next_param(p);
+    if (v != NULL && (v->null || v->type == KL_T_TIMESTAMP || v->type == KL_T_DATETIME)) {
+        us = v->null ? kl_clock_wall_us() : v->i;
+        kl_sql__advance(p);
+    } else {
+        KL_TRY(kl_sql__take_string(p, &text));
+        if (!parse_timestamp(p, text, &us)) {
+            kl_fail_at(p->err, KL_E_INVALID_SQL, at, "invalid timestamp or interval: \"%.*s\"",
+                KL_FMT(kl_slice_head(text, 60)));
+            kl_err_hint(p->err, "Use a value such as '10 minutes ago' or '2026-03-01 14:30:00'. A timestamp without an "
+                                "offset is in UTC.");
+            return KL_E_INVALID_SQL;
+        }
+    }
+    *ret_us = KL_MAX(us, 1);
+    return KL_OK;
+}
+
+enum kl_rc kl_sql__take_history(struct kl_parser *p, uint32_t *ret_seconds) {
+    struct kl_slice text = KL_S("off");
+    struct kl_interval iv = {0};
+    int at = kl_sql__here(p);
+    if (!kl_sql__take(p, "null") && !kl_sql__take(p, "off") && kl_sql__take_string(p, &text) != KL_OK) {
+        kl_err_hint(p->err, "Specify how long history is retained, such as HISTORY = '7 days', or 'off'.");
+        return KL_E_INVALID_SQL;
+    }
+    if (kl_slice_ieq_str(text, "off")) {
+        *ret_seconds = 0;
+        return KL_OK;
+    }
+    bool is_duration = kl_sql__parse_duration(text, &iv) && iv.months == 0 && iv.us % KL_US_PER_SEC == 0;
+    int64_t seconds = is_duration ? (int64_t)iv.days * 86400 + iv.us / KL_US_PER_SEC : 0;
+    if (seconds < 1 || seconds > (int64_t)HISTORY_MAX_DAYS * 86400) {
+        kl_fail_at(
+            p->err, KL_E_INVALID_SQL, at, "HISTORY must be from '1 second' to '%d days', or 'off'", HISTORY_MAX_DAYS);
+        kl_err_hint(p->err, "Specify a unit, as in HISTORY = '30 days'. Months and years are not allowed, because they "
+                            "vary in length.");
+        return KL_E_INVALID_SQL;
+    }
+    *ret_seconds = (uint32_t)seconds;
+    return KL_OK;
+}

@@ -1,0 +1,171 @@
+/* Derives reads from a query's conditions on a table, and records them. See reads.h. */
+#include "sql/exec/join.h"
+#include "sql/exec/reads.h"
+#include "sql/exec/subquery.h"
+#include "sql/expr/node.h"
+#include "sql/func/func.h"
+
+#define RECORDED_MAX 4096 /* maximum unmerged reads per table; beyond that, the whole table counts as read */
+
+struct kl_reads_table {
+    uint32_t id;
+    size_t n_recorded;
+};
+
+bool kl_sql__reads_clock(const struct kl_expr *e) {
+    bool reads = e->kind == KL_EXPR_KIND_CALL && e->func->flags & KL_FUNC_STABLE && !(e->func->flags & KL_FUNC_SESSION);
+    for (uint32_t i = 0; !reads && i < e->n_args; i++) {
+        reads = kl_sql__reads_clock(e->args[i]);
+    }
+    return reads;
+}
+
+static bool is_outer_value(const struct kl_expr *e) { return e->flags & (KL_EXPR_ROW | KL_EXPR_OUTER_PARAM); }
+
+/* Returns true if e may depend on the clock, either directly or through an outer value or a subquery. */
+static bool may_read_clock(const struct kl_expr *e) {
+    return e != NULL && (is_outer_value(e) || e->flags & (KL_EXPR_QUERY | KL_EXPR_SUBQUERY) || kl_sql__reads_clock(e));
+}
+
+static bool depends_on_clock(const struct kl_predicate_range *d) {
+    bool moves = may_read_clock(d->lo) || may_read_clock(d->hi) || d->in_set != NULL;
+    for (size_t i = 0; !moves && i < d->n_in; i++) {
+        moves = may_read_clock(d->in[i]);
+    }
+    return moves;
+}
+
+/* Returns true if the path equates a column with a value of the outer row. Lists are then ignored, because they would
+ * be recorded again for every outer row. */
+static bool is_correlated(const struct kl_access_path *path) {
+    for (size_t i = 0; i < path->n_filter_ranges; i++) {
+        if (path->filter_ranges[i].n_in == 1 && is_outer_value(path->filter_ranges[i].in[0])) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Evaluates a predicate range, and returns false if it restricts nothing. Errors are ignored, because the query raises
+ * them itself if it needs the value. */
+static bool eval_range(
+    const struct kl_predicate_range *d, const struct kl_table *t, struct kl_eval *ev, struct kl_range_values *ret) {
+    const struct kl_set *set;
+    struct kl_err ignored = {0};
+    if (d->in_set != NULL && ev->reads->has_large_set) {
+        return false;
+    }
+    if (d->in_set != NULL && d->in_set->kind == KL_EXPR_KIND_QUERY) {
+        *ret = (struct kl_range_values){.col = d->col};
+        ev->reads->has_large_set =
+            ev->joins == NULL ||
+            kl_query_keys(d->in_set, ev, t->cols[d->col].type, ev->arena, ret, &ignored) != KL_OK ||
+            ret->n_in > KL_READS_MAX;
+        return !ev->reads->has_large_set;
+    }
+    if (d->in_set != NULL && ev->subqueries != NULL) {
+        /* Load the set now, because evaluating the policy filter may never do so. */
+        ev->reads->has_large_set =
+            kl_subquery_set(ev, d->in_set->index, &set, &ignored) != KL_OK || set->n > RECORDED_MAX;
+    }
+    return kl_sql_eval_range(d, t, ev, ret, &ignored) == KL_OK && ret->col >= 0;
+}
+
+/* The conditions on one table, summarized as a read. If there is a list, it expands to one read per list value. */
+struct pending_read {
+    struct kl_read read;
+    struct kl_range_values list; /* list of values for one column; n_in is 0 if there is none */
+    bool is_closed;              /* whether the read's range has both bounds */
+};
+
+/* Adds one column's range to the pending read. Uses only the longest list, and the first range with two bounds.
+ * Ignoring a condition is safe, because it only widens the read. */
+static void add_range(struct pending_read *x, const struct kl_range_values *v) {
+    struct kl_read_columns *s = &x->read.columns;
+    const struct kl_val null = kl_val_null(KL_T_NULL);
+    if (v->n_in == 1 || v->null == KL_RANGE_NULL) {
+        if (s->n_cols < KL_READ_COLS_MAX - 1) { /* The last column is reserved for the list. */
+            s->cols[s->n_cols++] = v->col;
+            x->read.key = kl_reads__add_to_key(x->read.key, v->null == KL_RANGE_NULL ? &null : &v->in[0]);
+        }
+    } else if (v->n_in > 1) {
+        x->list = v->n_in > x->list.n_in && v->n_in <= KL_READS_MAX ? *v : x->list;
+    } else if (v->null == KL_RANGE_VALUE && !(v->lo.null && v->hi.null) && !x->is_closed) {
+        s->range_col = v->col;
+        x->read.lo = v->lo.null ? 0 : kl_value_order(&v->lo);
+        x->read.hi = kl_value_order(&v->hi);
+        x->is_closed = !v->lo.null && !v->hi.null;
+    }
+}
+
+/* Adds the path's filter ranges to the pending read. Returns false if no row can satisfy them. */
+static bool add_ranges(
+    struct pending_read *x, struct kl_eval *ev, const struct kl_table *t, const struct kl_access_path *path) {
+    bool correlated = is_correlated(path);
+    for (size_t i = 0; i < path->n_filter_ranges; i++) {
+        const struct kl_predicate_range *d = &path->filter_ranges[i];
+        struct kl_range_values v;
+        if ((ev->reads->clock_adds_rows && depends_on_clock(d)) || (correlated && (d->n_in > 1 || d->in_set != NULL))) {
+            continue;
+        }
+        if (!eval_range(d, t, ev, &v)) {
+            continue;
+        }
+        if (v.none) {
+            return false;
+        }
+        add_range(x, &v);
+    }
+    return true;
+}
+
+static struct kl_reads_table *find_table(struct kl_reads *r, uint32_t id) {
+    for (size_t i = 0; i < r->n_tables; i++) {
+        if (r->tables[i].id == id) {
+            return &r->tables[i];
+        }
+    }
+    KL_GROW(r->tables, r->cap_tables, r->n_tables + 1);
+    r->tables[r->n_tables] = (struct kl_reads_table){.id = id};
+    return &r->tables[r->n_tables++];
+}
+
+static void append_read(struct kl_reads *r, struct kl_read x) {
+    struct kl_reads_table *table = find_table(r, x.columns.table);
+    if (table->n_recorded++ == RECORDED_MAX) {
+        x = kl_reads_whole_table(table->id);
+        x.step = KL_READ_NO_STEP;
+    }
+    if (table->n_recorded <= RECORDED_MAX + 1) {
+        KL_GROW(r->all, r->cap, r->n + 1);
+        r->all[r->n++] = x;
+    }
+}
+
+static void append_pending_read(struct kl_reads *r, struct pending_read *x) {
+    if (x->list.n_in == 0) {
+        append_read(r, x->read);
+        return;
+    }
+    x->read.columns.cols[x->read.columns.n_cols++] = x->list.col;
+    for (size_t i = 0; i < x->list.n_in; i++) {
+        struct kl_read one = x->read;
+        one.key = kl_reads__add_to_key(one.key, &x->list.in[i]);
+        append_read(r, one);
+    }
+}
+
+void kl_reads_record(struct kl_eval *ev, const struct kl_table *t, const struct kl_access_path *path, int step) {
+    struct pending_read x = {.read = kl_reads_whole_table(t->id)};
+    struct kl_arena_mark mark = kl_arena_mark(ev->arena);
+    if (find_table(ev->reads, t->id)->n_recorded > RECORDED_MAX) {
+        return;
+    }
+    x.read.columns.version = t->version;
+    x.read.step = path != NULL ? step : KL_READ_NO_STEP;
+    /* The result of a vector search depends on all rows of the table. */
+    if (path == NULL || path->nearest != NULL || add_ranges(&x, ev, t, path)) {
+        append_pending_read(ev->reads, &x);
+    }
+    kl_arena_rewind(ev->arena, mark);
+}

@@ -1,0 +1,455 @@
+/* Functions that build and modify JSON. JSON is stored as text. New objects and arrays are written without whitespace,
+ * and values that are copied from an argument keep their original formatting. */
+#include "sql/func/family.h"
+
+#include <math.h>
+
+/* ---- modification ---- */
+
+static enum kl_rc finish(struct kl_eval *ev, struct kl_buf *out, uint8_t type, struct kl_val *ret, struct kl_err *err) {
+    return kl_func__return_buf(ev, out, type, ret, err);
+}
+
+static void put_comma(struct kl_buf *out, bool *first) {
+    kl_buf_puts(out, *first ? "" : ",");
+    *first = false;
+}
+
+static void put_member(struct kl_buf *out, bool *first, struct kl_slice k, struct kl_slice v) {
+    put_comma(out, first);
+    if (k.ptr) {
+        kl_buf_slice(out, kl_slice_trim(k));
+        kl_buf_putc(out, ':');
+    }
+    kl_buf_slice(out, kl_slice_trim(v));
+}
+
+/* Appends the concatenation of two objects. A member of `b` replaces a member of `a` that has the same key. */
+static void concat_objects(struct kl_buf *out, struct kl_slice a, struct kl_slice b, struct kl_arena *arena) {
+    struct kl_json_walk w;
+    struct kl_slice k, v, key;
+    struct kl_map replaced;
+    bool first = true;
+    kl_map_init(&replaced);
+    kl_json_walk(&w, b, true);
+    while (kl_json_next(&w, &k, &v) && !out->failed) {
+        out->failed = kl_json_unquote(k, arena, &key, NULL) != KL_OK;
+        kl_map_put(&replaced, out->failed ? KL_SLICE_NONE : key, out);
+    }
+    kl_buf_putc(out, '{');
+    kl_json_walk(&w, a, true);
+    while (kl_json_next(&w, &k, &v) && !out->failed) {
+        if (kl_json_unquote(k, arena, &key, NULL) != KL_OK) {
+            out->failed = true;
+        } else if (!kl_map_get(&replaced, key)) {
+            put_member(out, &first, k, v);
+        }
+    }
+    kl_map_deinit(&replaced);
+    kl_json_walk(&w, b, true);
+    while (kl_json_next(&w, &k, &v)) {
+        put_member(out, &first, k, v);
+    }
+    kl_buf_putc(out, '}');
+}
+
+static void put_elements(struct kl_buf *out, bool *first, struct kl_slice s) {
+    struct kl_json_walk w;
+    struct kl_slice k, v;
+    if (kl_json_kind(s) != KL_JSON_ARRAY) {
+        put_member(out, first, KL_SLICE_NONE, s);
+        return;
+    }
+    kl_json_walk(&w, s, false);
+    while (kl_json_next(&w, &k, &v)) {
+        put_member(out, first, KL_SLICE_NONE, v);
+    }
+}
+
+enum kl_rc kl_func__json_concat(KL_FUNC_ARGS) {
+    KL_TRY(kl_func__check_json(&args[0], err));
+    KL_TRY(kl_func__check_json(&args[1], err));
+    struct kl_slice a = kl_val_slice(&args[0]), b = kl_val_slice(&args[1]);
+    struct kl_buf out;
+    bool first = true;
+    kl_buf_init(&out, 0);
+    if (kl_json_kind(a) == KL_JSON_OBJECT && kl_json_kind(b) == KL_JSON_OBJECT) {
+        concat_objects(&out, a, b, ev->arena);
+    } else {
+        kl_buf_putc(&out, '[');
+        put_elements(&out, &first, a);
+        put_elements(&out, &first, b);
+        kl_buf_putc(&out, ']');
+    }
+    return finish(ev, &out, KL_T_JSON, ret, err);
+}
+
+static enum kl_rc check_deletable(struct kl_slice json, bool index, struct kl_err *err) {
+    enum kl_json_kind kind = kl_json_kind(json);
+    if (kind == KL_JSON_OBJECT && index) {
+        return kl_fail(err, KL_E_EXEC, "cannot delete from object using integer index");
+    }
+    if (kind != KL_JSON_OBJECT && kind != KL_JSON_ARRAY) {
+        return kl_fail(err, KL_E_EXEC, "cannot delete from scalar");
+    }
+    return KL_OK;
+}
+
+/* A change to the value at `path`: the value is replaced by *with, or deleted if `with` is NULL. If `create` is set, a
+ * missing last step of the path is added. */
+struct change {
+    const struct kl_slice *with;
+    bool create;
+    const struct kl_json_path *path;
+};
+
+static void put_changed(struct kl_buf *out, struct kl_slice at, const struct change *c, size_t depth);
+
+/* Appends the member or element that the path selects at this depth. At the last step, replaces or omits the value; at
+ * earlier steps, applies the change inside it. */
+static void put_part(
+    struct kl_buf *out, bool *first, struct kl_slice k, struct kl_slice v, const struct change *c, size_t depth) {
+    bool last = depth + 1 == c->path->n;
+    if (last && !c->with) {
+        return;
+    }
+    put_comma(out, first);
+    if (k.ptr) {
+        kl_buf_slice(out, kl_slice_trim(k));
+        kl_buf_putc(out, ':');
+    }
+    if (last) {
+        kl_buf_slice(out, kl_slice_trim(*c->with));
+    } else {
+        put_changed(out, v, c, depth + 1);
+    }
+}
+
+/* Appends a copy of the object `at` with the change applied to the member that step `depth` of the path names. */
+static void change_object(struct kl_buf *out, struct kl_slice at, const struct change *c, size_t depth) {
+    struct kl_slice key = c->path->steps[depth], k, v;
+    struct kl_json_walk w;
+    bool first = true, found = false;
+    kl_buf_putc(out, '{');
+    kl_json_walk(&w, at, true);
+    while (kl_json_next(&w, &k, &v)) {
+        if (kl_json_string_is(k, key)) {
+            found = true;
+            put_part(out, &first, k, v, c, depth);
+        } else {
+            put_member(out, &first, k, v);
+        }
+    }
+    if (!found && c->with && c->create && depth + 1 == c->path->n) {
+        put_comma(out, &first);
+        kl_json_str(out, key);
+        kl_buf_putc(out, ':');
+        kl_buf_slice(out, kl_slice_trim(*c->with));
+    }
+    kl_buf_putc(out, '}');
+}
+
+/* Appends a copy of the array `at` with the change applied to the element at the index in step `depth` of the path. A
+ * negative index counts from the end. With `create`, an index that is out of range prepends or appends the value. */
+static void change_array(struct kl_buf *out, struct kl_slice at, const struct change *c, size_t depth) {
+    struct kl_slice k, v;
+    struct kl_json_walk w;
+    bool first = true, add = c->with && c->create && depth + 1 == c->path->n;
+    int64_t index = 0, length = kl_json_length(at), i = 0;
+    if (!kl_parse_i64(c->path->steps[depth], &index)) {
+        kl_buf_slice(out, kl_slice_trim(at));
+        return;
+    }
+    index += index < 0 ? length : 0;
+    kl_buf_putc(out, '[');
+    if (index < 0 && add) {
+        put_member(out, &first, KL_SLICE_NONE, *c->with);
+    }
+    kl_json_walk(&w, at, false);
+    for (; kl_json_next(&w, &k, &v); i++) {
+        if (i == index) {
+            put_part(out, &first, KL_SLICE_NONE, v, c, depth);
+        } else {
+            put_member(out, &first, KL_SLICE_NONE, v);
+        }
+    }
+    if (index >= length && add) {
+        put_member(out, &first, KL_SLICE_NONE, *c->with);
+    }
+    kl_buf_putc(out, ']');
+}
+
+static void put_changed(struct kl_buf *out, struct kl_slice at, const struct change *c, size_t depth) {
+    enum kl_json_kind kind = kl_json_kind(at);
+    if (kind == KL_JSON_OBJECT) {
+        change_object(out, at, c, depth);
+    } else if (kind == KL_JSON_ARRAY) {
+        change_array(out, at, c, depth);
+    } else {
+        kl_buf_slice(out, kl_slice_trim(at));
+    }
+}
+
+static enum kl_rc change(
+    struct kl_eval *ev, struct kl_slice json, const struct change *c, struct kl_val *ret, struct kl_err *err) {
+    struct kl_buf out;
+    if (c->path->n == 0) {
+        *ret = kl_val_str(KL_T_JSON, json);
+        return KL_OK;
+    }
+    kl_buf_init(&out, 0);
+    put_changed(&out, json, c, 0);
+    return finish(ev, &out, KL_T_JSON, ret, err);
+}
+
+enum kl_rc kl_func__json_delete_key(KL_FUNC_ARGS) {
+    KL_TRY(kl_func__check_json(&args[0], err));
+    struct kl_slice json = kl_val_slice(&args[0]), key = kl_val_slice(&args[1]), k, v;
+    struct kl_json_walk w;
+    struct kl_buf out;
+    bool first = true;
+    KL_TRY(check_deletable(json, false, err));
+    if (kl_json_kind(json) == KL_JSON_OBJECT) {
+        struct kl_json_path path = {.steps = {key}, .n = 1};
+        return change(ev, json, &(struct change){.path = &path}, ret, err);
+    }
+    kl_buf_init(&out, 0); /* For an array, remove the string elements that equal the key. */
+    kl_buf_putc(&out, '[');
+    kl_json_walk(&w, json, false);
+    while (kl_json_next(&w, &k, &v)) {
+        if (kl_json_kind(v) != KL_JSON_STRING || !kl_json_string_is(v, key)) {
+            put_member(&out, &first, KL_SLICE_NONE, v);
+        }
+    }
+    kl_buf_putc(&out, ']');
+    return finish(ev, &out, KL_T_JSON, ret, err);
+}
+
+/* jsonb - text[]: removes the members of an object, or the strings of an array, that equal one of the keys. A JSON
+ * string in place of the array is one key. */
+enum kl_rc kl_func__json_delete_keys(KL_FUNC_ARGS) {
+    struct kl_slice json = kl_val_slice(&args[0]), k, v;
+    struct kl_array keys;
+    if (args[1].len > 0 && args[1].s[0] == '"' && kl_json_valid(kl_val_slice(&args[1]))) {
+        KL_TRY(kl_json_unquote(kl_val_slice(&args[1]), ev->arena, &k, err));
+        return kl_func__json_delete_key(e, ev, (struct kl_val[]){args[0], kl_val_text(k)}, ret, err);
+    }
+    KL_TRY(kl_func__check_json(&args[0], err));
+    KL_TRY(check_deletable(json, false, err));
+    if (!kl_sql__read_array(kl_val_slice(&args[1]), ev->arena, &keys)) {
+        return kl_fail(
+            err, KL_E_TYPE, "malformed array literal: \"%.*s\"", KL_FMT(kl_utf8_cut(kl_val_slice(&args[1]), 100)));
+    }
+    KL_TRY(kl_eval_charge(ev, json.len + args[1].len, err));
+    struct kl_map removed;
+    kl_map_init(&removed);
+    for (size_t i = 0; i < keys.n; i++) {
+        if (!keys.vals[i].null) {
+            kl_map_put(&removed, kl_val_slice(&keys.vals[i]), &keys);
+        }
+    }
+    bool is_object = kl_json_kind(json) == KL_JSON_OBJECT, first = true;
+    struct kl_json_walk w;
+    struct kl_buf out;
+    kl_buf_init(&out, 0);
+    kl_buf_putc(&out, is_object ? '{' : '[');
+    kl_json_walk(&w, json, is_object);
+    while (!out.failed && kl_json_next(&w, &k, &v)) {
+        struct kl_slice name = is_object ? k : v;
+        bool is_retained = kl_json_kind(name) != KL_JSON_STRING;
+        if (!is_retained) {
+            out.failed = kl_json_unquote(name, ev->arena, &name, NULL) != KL_OK;
+            is_retained = !out.failed && kl_map_get(&removed, name) == NULL;
+        }
+        if (is_retained) {
+            put_member(&out, &first, is_object ? k : KL_SLICE_NONE, v);
+        }
+    }
+    kl_buf_putc(&out, is_object ? '}' : ']');
+    kl_map_deinit(&removed);
+    return finish(ev, &out, KL_T_JSON, ret, err);
+}
+
+enum kl_rc kl_func__json_delete_index(KL_FUNC_ARGS) {
+    KL_TRY(kl_func__check_json(&args[0], err));
+    struct kl_json_path path = {.n = 1};
+    struct kl_slice json = kl_val_slice(&args[0]);
+    KL_TRY(check_deletable(json, true, err));
+    char *text = kl_arena_printf(ev->arena, "%lld", (long long)args[1].i);
+    if (!text) {
+        return kl_sql__no_memory(err);
+    }
+    path.steps[0] = kl_slice_str(text);
+    return change(ev, json, &(struct change){.path = &path}, ret, err);
+}
+
+enum kl_rc kl_func__json_delete_path(KL_FUNC_ARGS) {
+    KL_TRY(kl_func__check_json(&args[0], err));
+    struct kl_json_path path;
+    KL_TRY(check_deletable(kl_val_slice(&args[0]), false, err));
+    KL_TRY(kl_func__read_path(&args[1], ev->arena, &path, err));
+    return change(ev, kl_val_slice(&args[0]), &(struct change){.path = &path}, ret, err);
+}
+
+/* Implements jsonb_set(target, path, value [, create_missing]). */
+enum kl_rc kl_func__json_set(KL_FUNC_ARGS) {
+    struct kl_json_path path;
+    struct kl_slice with = kl_val_slice(&args[2]), json = kl_val_slice(&args[0]);
+    KL_TRY(kl_func__check_json(&args[0], err));
+    KL_TRY(kl_func__check_json(&args[2], err));
+    if (!kl_func__is_container(json)) {
+        return kl_fail(err, KL_E_EXEC, "cannot set path in scalar");
+    }
+    KL_TRY(kl_func__read_path(&args[1], ev->arena, &path, err));
+    struct change c = {.path = &path, .with = &with, .create = e->n_args < 4 || args[3].b};
+    return change(ev, json, &c, ret, err);
+}
+
+/* Appends a JSON value without its null object members, recursively. Each nesting level scans its contents again, so
+ * each level is charged to the budget. */
+static enum kl_rc put_stripped(struct kl_buf *out, struct kl_slice at, struct kl_eval *ev, struct kl_err *err) {
+    enum kl_json_kind kind = kl_json_kind(at);
+    struct kl_json_walk w;
+    struct kl_slice k = KL_SLICE_NONE, v;
+    bool object = kind == KL_JSON_OBJECT, first = true;
+    if (kind != KL_JSON_ARRAY && !object) {
+        kl_buf_slice(out, kl_slice_trim(at));
+        return KL_OK;
+    }
+    KL_TRY(kl_eval_charge(ev, at.len, err));
+    kl_buf_putc(out, object ? '{' : '[');
+    kl_json_walk(&w, at, object);
+    while (kl_json_next(&w, &k, &v)) {
+        if (object && kl_json_kind(v) == KL_JSON_NULL) {
+            continue;
+        }
+        put_comma(out, &first);
+        if (object) {
+            kl_buf_slice(out, k);
+            kl_buf_putc(out, ':');
+        }
+        KL_TRY(put_stripped(out, v, ev, err));
+    }
+    kl_buf_putc(out, object ? '}' : ']');
+    return KL_OK;
+}
+
+enum kl_rc kl_func__json_strip_nulls(KL_FUNC_ARGS) {
+    struct kl_buf out;
+    KL_TRY(kl_func__check_json(&args[0], err)); /* valid JSON has a limited depth, which bounds the recursion */
+    kl_buf_init(&out, 0);
+    enum kl_rc rc = put_stripped(&out, kl_val_slice(&args[0]), ev, err);
+    if (rc != KL_OK) {
+        kl_buf_deinit(&out);
+        return rc;
+    }
+    return finish(ev, &out, KL_T_JSON, ret, err);
+}
+
+/* ---- construction ---- */
+
+static void put_timestamp(struct kl_buf *out, const struct kl_val *v) {
+    kl_buf_putc(out, '"');
+    size_t from = out->len;
+    kl_val_to_text(v, out);
+    for (size_t i = from; i < out->len; i++) { /* ISO 8601 separates the date and the time with a T */
+        out->data[i] = out->data[i] == ' ' ? 'T' : out->data[i];
+    }
+    kl_buf_puts(out, v->type == KL_T_DATETIME ? ":00\"" : "\"");
+}
+
+void kl_func__put_json(struct kl_buf *out, const struct kl_val *v) {
+    struct kl_buf text;
+    if (v->null) {
+        kl_buf_puts(out, "null");
+        return;
+    }
+    switch (v->type) {
+    case KL_T_JSON:
+        kl_buf_slice(out, kl_slice_trim(kl_val_slice(v)));
+        return;
+    case KL_T_TEXT:
+    case KL_T_FILE:
+        kl_json_str(out, kl_val_slice(v));
+        return;
+    case KL_T_BOOLEAN:
+        kl_buf_puts(out, v->b ? "true" : "false");
+        return;
+    case KL_T_TIMESTAMP:
+    case KL_T_DATETIME:
+        put_timestamp(out, v);
+        return;
+    default:
+        break;
+    }
+    bool plain =
+        (kl_type_is_number(v->type) && !((v->type == KL_T_DOUBLE || v->type == KL_T_FLOAT) && !isfinite(v->d))) ||
+        v->type == KL_T_EMBEDDING;
+    if (plain) {
+        kl_val_to_text(v, out);
+        return;
+    }
+    kl_buf_init(&text, 0);
+    kl_val_to_text(v, &text);
+    kl_json_str(out, kl_buf_view(&text));
+    out->failed |= text.failed;
+    kl_buf_deinit(&text);
+}
+
+enum kl_rc kl_func__to_json(KL_FUNC_ARGS) {
+    struct kl_buf out;
+    kl_buf_init(&out, 0);
+    kl_func__put_json(&out, &args[0]);
+    return finish(ev, &out, e->type.id, ret, err);
+}
+
+/* Builds a JSON array from the arguments, or an object from alternating keys and values. If `is_encoded` is set, the
+ * values are already JSON text and are copied unchanged. */
+static enum kl_rc build(const struct kl_expr *e, struct kl_eval *ev, const struct kl_val *args, bool object,
+    bool is_encoded, struct kl_val *ret, struct kl_err *err) {
+    struct kl_buf out, key;
+    enum kl_rc rc = KL_OK;
+    if (object && e->n_args % 2) {
+        rc = kl_fail(err, KL_E_EXEC, "argument list must have even number of elements");
+        kl_err_hint(err, "The arguments must consist of alternating keys and values.");
+        return rc;
+    }
+    kl_buf_init(&out, 0);
+    kl_buf_init(&key, 0);
+    kl_buf_putc(&out, object ? '{' : '[');
+    for (uint32_t i = 0; i < e->n_args && rc == KL_OK; i++) {
+        bool is_key = object && i % 2 == 0;
+        if (i > 0) {
+            kl_buf_puts(&out, object && !is_key ? ":" : ",");
+        }
+        if (is_key && args[i].null) {
+            rc = kl_fail(err, KL_E_EXEC, "argument %u cannot be null", i + 1);
+        } else if (is_key && args[i].type == KL_T_TEXT) {
+            kl_json_str(&out, kl_val_slice(&args[i]));
+        } else if (is_key) {
+            kl_buf_clear(&key);
+            kl_val_to_text(&args[i], &key);
+            kl_json_str(&out, kl_buf_view(&key));
+        } else if (is_encoded) {
+            kl_buf_slice(&out, args[i].null ? KL_S("null") : kl_val_slice(&args[i]));
+        } else {
+            kl_func__put_json(&out, &args[i]);
+        }
+    }
+    kl_buf_putc(&out, object ? '}' : ']');
+    kl_buf_deinit(&key);
+    if (rc != KL_OK) {
+        kl_buf_deinit(&out);
+        return rc;
+    }
+    return finish(ev, &out, e->type.id, ret, err);
+}
+
+enum kl_rc kl_func__json_build_object(KL_FUNC_ARGS) { return build(e, ev, args, true, false, ret, err); }
+
+enum kl_rc kl_func__json_build_array(KL_FUNC_ARGS) { return build(e, ev, args, false, false, ret, err); }
+
+/* Builds an object like json_build_object, but from values that are already JSON text. */
+enum kl_rc kl_func__json_object_of(KL_FUNC_ARGS) { return build(e, ev, args, true, true, ret, err); }
+
+enum kl_rc kl_func__json_array_of(KL_FUNC_ARGS) { return build(e, ev, args, false, true, ret, err); }

@@ -1,0 +1,60 @@
+/* Policy filters: the policies of a table combined into one condition, bound for one role and one kind of access
+ * (ADR 053).
+ *
+ * A policy filter is evaluated as a row leaves the store, before any expression of the user's statement sees the row.
+ * Its expressions use no statement parameters, and slot i is column i of the table. Policy filters and their subqueries
+ * are owned by a plan. */
+#ifndef KL_SQL_PLAN_POLICY_FILTER_H
+#define KL_SQL_PLAN_POLICY_FILTER_H
+
+#include "sql/plan/plan.h"
+
+#define KL_SUBQUERIES_MAX 256 /* maximum number of subqueries in all policy filters of one plan */
+
+/* A subquery in a policy. It reads one SHARED table, without applying that table's policies. A join is represented as
+ * one subquery nested in another.
+ *
+ * The arguments of its expression node (KL_EXPR_KIND_SUBQUERY) are the outer values that it references; inside the
+ * subquery they are parameters. It is evaluated either by looking up these values in the table, or from its *set*,
+ * which is an in-memory copy of the rows that satisfy `fixed`. See exec/subquery.h. */
+struct kl_subquery {
+    enum kl_subquery_kind {
+        KL_SUBQUERY_EXISTS,
+        KL_SUBQUERY_COUNT,
+        KL_SUBQUERY_VALUE, /* scalar subquery; more than one row is an error */
+        KL_SUBQUERY_FIRST, /* scalar subquery with LIMIT 1 */
+    } kind;
+    struct kl_table *table; /* the plan holds a reference */
+    const int16_t *slots;   /* columns that the subquery reads, followed by KL_COL_SEQ */
+    size_t n_slots;
+    const struct kl_expr *fixed; /* conditions that reference no outer value, or NULL */
+    const struct kl_expr *rest;  /* conditions that reference outer values, or NULL */
+    const struct kl_expr *value; /* output expression of KL_SUBQUERY_VALUE and KL_SUBQUERY_FIRST */
+    /* If `key` is not NULL, `rest` contains the condition `key_slot = key`, and the set is sorted by that slot. */
+    const struct kl_expr *key;
+    unsigned key_slot;
+    struct kl_access_path lookup; /* access path for all conditions */
+    bool is_narrow;  /* whether `lookup` uses an outer value; if not, loading the set is cheaper than two lookups */
+    bool index_only; /* every index entry on `lookup` satisfies all conditions, so rows need not be read */
+    struct kl_access_path all;       /* access path for `fixed` alone, used to load the set */
+    struct kl_predicate_range range; /* range implied by `fixed`; a change outside it cannot affect the set */
+};
+
+struct kl_policy_filter_part {
+    const char *policy; /* name of the policy */
+    bool restrictive;
+    const struct kl_expr *test;
+};
+struct kl_policy_filter {
+    const struct kl_table *table;
+    unsigned command;           /* enum kl_policy_command */
+    const struct kl_expr *test; /* true if any permissive part and all restrictive parts are true */
+    const struct kl_policy_filter_part *parts;
+    size_t n_parts;
+    const int16_t *cols; /* columns that the filter reads */
+    size_t n_cols;
+    uint8_t uses;                        /* enum kl_plan_uses */
+    const struct kl_policy_filter *next; /* filter of another command that the row must also pass, or NULL */
+};
+
+#endif

@@ -1,0 +1,93 @@
+/* Disk space checks.
+ *
+ * Running out of space while writing the write-ahead log is fatal: it is unknown whether the last record was written,
+ * so nothing may be appended after it (write.c). A write therefore starts only if there is much more space than it
+ * needs. A rejected write has no effect, and the next write checks the disk again, so writes resume automatically as
+ * soon as there is space.
+ *
+ *     free disk space         allowed writes
+ *     3 x headroom or more    all
+ *     2 x headroom or more    all except file uploads
+ *     headroom or more        deletions and the server's own records
+ *     less                    none
+ *
+ * The headroom is the size of the write buffers, which still have to be flushed to table files, or an eighth of the
+ * disk if that is less. Another process can still use up the space. In that case, RocksDB cannot finish its table
+ * files, and rejects writes until it succeeds. It retries every five seconds.
+ *
+ * The functions can be called from any thread. */
+#include "store/internal.h"
+#include <sys/statvfs.h>
+
+#define SMALL_DISK_DIVISOR 8
+
+struct disk_space {
+    uint64_t free, headroom;
+};
+
+/* Returns the free space and the headroom, and updates s->is_low. A file system that reports no size is never
+ * considered full. */
+static struct disk_space measure_disk(struct kl_store *s) {
+    struct statvfs fs;
+    struct disk_space r = {.free = UINT64_MAX, .headroom = s->headroom_bytes};
+    if (statvfs(s->path, &fs) == 0 && fs.f_blocks > 0) {
+        r.free = (uint64_t)fs.f_bavail * fs.f_frsize;
+        r.headroom = KL_MIN(r.headroom, (uint64_t)fs.f_blocks * fs.f_frsize / SMALL_DISK_DIVISOR);
+    }
+    r.free = kl_fault("store.room") ? 0 : r.free;
+    atomic_store_explicit(&s->is_low, r.free < 2 * r.headroom, memory_order_relaxed);
+    return r;
+}
+
+static enum kl_rc fail_disk_full(const struct disk_space *r, uint64_t needed, struct kl_err *err) {
+    kl_fail(err, KL_E_DISK_FULL, "the disk is full: %llu MiB are free, and this write needs %llu MiB",
+        (unsigned long long)r->free >> 20, (unsigned long long)(needed + (1 << 20) - 1) >> 20);
+    kl_err_hint(err, "Nothing was written. Free some disk space, for example with DROP TABLE, and try again.");
+    return KL_E_DISK_FULL;
+}
+
+enum kl_rc kl_store_check_commit(struct kl_store *s, size_t bytes, struct kl_err *err) {
+    KL_TRY(kl_store__check_not_failed(s, err));
+    struct disk_space r = measure_disk(s);
+    uint64_t needed = r.headroom + 2 * (uint64_t)bytes; /* the data is written twice: to the log and to a table file */
+    return r.free < needed ? fail_disk_full(&r, needed, err) : KL_OK;
+}
+
+enum kl_rc kl_store_check_space(struct kl_store *s, struct kl_err *err) {
+    if (!atomic_load_explicit(&s->is_low, memory_order_relaxed)) {
+        return KL_OK;
+    }
+    struct disk_space r = measure_disk(s);
+    return r.free < 2 * r.headroom ? fail_disk_full(&r, 2 * r.headroom, err) : KL_OK;
+}
+
+enum kl_rc kl_store_check_file_space(struct kl_store *s, struct kl_err *err) {
+    struct disk_space r = measure_disk(s);
+    return r.free < 3 * r.headroom ? fail_disk_full(&r, 3 * r.headroom, err) : KL_OK;
+}
+
+bool kl_store_is_writable(struct kl_store *s) {
+    struct disk_space r = measure_disk(s);
+    return !kl_store_failed(s) && !atomic_load(&s->is_stalled) && r.free >= 2 * r.headroom;
+}
+
+bool kl_store_is_full(struct kl_store *s) {
+    struct disk_space r = measure_disk(s);
+    return atomic_load(&s->is_stalled) || r.free < r.headroom;
+}
+
+void kl_store_poll_disk(struct kl_store *s) {
+    if (!s->has_reserve) {
+        s->has_reserve = kl_store__create_reserve(s->path, s->headroom_bytes);
+    }
+    if (s->no_log && !kl_store_is_writable(s) && !kl_store_is_full(s)) {
+        kl_store__reclaim_ranges(s);
+    }
+    if (!atomic_load(&s->is_stalled) || kl_store_check_commit(s, 0, NULL) != KL_OK) {
+        return;
+    }
+    char *error = NULL;
+    /* test whether RocksDB accepts writes again by deleting a key that does not exist */
+    rocksdb_delete_cf(s->db, s->write_unsynced, s->cf_default, "room", 4, &error);
+    atomic_store(&s->is_stalled, kl_store__end_write(s, error, "cannot write", NULL) == KL_E_DISK_FULL);
+}

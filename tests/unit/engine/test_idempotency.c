@@ -1,0 +1,122 @@
+/* Tests requests with an idempotency key: with several writer threads, and after the key expires a day later. */
+#include <stdarg.h>
+#include <stddef.h>
+#include <setjmp.h>
+#include <stdint.h>
+#include <cmocka.h>
+
+#include "engine/request/idempotency.h"
+#include "harness.h"
+
+#define DAY_US ((int64_t)24 * 3600 * 1000000)
+
+static struct harness H;
+static _Atomic int64_t ahead_us;
+
+static int64_t wall_us(void *ctx) {
+    struct timespec t;
+    (void)ctx;
+    clock_gettime(CLOCK_REALTIME, &t);
+    return (int64_t)t.tv_sec * 1000000 + t.tv_nsec / 1000 + ahead_us;
+}
+
+static int64_t mono_ns(void *ctx) {
+    struct timespec t;
+    (void)ctx;
+    clock_gettime(CLOCK_MONOTONIC, &t);
+    return (int64_t)t.tv_sec * 1000000000 + t.tv_nsec;
+}
+
+static int setup(void **state) {
+    static const struct kl_clock_ops ops = {wall_us, mono_ns, NULL};
+    struct kl_err err;
+    (void)state;
+    ahead_us = 0;
+    kl_clock_set_ops(&ops);
+    H = (struct harness){.writers = 3};
+    h_make_dir(&H, "once");
+    return h_open(&H, &err) == KL_OK ? 0 : -1;
+}
+
+static int teardown(void **state) {
+    (void)state;
+    h_close(&H);
+    kl_dir_remove(H.dir);
+    kl_clock_set_ops(NULL);
+    return 0;
+}
+
+static struct answer A;
+static void run(const char *user, const char *key, const char *sql, const char *expect, bool repeated) {
+    H.idempotency_key = key;
+    h_exec(&H, user, KL_ROLE_DBA, sql, &A);
+    H.idempotency_key = NULL;
+    if (A.rc != KL_OK || strcmp(A.text, expect) != 0 || A.repeated != repeated) {
+        fail_msg("%s, key %s: %s\n%s%s", sql, key, A.err, A.text, A.repeated ? "repeated" : "");
+    }
+}
+
+/* Checks idempotency when the key's record is in the user's shard and the rows are in a shard of another writer
+ * thread. */
+static void several_writers(void **state) {
+    static const char *const users[] = {"ann", "bob", "cid", "dan", "eve", "fay"};
+    char expect[32];
+    (void)state;
+    run("root", NULL, "CREATE NAMESPACE o", "Namespace 'o' created successfully\n", false);
+    run("root", NULL, "CREATE SHARED TABLE o.t (id INT)", "shared table o.t created successfully\n", false);
+    for (size_t i = 0; i < KL_LEN(users); i++) {
+        run(users[i], "k", "INSERT INTO o.t VALUES (1)", "Inserted 1 row(s)\n", false);
+        run(users[i], "k", "INSERT INTO o.t VALUES (1)", "Inserted 1 row(s)\n", true);
+        snprintf(expect, sizeof(expect), "%zu\n", i + 1);
+        run(users[i], NULL, "SELECT count(*) FROM o.t", expect, false);
+    }
+}
+
+static size_t count_records(void) {
+    struct kl_iter *it = kl_iter_new(H.store, &(struct kl_iter_options){.cf = KL_CF_DEAD});
+    size_t n = 0;
+    for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
+        n++;
+    }
+    kl_iter_free(it);
+    return n;
+}
+
+static void run_large(const char *key, bool repeated) {
+    H.idempotency_key = key;
+    h_exec(&H, "ann", KL_ROLE_DBA, "INSERT INTO o.t VALUES (1) RETURNING id, repeat('x', 60000)", &A);
+    H.idempotency_key = NULL;
+    assert_int_equal(A.rc, KL_OK);
+    assert_int_equal(A.repeated, repeated);
+}
+
+/* Checks that an idempotency key expires after a day, and that the sweep deletes only the expired records. */
+static void keys_expire_after_a_day(void **state) {
+    char key[16];
+    (void)state;
+    run("root", NULL, "CREATE NAMESPACE o", "Namespace 'o' created successfully\n", false);
+    run("root", NULL, "CREATE USER TABLE o.t (id INT)", "user table o.t created successfully\n", false);
+    for (int i = 0; i < 600; i++) { /* more records than the sweep deletes in one batch */
+        snprintf(key, sizeof(key), "%d", i);
+        run(i % 50 > 0 ? "ann" : "bob", key, "INSERT INTO o.t VALUES (1)", "Inserted 1 row(s)\n", false);
+    }
+    run_large("large", false);
+    run_large("large", true);
+    ahead_us = DAY_US / 2;
+    run("ann", "later", "INSERT INTO o.t VALUES (1)", "Inserted 1 row(s)\n", false);
+    kl__idempotency_sweep(H.engine);
+    assert_int_equal(count_records(), 602);
+    ahead_us = DAY_US + 1000000;
+    /* the key has expired, so the statement runs again */
+    run("ann", "1", "INSERT INTO o.t VALUES (1)", "Inserted 1 row(s)\n", false);
+    run("ann", "1", "INSERT INTO o.t VALUES (1)", "Inserted 1 row(s)\n", true);
+    kl__idempotency_sweep(H.engine);
+    assert_int_equal(count_records(), 2);
+    run("ann", "later", "INSERT INTO o.t VALUES (1)", "Inserted 1 row(s)\n", true);
+}
+
+#define CASE(f) cmocka_unit_test_setup_teardown(f, setup, teardown)
+int main(void) {
+    const struct CMUnitTest tests[] = {CASE(several_writers), CASE(keys_expire_after_a_day)};
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
