@@ -1,4 +1,4 @@
-# KalamDB: one library per folder of src/, so that the link graph is the architecture.
+# Each directory of src/ is built as a separate library, so that the link graph reflects the architecture.
 cmake_minimum_required(VERSION 3.25)
 project(kalamdb VERSION 0.1.0 LANGUAGES C)
 
@@ -7,21 +7,21 @@ set(CMAKE_C_STANDARD_REQUIRED ON)
 set(CMAKE_C_EXTENSIONS ON)
 set(CMAKE_EXPORT_COMPILE_COMMANDS ON)
 
-option(KL_FUZZ "Build the libFuzzer targets (needs clang)" OFF)
+option(KL_FUZZ "Build the libFuzzer targets (requires clang)" OFF)
 set(KL_SANITIZE "" CACHE STRING "Value of -fsanitize, e.g. address,undefined or thread")
 
 add_compile_options(-Wall -Wextra -Wshadow -Wstrict-prototypes -Wmissing-prototypes -Wvla
     -Wno-unused-parameter -Werror=implicit-function-declaration -Werror=return-type
     -Werror=incompatible-pointer-types -Werror=int-conversion -fno-strict-aliasing -fno-omit-frame-pointer)
-# No path of the machine that builds in what others run.
+# Keep the build machine's paths out of the released binaries.
 add_compile_options(-fmacro-prefix-map=${CMAKE_SOURCE_DIR}/=)
 add_compile_definitions(_GNU_SOURCE KL_VERSION="${PROJECT_VERSION}")
 if(KL_SANITIZE)
     add_compile_options(-fsanitize=${KL_SANITIZE} -fno-sanitize-recover=all)
-    if(CMAKE_C_COMPILER_ID STREQUAL "Clang") # to it NULL + 0, the end of an empty slice, is a mistake
+    if(CMAKE_C_COMPILER_ID STREQUAL "Clang") # Clang reports NULL + 0, which is the end of an empty slice
         add_compile_options(-fno-sanitize=pointer-overflow)
     endif()
-    # A sanitizer's own dlopen() asks the program's RPATH for a library, but not its RUNPATH.
+    # A sanitizer's dlopen() interceptor searches the program's RPATH, but not its RUNPATH.
     add_link_options(-Wl,--disable-new-dtags)
     add_link_options(-fsanitize=${KL_SANITIZE})
 endif()
@@ -38,13 +38,13 @@ find_package(OpenSSL 3 REQUIRED)
 find_package(ZLIB REQUIRED)
 find_package(Threads REQUIRED)
 
-# The pinned DuckDB header and library; scripts/setup.sh puts them there.
-set(KL_DUCKDB_DIR "${CMAKE_SOURCE_DIR}/build/deps/duckdb" CACHE PATH "Folder with duckdb.h and libduckdb.so")
-# The library of vector indexes, loaded at first use; from the same script.
-set(KL_USEARCH_DIR "${CMAKE_SOURCE_DIR}/build/deps/usearch" CACHE PATH "Folder with libusearch.so")
-# Raft's state machine, linked into what uses src/cluster/; from the same script.
-set(KL_RAFT_DIR "${CMAKE_SOURCE_DIR}/build/deps/raft" CACHE PATH "Folder with raft.h and libraft.a")
-# Where programs of the build folder find the first two; installed ones have a folder of their own.
+# The pinned DuckDB header and library. scripts/setup.sh installs these and the next two dependencies.
+set(KL_DUCKDB_DIR "${CMAKE_SOURCE_DIR}/build/deps/duckdb" CACHE PATH "Directory that contains duckdb.h and libduckdb.so")
+# The vector index library, which the server loads on first use.
+set(KL_USEARCH_DIR "${CMAKE_SOURCE_DIR}/build/deps/usearch" CACHE PATH "Directory that contains libusearch.so")
+# The Raft state machine, which is linked into every program that uses src/cluster/.
+set(KL_RAFT_DIR "${CMAKE_SOURCE_DIR}/build/deps/raft" CACHE PATH "Directory that contains raft.h and libraft.a")
+# Programs in the build directory load DuckDB and usearch from here. Installed programs have their own directory.
 set(CMAKE_BUILD_RPATH "${KL_DUCKDB_DIR};${KL_USEARCH_DIR}")
 
 add_subdirectory(src)

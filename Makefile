@@ -1,36 +1,36 @@
-# Shortcuts; the work is in scripts/ and CMake. `make help` lists the targets.
+# Shortcuts for the scripts in scripts/ and for CMake. `make help` lists the targets.
 PREFIX ?= /usr/local
 DATA ?= ./data
 LISTEN ?= 127.0.0.1:8080
 FUZZ_SECONDS ?= 60
 export FUZZ_SECONDS
-# The Node and npm that scripts/setup.sh installs come before those of the machine.
+# The Node and npm that scripts/setup.sh installs take precedence over the system's.
 export PATH := $(CURDIR)/build/deps/bin:$(PATH)
 
-.PHONY: help setup build run cluster debug check test test-long test-sanitize sdk bench fuzz fmt package test-packages \
-    install clean
+.PHONY: help setup build run cluster debug check test test-long test-sanitize sdk generate docs docs-serve bench fuzz fmt \
+    package test-packages install clean
 
-help: ## print the targets
+help: ## list the targets
 	@sed -nE 's/^([a-z-]+):.*## (.*)/\1              \2/p' $(firstword $(MAKEFILE_LIST)) | sed -E 's/^(.{14}) */  make \1 /'
 
-setup: ## install what building needs and is missing
+setup: ## install the missing build dependencies
 	@scripts/setup.sh
 
-build: setup ## build/release/kalamdb-server and build/release/kalam
+build: setup ## build the programs build/release/kalamdb-server and build/release/kalam
 	@scripts/build.sh release kalamdb-server kalam
 
 run: build ## build, then serve on LISTEN (127.0.0.1:8080) with the data in DATA (./data)
 	@exec build/release/kalamdb-server --data $(DATA) --listen $(LISTEN)
 
-cluster: build ## build, then three servers that are one database, on ports 8080 to 8082; what they have stays in data/cluster
+cluster: build ## build, then run a cluster of three servers on ports 8080 to 8082, with the data in data/cluster
 	@exec scripts/cluster.sh
 
-debug: ## a build without optimisation, with fault points, served under gdb; DATA and LISTEN as for run
+debug: ## build without optimization, then load the test server into gdb; accepts DATA and LISTEN
 	@scripts/setup.sh debug
 	@scripts/build.sh debug test-server kalam
 	@exec gdb -q -x scripts/gdb.txt --args build/debug/tests/kalamdb-server --data $(DATA) --listen $(LISTEN)
 
-check: ## format, rules, types, folders' order and faults in what changed, without running anything
+check: ## run the static checks: formatting, code rules, types, layering, prose and clang-tidy
 	@scripts/setup.sh test check
 	@scripts/build.sh release kalamdb-server kalam
 	@node_modules/.bin/tsx scripts/check.ts
@@ -40,40 +40,51 @@ test: ## build, then run the checks and the tests; ONLY='it/backup sql/' selects
 	@scripts/build.sh release
 	@scripts/test.sh $(ONLY)
 
-test-long: ## new seeds, full sizes, timing, drivers, fuzzing and a fresh machine, in hours; ONLY=clients selects a stage
+test-long: ## run the long tests, which take hours (see tests/README.md); ONLY=clients selects a stage
 	@scripts/setup.sh test check
 	@scripts/build.sh release
 	@scripts/test-long.sh $(ONLY)
 
-test-sanitize: ## the unit tests and a rotating share of the others under ASan, UBSan and TSan; ONLY as for test
+test-sanitize: ## run the unit tests and a rotating share of the others under ASan, UBSan and TSan; accepts ONLY
 	@scripts/setup.sh test
 	@scripts/test-sanitize.sh $(ONLY)
 
-sdk: ## the npm packages of the SDK, in build/sdk, ready for npm pack
+sdk: ## build the SDK's npm packages in build/sdk, ready for npm pack
 	@scripts/setup.sh test
 	@node_modules/.bin/tsx sdk/build.ts
 
-bench: ## run a benchmark and its peers; NAME=live selects one (see bench/README.md), and ARGS passes options
+generate: ## regenerate the SDK's types, the OpenAPI description and the reference pages from the .def files
+	@scripts/setup.sh test
+	@node_modules/.bin/tsx scripts/generate.ts
+
+docs: ## build the documentation site in build/docs
+	@scripts/setup.sh docs
+	@docs/node_modules/.bin/vitepress build docs
+
+docs-serve: docs ## build the documentation site, and serve it on port 4173
+	@exec docs/node_modules/.bin/vitepress preview docs
+
+bench: ## run a benchmark with its baselines; NAME=live selects one (see bench/README.md), and ARGS passes options
 	@scripts/bench.sh '$(NAME)' $(ARGS)
 
-fuzz: ## each fuzz target for FUZZ_SECONDS (60); FUZZ=name runs one
+fuzz: ## run each fuzz target for FUZZ_SECONDS (60); FUZZ=name selects one
 	@scripts/setup.sh fuzz
 	@scripts/fuzz.sh
 
-fmt: ## clang-format all C files
+fmt: ## format all C files with clang-format
 	@scripts/setup.sh check
 	@scripts/fmt.sh
 
-package: build ## a .deb, a tarball and an image in build/package; WHAT=deb makes one
+package: build ## build a .deb, a tarball and a container image in build/package; WHAT=deb selects one
 	@scripts/setup.sh package
 	@scripts/package.sh $(WHAT)
 
-test-packages: package ## try them, and what docs/operating says, on fresh machines of Debian 12; as root
+test-packages: package ## test the packages and the commands in docs/operating on new Debian 12 machines; needs root
 	@scripts/test-packages.sh
 	@scripts/test-pages.sh
 
-install: build ## into PREFIX (/usr/local), below DESTDIR when that is set
+install: build ## install into PREFIX (/usr/local), under DESTDIR if that is set
 	@DESTDIR=$(DESTDIR) cmake --install build/release --prefix $(PREFIX)
 
-clean: ## remove what was built; build/deps and data stay
+clean: ## remove the compiled output, but keep build/deps and the data
 	@rm -rf build/release build/debug build/asan build/tsan build/fuzz

@@ -1,6 +1,7 @@
-# kl_library(NAME FOLDERS f g DEPS a b LIBS x y): the library of one folder of src/, from all *.c files in and below it.
-# DEPS are other folders (kl_<name>), LIBS are outside libraries. Each of FOLDERS is a library of its own,
-# kl_<name>_<folder>, over those before it; the files beside them are above them all.
+# kl_library(NAME FOLDERS f g DEPS a b LIBS x y): defines the library of one directory of src/, from all *.c files in
+# it and its subdirectories. DEPS are other directories of src/ (kl_<name>), and LIBS are third-party libraries.
+# Each subdirectory in FOLDERS becomes a separate library, kl_<name>_<folder>, which may use those listed before it.
+# The files directly in the directory may use all of them.
 function(kl_library name)
     cmake_parse_arguments(ARG "" "" "FOLDERS;DEPS;LIBS" ${ARGN})
     list(TRANSFORM ARG_DEPS PREPEND kl_)
@@ -19,8 +20,8 @@ function(kl_library name)
     endforeach()
 endfunction()
 
-# kl_fuzz_target(NAME SOURCE DEPS ...): with KL_FUZZ a libFuzzer program fuzz_<name>; in every build a test that
-# replays tests/fuzz/corpus/<name>.
+# kl_fuzz_target(NAME SOURCE DEPS ...): with KL_FUZZ, defines the libFuzzer program fuzz_<name>. Otherwise, defines a
+# test that replays tests/fuzz/corpus/<name>.
 function(kl_fuzz_target name source)
     cmake_parse_arguments(ARG "" "" "DEPS;LIBS" ${ARGN})
     list(TRANSFORM ARG_DEPS PREPEND kl_)

@@ -1,6 +1,6 @@
-# Three servers that are one database, on ports 8080 to 8082 of this machine:
+# Runs a cluster of three servers on ports 8080 to 8082 of this machine:
 #   docker compose -f docker/compose.cluster.yml up -d
-# They differ in their number alone. The first to start makes the secret that all share, in the volume `secret`.
+# The servers differ only in their node id. The first one to start generates the shared secret in the volume `secret`.
 name: kalamdb-cluster
 x-server: &server
   image: kalamdb:latest

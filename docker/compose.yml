@@ -1,4 +1,4 @@
-# docker compose -f docker/compose.yml up -d, or from standard input: docker compose -f - up -d
+# Start with `docker compose -f docker/compose.yml up -d`, or pipe this file to `docker compose -f - up -d`.
 name: kalamdb
 services:
   kalamdb:

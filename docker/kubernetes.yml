@@ -1,9 +1,9 @@
-# Three servers that are one database, for Kubernetes 1.31 or newer with at least three nodes:
+# Runs a cluster of three servers. Requires Kubernetes 1.31 or newer with at least three nodes:
 #   kubectl create secret generic kalamdb --from-literal=jwt-secret="$(openssl rand -hex 32)"
 #   kubectl apply -f docker/kubernetes.yml
 apiVersion: v1
 kind: Service
-metadata: { name: kalamdb } # for clients: any server takes every request
+metadata: { name: kalamdb } # the service for clients; every server accepts all requests
 spec:
   selector: { app: kalamdb }
   ports: [{ name: http, port: 8080 }]
@@ -13,7 +13,7 @@ kind: Service
 metadata: { name: kalamdb-members }
 spec:
   clusterIP: None
-  publishNotReadyAddresses: true # they have to find each other before they can be ready
+  publishNotReadyAddresses: true # the servers must discover each other before they become ready
   selector: { app: kalamdb }
   ports: [{ name: members, port: 9188 }, { name: http, port: 8080 }]
 ---
@@ -31,13 +31,13 @@ spec:
   serviceName: kalamdb-members
   replicas: 3
   ordinals: { start: 1 }
-  podManagementPolicy: Parallel # the first one waits for the others
+  podManagementPolicy: Parallel # the first pod cannot become ready without the others
   selector: { matchLabels: { app: kalamdb } }
   template:
     metadata: { labels: { app: kalamdb } }
     spec:
       terminationGracePeriodSeconds: 90
-      enableServiceLinks: false # their variables begin with KALAMDB_, too
+      enableServiceLinks: false # service link variables would start with KALAMDB_, like the server's settings
       securityContext: { runAsUser: 10001, fsGroup: 10001 }
       affinity:
         podAntiAffinity:

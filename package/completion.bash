@@ -1,2 +1,2 @@
-# Options as `--help` lists them.
+# Completes the options that `--help` lists.
 complete -F _longopt kalam kalamdb kalamdb-server

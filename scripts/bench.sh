@@ -6,7 +6,7 @@ export KALAMDB_BUILD=$PWD/build/release PATH=$PWD/build/deps/bin:$PWD/node_modul
 name=${1:-sql}
 arguments=("${@:2}")
 
-# Installs the peers and the named client sets, and builds the programs.
+# Installs the baseline servers and the named client sets, and builds the programs.
 prepare() {
     scripts/setup.sh bench test || exit
     [ $# -eq 0 ] || scripts/setup-clients.sh "$@" || exit

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# build.sh PRESET [TARGET...]: configures build/PRESET once, then builds it. A source that was just pulled may need a
-# library more than before: setup.sh fetches what is missing.
+# build.sh PRESET [TARGET...]: configures build/PRESET if necessary, then builds it. Newly pulled source code may need
+# an additional library, so the script runs setup.sh if one is missing.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 preset=$1

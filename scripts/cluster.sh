@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# cluster.sh: three servers on this machine that are one database, on ports 8080 to 8082. Ctrl-C ends them; their data
-# stay in DATA (./data/cluster), and the next start goes on with them.
-# cluster.sh 2: server 2 alone, again.
+# cluster.sh: runs a cluster of three servers on this machine, on ports 8080 to 8082. Ctrl-C stops them. Their data is
+# kept in DATA (./data/cluster), and is used again at the next start.
+# cluster.sh 2: starts only server 2, for example after it was killed.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 data=${DATA:-./data/cluster}
@@ -31,31 +31,31 @@ case ${1:-} in
 esac
 
 pids=()
-end() {
+stop_servers() {
     trap - EXIT INT TERM
     kill "${pids[@]}" 2>/dev/null || true
     wait
 }
-trap end EXIT INT TERM
-set -m # Ctrl-C is for this script alone: a server that is told twice to end does so at once
+trap stop_servers EXIT INT TERM
+set -m # send Ctrl-C only to this script, because a server that receives a second signal exits immediately
 for id in 1 2 3; do
     run "$id" > >(exec sed -u "s/^/$id: /") 2>&1 &
     pids+=($!)
 done
 cat <<EOF
 
-Three servers, one database. In another terminal:
+A cluster of three servers is starting. To connect, run this in another terminal:
 
   build/release/kalam --url http://127.0.0.1:8080
   SELECT node_id, role, status, api_addr FROM system.cluster;
 
-Read and write at any of them. Then take one away, best the leader, look again, and bring it back:
+Every server accepts reads and writes. To try a failover, kill the leader, repeat the query, and restart that server:
 
   kill -9 ${pids[0]}    # server 1, port 8080    scripts/cluster.sh 1
   kill -9 ${pids[1]}    # server 2, port 8081    scripts/cluster.sh 2
   kill -9 ${pids[2]}    # server 3, port 8082    scripts/cluster.sh 3
 
-Ctrl-C ends all.
+Press Ctrl-C to stop all servers.
 
 EOF
 wait

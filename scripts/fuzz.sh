@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# Runs each libFuzzer target for FUZZ_SECONDS (60) from its corpus in tests/fuzz/corpus. What it finds on the way stays
-# in build/fuzz/corpus; an input that breaks something is in build/fuzz/artifacts: copy it to tests/fuzz/corpus/<name>
-# with the fix. FUZZ=toml runs one target.
+# Runs each libFuzzer target for FUZZ_SECONDS (60), starting from its corpus in tests/fuzz/corpus. FUZZ=toml selects one
+# target. New inputs are kept in build/fuzz/corpus. An input that causes a failure is written to build/fuzz/artifacts;
+# copy it to tests/fuzz/corpus/<name> when you commit the fix.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-scripts/build.sh fuzz help >/dev/null # configures
+scripts/build.sh fuzz help >/dev/null # only configures the build
 mapfile -t targets < <(ninja -C build/fuzz -t targets all | sed -nE 's/^(fuzz_[a-z0-9_]+): phony$/\1/p' |
     grep -E "^fuzz_${FUZZ:-.*}\$")
 if [ ${#targets[@]} -eq 0 ]; then
-    echo "no fuzz target of that name" >&2
+    echo "no fuzz target matches \"${FUZZ:-}\"" >&2
     exit 1
 fi
 scripts/build.sh fuzz "${targets[@]}"
@@ -23,7 +23,7 @@ for target in "${targets[@]}"; do
         failed+=("$name")
 done
 if [ ${#failed[@]} -gt 0 ]; then
-    echo "failed: ${failed[*]}; inputs are in build/fuzz/artifacts" >&2
+    echo "failed: ${failed[*]}; the failing inputs are in build/fuzz/artifacts" >&2
     exit 1
 fi
-echo "${#targets[@]} fuzz targets, nothing found"
+echo "${#targets[@]} fuzz targets ran without a failure"

@@ -1,17 +1,17 @@
 #!/usr/bin/env bash
-# install-packages.sh FILE...: installs the Debian packages that the files name and that are missing; nothing else
-# touches the system. Needs root or sudo only when something is missing.
+# install-packages.sh FILE...: installs the missing Debian packages among those that the files list. No other setup step
+# modifies the system. The script needs root or sudo only if a package is missing.
 set -euo pipefail
 
 if ! command -v dpkg-query >/dev/null; then
-    echo "This set-up knows Debian only (no dpkg here). Install the equivalents of:" >&2
+    echo "Automatic setup requires Debian, but dpkg was not found. Install the equivalents of these packages:" >&2
     grep -hv '^#' "$@" >&2
     exit 1
 fi
 
 missing=()
 while read -r name; do
-    # "ii ": wanted and installed, by whichever version.
+    # The status "ii" means that the package is selected and installed, in any version.
     case "$(dpkg-query -W -f '${db:Status-Abbrev}\n' "$name" 2>/dev/null)" in
     *ii*) ;;
     *) missing+=("$name") ;;
@@ -22,7 +22,7 @@ done < <(grep -hv -e '^#' -e '^$' "$@")
 as_root=()
 if [ "$(id -u)" -ne 0 ]; then
     if ! command -v sudo >/dev/null; then
-        echo "Missing packages, and neither root nor sudo to install them: ${missing[*]}" >&2
+        echo "Root or sudo is required to install these missing packages: ${missing[*]}" >&2
         exit 1
     fi
     as_root=(sudo)

@@ -1,10 +1,12 @@
 # shellcheck shell=bash
-# Sourced by tests, as root: fresh Debian 12 machines. Each is a systemd in namespaces of its own, over the files of one
-# Debian that debootstrap makes once, in build/package/debian. They share this machine's network.
+# Provides new Debian 12 machines for tests, which source this file as root. A machine is a systemd instance in its own
+# namespaces, on an overlay of a Debian tree that debootstrap creates once in build/package/debian. It shares the host's
+# network.
 #
-#   start_machine           in place of the one before
-#   on_machine COMMAND...   as root, who has just logged in; script_on_machine takes a script from standard input
-#   $machine                its files, as seen from here
+#   start_machine           starts a new machine, which replaces the previous one
+#   on_machine COMMAND...   runs a command on the machine, as in a new login session of root
+#   script_on_machine       runs the script from standard input in the same environment
+#   $machine                the path of the machine's root directory on the host
 
 machine=
 debian=$PWD/build/package/debian
@@ -12,26 +14,26 @@ work=$(mktemp -d -p "$PWD/build/package")
 cgroup=$(findmnt -n -t cgroup2 -o TARGET | head -n 1)/$(basename "$work")
 starter=
 
-end_machine() {
+stop_machine() {
     [ -z "$starter" ] || { pkill -KILL -P "$starter" && wait "$starter"; } 2>/dev/null || true
     starter=
     find "$cgroup" -depth -type d -exec rmdir {} + 2>/dev/null || true
     rm -rf "${work:?}"/*
 }
-trap 'end_machine; rmdir "$work"' EXIT
+trap 'stop_machine; rmdir "$work"' EXIT
 
-make_debian() {
+create_debian() {
     [ ! -e "$debian/made" ] || return 0
     rm -rf "$debian"
     debootstrap --variant=minbase --include=systemd-sysv,dbus,sudo,curl,ca-certificates bookworm "$debian" >/dev/null
-    echo 'APT::Get::Assume-Yes "true";' >"$debian/etc/apt/apt.conf.d/90yes" # as a person would
+    echo 'APT::Get::Assume-Yes "true";' >"$debian/etc/apt/apt.conf.d/90yes" # confirm all prompts
     printf '127.0.0.1 localhost db\n::1 localhost\n' >"$debian/etc/hosts"
     echo db >"$debian/etc/hostname"
     chroot "$debian" apt-get update -q >/dev/null
     touch "$debian/made"
 }
 
-# boot DEBIAN WORK: in the new namespaces, whose mounts end with them.
+# boot DEBIAN WORK: mounts the file systems and starts systemd. Runs in the new namespaces, so the mounts are temporary.
 boot() {
     mount -t overlay -o "lowerdir=$1,upperdir=$2/files,workdir=$2/rest" overlay "$2/root"
     cp /etc/resolv.conf "$2/root/etc/"
@@ -47,8 +49,8 @@ boot() {
 }
 
 start_machine() {
-    end_machine
-    make_debian
+    stop_machine
+    create_debian
     mkdir "$work"/{files,rest,root} "$cgroup"
     (
         echo $BASHPID >"$cgroup/cgroup.procs"
@@ -56,7 +58,8 @@ start_machine() {
             bash -ec "$(declare -f boot); boot \"\$@\"" boot "$debian" "$work"
     ) 2>/dev/null &
     starter=$!
-    until on_machine systemctl is-system-running 2>/dev/null | grep -q -e running -e degraded; do # a console is missing
+    # The state can be "degraded" because the machine has no console.
+    until on_machine systemctl is-system-running 2>/dev/null | grep -q -e running -e degraded; do
         kill -0 "$starter"
         sleep 0.2
     done
@@ -69,7 +72,7 @@ on_machine() {
         sh -c 'cd && exec "$@"' sh "$@"
 }
 
-# The script on standard input, in the same way.
+# Runs the script from standard input on the machine.
 script_on_machine() {
     cat >"$machine/root/.script"
     on_machine bash -e .script </dev/null

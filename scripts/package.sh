@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# package.sh [deb|tar|image]...: makes packages of build/release in build/package; without arguments all of them.
+# package.sh [deb|tar|image]...: packages build/release into build/package. Without arguments, it creates all three:
 #
-#   kalamdb_VERSION_ARCH.deb        for Debian 12: a service with its own user
-#   kalamdb-VERSION-linux-ARCH.tar.gz   one folder that runs wherever glibc is as new as Debian 12's (2.36)
-#   kalamdb-VERSION-image.tar       an image, for `docker load` or `podman load`; docker/Dockerfile makes the same
+#   kalamdb_VERSION_ARCH.deb            a package for Debian 12, with a service that runs as its own user
+#   kalamdb-VERSION-linux-ARCH.tar.gz   a directory that runs on any system with glibc 2.36 (Debian 12) or later
+#   kalamdb-VERSION-image.tar           an image for `docker load` or `podman load`, equivalent to docker/Dockerfile
 #
-# The image's files are the tarball's with what a system without packages lacks. Its settings stand in
-# docker/Dockerfile, which is read here, since no container engine is needed.
+# The image contains the tarball's files and a minimal base system. The script reads the image's settings from
+# docker/Dockerfile, and needs no container engine.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -18,7 +18,7 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 mkdir -p "$out"
 
-# install_programs PREFIX DESTDIR
+# install_programs PREFIX DESTDIR: installs the stripped programs.
 install_programs() {
     DESTDIR=$2 cmake --install build/release --prefix "$1" --strip >/dev/null
 }
@@ -42,7 +42,7 @@ make_deb() {
     help2man --no-info --name 'the database server' build/release/kalamdb-server |
         gzip -9n >"$root/usr/share/man/man1/kalamdb-server.1.gz"
 
-    # dpkg-shlibdeps wants to stand in a source package.
+    # dpkg-shlibdeps must run inside a source package.
     mkdir -p "$work/source/debian"
     printf 'Source: kalamdb\n\nPackage: kalamdb\nArchitecture: any\n' >"$work/source/debian/control"
     depends=$(cd "$work/source" && dpkg-shlibdeps -O --ignore-missing-info \
@@ -63,32 +63,33 @@ Recommends: libcurl4, ca-certificates
 Section: database
 Priority: optional
 Description: SQL database for live applications
- Every user has a private partition of each table. Queries can be followed
- over WebSocket, workers take changes from topics, and old rows move to
- Parquet files on disk or in an object storage.
+ Every user has a private partition of each table. Clients subscribe to queries
+ over WebSocket, workers consume changes from topics, and old rows are archived
+ to Parquet files on disk or in object storage.
 END
     fakeroot dpkg-deb --build -Zzstd -z9 "$root" "$out/kalamdb_${version}_$arch.deb" >/dev/null
     echo "$out/kalamdb_${version}_$arch.deb"
 }
 
-# put_libraries FOLDER PROGRAM...: what the programs load that is not glibc's own, each finding the others beside it.
-put_libraries() {
-    local folder=$1 file
+# copy_libraries DIRECTORY PROGRAM...: copies the programs' shared libraries, except glibc's, into the directory. Each
+# copy then loads its own dependencies from there.
+copy_libraries() {
+    local directory=$1 file
     shift
     ldd "$@" | awk '$3 ~ /^\// { print $3 }' | sort -u |
-        grep -vE '/lib(c|m|dl|rt|pthread|resolv|anl|util|nss_[a-z]+)\.so' | xargs cp -Lnt "$folder"
-    for file in "$folder"/*.so.*; do
+        grep -vE '/lib(c|m|dl|rt|pthread|resolv|anl|util|nss_[a-z]+)\.so' | xargs cp -Lnt "$directory"
+    for file in "$directory"/*.so.*; do
         patchelf --set-rpath "\$ORIGIN" "$file"
     done
 }
 
-# make_folder ROOT: programs and all their libraries, for systems that have glibc and nothing else of ours.
-make_folder() {
+# install_bundle ROOT: installs the programs with all their libraries, for systems that provide only glibc.
+install_bundle() {
     local curl
     install_programs / "$1"
-    curl=$(ldconfig -p | awk '/libcurl\.so\.4 / { print $NF; exit }') # loaded when a storage elsewhere is used
+    curl=$(ldconfig -p | awk '/libcurl\.so\.4 / { print $NF; exit }') # loaded when a remote storage is used
     cp -L "$curl" "$1/lib/kalamdb/"
-    put_libraries "$1/lib/kalamdb" "$1/bin/kalamdb-server" "$1/bin/kalam" "$1/lib/kalamdb/libduckdb.so" "$curl"
+    copy_libraries "$1/lib/kalamdb" "$1/bin/kalamdb-server" "$1/bin/kalam" "$1/lib/kalamdb/libduckdb.so" "$curl"
     patchelf --set-rpath "\$ORIGIN/../lib/kalamdb" "$1/bin/kalamdb-server" "$1/bin/kalam"
 }
 
@@ -98,24 +99,24 @@ pack() {
 
 make_tar() {
     local name=kalamdb-$version-linux-$machine
-    make_folder "$work/$name"
+    install_bundle "$work/$name"
     cp LICENSE docs/server.toml.example package/completion.bash "$work/$name/"
     pack -C "$work" -cf - "$name" | gzip -9n >"$out/$name.tar.gz"
     echo "$out/$name.tar.gz"
 }
 
-# What a container has besides: glibc, certificates, a user, and folders to write to.
+# Creates the image's root file system: the programs, glibc, CA certificates, a user and writable directories.
 make_rootfs() {
     local root=$out/rootfs loader
     rm -rf "$root"
     mkdir -p "$root"/{data,secret,etc/ssl/certs,tmp,run,lib64}
-    make_folder "$root/usr"
+    install_bundle "$root/usr"
     loader=$(ldd /bin/true | awk '/ld-linux/ { print $1 }')
     install -D "$loader" "$root$loader"
     mkdir -p "$root/usr/lib/$machine-linux-gnu"
     ln -s usr/lib "$root/lib"
     cp -L /lib/"$machine"-linux-gnu/lib{c,m,dl,rt,pthread,resolv}.so.? "$root/usr/lib/$machine-linux-gnu/"
-    cp -r "/usr/lib/$machine-linux-gnu/gconv" "$root/usr/lib/$machine-linux-gnu/" # COPY .. (ENCODING ..)
+    cp -r "/usr/lib/$machine-linux-gnu/gconv" "$root/usr/lib/$machine-linux-gnu/" # for COPY's ENCODING option
     cp /etc/ssl/certs/ca-certificates.crt "$root/etc/ssl/certs/"
     printf 'root:x:0:0::/:/sbin/nologin\nkalamdb:x:10001:10001::/data:/sbin/nologin\n' >"$root/etc/passwd"
     printf 'root:x:0:\nkalamdb:x:10001:\n' >"$root/etc/group"
@@ -126,7 +127,8 @@ make_rootfs() {
     echo "$root"
 }
 
-# add_healthcheck ARCHIVE: that of docker/Dockerfile, for which umoci's format has no place, and Docker's has.
+# add_healthcheck ARCHIVE: adds the HEALTHCHECK of docker/Dockerfile to a Docker archive. The OCI format that umoci
+# writes has no field for it.
 add_healthcheck() {
     local archive=$1 health old new
     seconds() { sed -n "s/^HEALTHCHECK .*--$1=\([0-9]*\)s .*/\1000000000/p" docker/Dockerfile; }
@@ -136,14 +138,14 @@ add_healthcheck() {
     old=$(grep -oE '"Config":"[^"]+' "$work/manifest.json" | cut -d'"' -f4)
     tar -C "$work" -xf "$archive" "$old"
     sed -i "s|\"config\":{|&$health,|" "$work/$old"
-    new=$(sha256sum "$work/$old" | cut -d' ' -f1).json # its name is its digest
+    new=$(sha256sum "$work/$old" | cut -d' ' -f1).json # the file is named after its digest
     mv "$work/$old" "$work/$new"
     sed -i "s|$old|$new|" "$work/manifest.json"
     tar --delete -f "$archive" manifest.json "$old"
     tar -C "$work" --owner=0 --group=0 --numeric-owner -rf "$archive" "$new" manifest.json
 }
 
-# docker/Dockerfile's last stage without a container engine: its files, and its settings word for word.
+# Builds the last stage of docker/Dockerfile without a container engine, with the same files and settings.
 make_image() {
     local image=$work/image:kalamdb name=$out/kalamdb-$version-image.tar line word settings=()
     make_rootfs >/dev/null
@@ -156,8 +158,8 @@ make_image() {
         VOLUME) settings+=(--config.volume "$line") ;;
         STOPSIGNAL) settings+=(--config.stopsignal "$line") ;;
         ENTRYPOINT) settings+=(--config.entrypoint "$(tr -d '[]"' <<<"$line")") ;;
-        FROM | COPY | HEALTHCHECK) ;; # COPY is the layer below
-        *) echo "docker/Dockerfile: $word means nothing here" >&2 && return 1 ;;
+        FROM | COPY | HEALTHCHECK) ;; # COPY corresponds to the layer that is inserted below
+        *) echo "docker/Dockerfile: unsupported instruction $word" >&2 && return 1 ;;
         esac
     done < <(sed -n '/^FROM scratch/,$ { /^[A-Z]/p }' docker/Dockerfile)
     umoci init --layout "$work/image"
@@ -165,7 +167,7 @@ make_image() {
     umoci insert --image "$image" "$out/rootfs" /
     umoci config --image "$image" "${settings[@]}"
     rm -f "$name"
-    # docker/compose.yml asks for the latest.
+    # docker/compose.yml uses the tag "latest".
     skopeo --insecure-policy copy --quiet --additional-tag kalamdb:latest \
         "oci:$image" "docker-archive:$name:kalamdb:$version"
     add_healthcheck "$PWD/$name"
@@ -173,6 +175,6 @@ make_image() {
 }
 
 [ $# -gt 0 ] || set -- deb tar image
-for what in "$@"; do
-    "make_$what"
+for format in "$@"; do
+    "make_$format"
 done

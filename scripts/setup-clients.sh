@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# setup-clients.sh [SET...]: installs the drivers and tools of PostgreSQL that tests/clients tries, all or some, each
-# set as scripts/clients/SET pins it, into build/deps/clients/SET. A set whose toolchain is not on this machine is left
-# out, and its tests are skipped by name. Run scripts/setup.sh test first.
+# setup-clients.sh [SET...]: installs the third-party drivers and tools that tests/clients uses, by default all sets.
+# Each set is pinned in scripts/clients/SET and installed into build/deps/clients/SET. If this machine lacks a set's
+# toolchain, the set is not installed and its tests are reported as skipped. Run `scripts/setup.sh test` first.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -12,7 +12,7 @@ cd -P build/deps/clients
 exec 9>>lock
 flock 9
 
-# Each of these runs in the folder of its set, which holds a copy of the pins.
+# Each installer runs in the directory of its set, which contains a copy of the pinned versions.
 from_npm() {
     npm ci --ignore-scripts --no-audit --no-fund --loglevel=error
 }
@@ -37,13 +37,13 @@ from_conda() {
     micromamba create --quiet --yes --prefix "$PWD/env" --channel conda-forge --file packages.txt
 }
 
-# install_set SET TOOL HOW
+# install_set SET TOOL INSTALLER: installs the set, unless it is up to date or the program TOOL is missing.
 install_set() {
     local hash
     hash=$(cat "$pins/$1"/* | sha256sum)
     [ "$(cat "$1/stamp" 2>/dev/null)" != "$hash" ] || return 0
     if ! command -v "$2" >/dev/null; then
-        echo "Not installing $1: there is no $2 here"
+        echo "Skipping $1 because $2 is not installed"
         return
     fi
     echo "Installing $1"
@@ -63,7 +63,7 @@ for name in "$@"; do
     jdbc) install_set jdbc mvn from_maven ;;
     psql17) install_set psql17 micromamba from_conda ;;
     *)
-        echo "unknown set $name: see the folders of scripts/clients" >&2
+        echo "unknown set \"$name\": the sets are the directories in scripts/clients" >&2
         exit 2
         ;;
     esac

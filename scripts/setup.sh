@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# setup.sh [LIST...]: installs whatever is missing for building the server and `kalam`.
+# setup.sh [LIST...]: installs the missing dependencies for building the server and `kalam`.
 #
 #   Debian packages      scripts/packages.txt, and scripts/packages-LIST.txt for each LIST
 #   build/deps/bin       Node and npm, pinned by scripts/nodes; they build the console and run the tests
@@ -7,6 +7,7 @@
 #   build/deps/usearch   the vector index library, compiled from the source that scripts/usearch pins
 #   build/deps/raft      libraft, pinned by scripts/raft
 #   ui/node_modules      the console's build tools; a link into build/deps
+#   docs/node_modules    the generator of the documentation site, if LIST includes "docs"; a link into build/deps
 #   node_modules         the npm packages of the tests, if LIST includes "test"; a link into build/deps
 #
 # Every npm package must match the hash in its lock file, and no package's install scripts run. A stamp in build/deps
@@ -29,7 +30,7 @@ mkdir -p "$deps/duckdb"
 exec 9>>"$deps/lock"
 flock 9
 
-# is_done STAMP FILE...: the stamp was made from these files as they are now.
+# is_done STAMP FILE...: succeeds if the stamp matches the current contents of the files.
 is_done() {
     [ "$(cat "$deps/stamp-$1" 2>/dev/null)" = "$(cat "${@:2}" | sha256sum)" ]
 }
@@ -48,7 +49,7 @@ install_debian_packages() {
     mark_done "packages${*:+-$*}" "${lists[@]}"
 }
 
-# npm_install FROM TO: the packages that FROM/package-lock.json pins, into TO/node_modules.
+# npm_install FROM TO: installs the packages that FROM/package-lock.json pins into TO/node_modules.
 npm_install() {
     rm -rf "$2/node_modules" "$2/package.json" "$2/package-lock.json"
     mkdir -p "$2"
@@ -79,12 +80,12 @@ install_duckdb() {
     # Tests read Parquet with duckdb.node.
     mv "$new/node_modules/@duckdb/node-bindings-linux-$arch"/{libduckdb.so,duckdb.node} "$deps/duckdb/"
     mv "$new/node_modules/duckdb/src/duckdb/src/include/duckdb.h" "$deps/duckdb/"
-    touch "$deps/duckdb/duckdb.h" # packages bear an old date, at which nothing would be built anew
+    touch "$deps/duckdb/duckdb.h" # the packaged file has an old timestamp, which would not trigger a rebuild
     rm -rf "$new"
     mark_done duckdb scripts/duckdb/package-lock.json
 }
 
-# Without its own distance functions, for which the server has others, it is compiled in ten seconds instead of minutes.
+# Compiles usearch without its distance functions, which the server replaces. This takes ten seconds instead of minutes.
 install_usearch() {
     local new=$deps/usearch-packages source
     is_done usearch scripts/usearch/package-lock.json && [ -e "$deps/usearch/libusearch.so" ] && return
@@ -98,7 +99,7 @@ install_usearch() {
     mark_done usearch scripts/usearch/package-lock.json
 }
 
-# get_raft FOLDER: unpacks the pinned libraft-dev there. Nothing of the system changes, and no root is needed.
+# get_raft DIRECTORY: downloads and unpacks the pinned libraft-dev there. It does not modify the system or need root.
 get_raft() {
     local get=(apt-get -qq -o Acquire::Retries=3 -o APT::Sandbox::User=root -o Dir::State::status=/var/lib/dpkg/status
         -o "Dir::Etc::SourceList=$PWD/scripts/raft/debian.sources" -o Dir::Etc::SourceParts=-
@@ -116,7 +117,7 @@ install_raft() {
     rm -rf "$new" "$deps/raft"
     mkdir -p "$new" "$deps/raft"
     case "$(dpkg-query -W -f '${Version}' libraft-dev 2>/dev/null)" in
-    0.22.1-*) ln -s /usr "$new/usr" ;; # Debian 13 has it
+    0.22.1-*) ln -s /usr "$new/usr" ;; # Debian 13 ships this version
     *) get_raft "$new" ;;
     esac
     cp "$new"/usr/include/raft.h "$new"/usr/lib/*/libraft.a "$new"/usr/share/doc/libraft-dev/copyright "$deps/raft/"
@@ -127,7 +128,7 @@ install_raft() {
 install_test_packages() {
     is_done npm package-lock.json && [ -e node_modules/.bin/tsx ] && return
     if [ -e node_modules ] && [ ! -L node_modules ]; then
-        echo "./node_modules is a folder, but must be a link to $deps/node_modules: remove it" >&2
+        echo "./node_modules is a directory, but must be a link to $deps/node_modules: remove it" >&2
         exit 1
     fi
     npm_install . "$deps"
@@ -142,6 +143,13 @@ install_ui_packages() {
     mark_done ui ui/package-lock.json
 }
 
+install_docs_packages() {
+    is_done docs docs/package-lock.json && [ -e docs/node_modules/vitepress ] && return
+    npm_install docs "$deps/docs"
+    ln -sfn "../$deps/docs/node_modules" docs/node_modules
+    mark_done docs docs/package-lock.json
+}
+
 install_debian_packages "$@"
 install_node
 export PATH=$PWD/$deps/bin:$PATH
@@ -150,3 +158,4 @@ install_usearch
 install_raft
 install_ui_packages
 case " $* " in *" test "*) install_test_packages ;; esac
+case " $* " in *" docs "*) install_docs_packages ;; esac

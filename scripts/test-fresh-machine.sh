@@ -10,7 +10,7 @@ mkdir -p build/package
 # shellcheck source=scripts/machine.sh
 source scripts/machine.sh
 
-# The commands of the README. The machine shares this machine's network, so the server takes an unusual port.
+# The commands of the README. The machine shares this machine's network, so the server uses an unusual port.
 steps='
 git clone --quiet /srv/kalamdb.bundle kalamdb
 cd kalamdb

@@ -1,22 +1,22 @@
 #!/usr/bin/env bash
-# Tries what `make package` has made, as root, on fresh machines of Debian 12 (scripts/machine.sh):
+# Tests the output of `make package` on new Debian 12 machines (scripts/machine.sh). The script needs root. It checks:
 #
-#   the Debian package: the service, the first login, an import of 500,000 rows, a backup; then removed, installed
-#       again, restored
-#   the tarball, where the package is not
-#   the image: its size, and the first query within a second
-#   that none of them names a folder of this machine
+#   - the Debian package: the service, the first login, an import of 500,000 rows, and a backup that is restored after
+#     the package has been removed and installed again;
+#   - the tarball, on a machine without the package;
+#   - the image: its size, and the time until the first query succeeds, which should be less than a second;
+#   - that none of them contains the path of this source tree.
 #
-# scripts/test-pages.sh does the same for what docs/operating says.
+# scripts/test-pages.sh tests the commands in docs/operating on such machines.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/machine.sh
-say() { printf '%s\n' "ok     $*"; }
+report_ok() { printf '%s\n' "ok     $*"; }
 
-# has_no_path FOLDER...: below $machine.
+# has_no_path PATH...: fails if a file under these paths, relative to $machine, contains the path of the source tree.
 has_no_path() {
     if (cd "$machine" && grep -rlF "$here" "$@"); then
-        echo "These name $here" >&2
+        echo "The files above contain the build path $here" >&2
         return 1
     fi
 }
@@ -29,7 +29,7 @@ install() { apt-get install -q ./kalamdb.deb >/dev/null 2>&1; }
 sums() { kalam --csv -c 'SELECT count(*), sum(price) FROM shop.items' | tail -n 1; }
 install
 [ "$(kalam --csv -c 'SELECT CURRENT_USER()' | tail -n 1)" = root ]
-echo 'ok     the package installs, its service starts, and root of the machine is root'
+echo 'ok     the package installs, its service starts, and the system user root logs in as root'
 
 seq 500000 | awk 'BEGIN { print "id,name,price" } { print $1 ",name " $1 "," $1 / 100 }' >items.csv
 kalam -c 'CREATE NAMESPACE shop' >/dev/null
@@ -37,10 +37,10 @@ kalam -c 'CREATE TABLE shop.items (id BIGINT PRIMARY KEY, name TEXT, price DECIM
 kalam import items.csv shop.items >/dev/null
 before=$(sums)
 [ "${before%%,*}" = 500000 ]
-echo "ok     it imports 500,000 rows: $before"
+echo "ok     the server imports 500,000 rows: $before"
 
 kalam -c "BACKUP DATABASE TO 'one'" >/dev/null
-# A backup is where it is said to be.
+# If a backup to /tmp succeeds, it must be in the real /tmp and not in a private one of the service.
 if kalam -c "BACKUP DATABASE TO '/tmp/one'" 2>/dev/null; then [ -e /tmp/one/backup.json ]; fi
 apt-get purge -q kalamdb >/dev/null 2>&1
 [ "$(systemctl is-active kalamdb)" != active ]
@@ -49,7 +49,7 @@ rm -r /var/lib/kalamdb
 install
 kalam -c "RESTORE DATABASE FROM '/var/backups/kalamdb/one'" >/dev/null
 [ "$(sums)" = "$before" ]
-echo 'ok     removing it leaves the data; installed again, it restores the backup'
+echo 'ok     removing the package keeps the data, and a new installation restores the backup'
 END
 has_no_path usr/bin/kalam usr/bin/kalamdb-server usr/lib/kalamdb usr/share/doc/kalamdb
 
@@ -64,7 +64,7 @@ kill %1
 wait %1
 END
 has_no_path opt
-say "the tarball runs where nothing of it is installed"
+report_ok "the tarball runs on a machine without the package"
 
 start_machine
 image=build/package/rootfs
@@ -74,7 +74,7 @@ cp -a "$image" "$machine/srv/image"
 has_no_path srv/image
 settings="$(sed -n '/^FROM scratch/,$ s/^ENV //p' docker/Dockerfile) KALAMDB_JWT_SECRET=$(openssl rand -hex 32)"
 took=$({ echo "export $settings" && cat <<'END'; } | script_on_machine
-mkdir /srv/image/proc # as an engine would
+mkdir /srv/image/proc # a container engine would mount /proc too
 mount -t proc proc /srv/image/proc
 inside=(/usr/sbin/chroot --userspec=10001:10001 /srv/image)
 start=$(date +%s%N)
@@ -85,4 +85,4 @@ kill %1
 wait %1
 END
 )
-say "the image has $megabytes MB and answers after $took ms"
+report_ok "the image is $megabytes MB, and its first query succeeds after $took ms"

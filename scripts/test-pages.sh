@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
-# test-pages.sh [PAGE...]: does what the pages of docs/operating say, word for word and from top to bottom, each on a
-# fresh Debian 12 where KalamDB is installed (install.md does that itself). As root, after `make package`.
+# test-pages.sh [PAGE...]: runs the commands in the pages of docs/operating, verbatim and in order. Each page gets a new
+# Debian 12 machine with KalamDB installed, except install.md, which installs it. Run it as root after `make package`.
 #
-# A page is one session of a shell. Its ```sh blocks run as they are, its ```sql blocks in `kalam`. A block must
-# succeed; one that is followed by a ```text block must print that instead, where … stands for anything. Others are
-# for reading. What a test cannot have stands in comments of the page, and is printed:
+# A page is one shell session. Its ```sh blocks run unchanged, and its ```sql blocks run in `kalam`. A block must
+# succeed, unless a ```text block follows it. In that case, it must print that text, in which … matches any string.
+# Other blocks do not run. If the test machine lacks something, a comment in the page can run substitute commands or
+# skip the next block. The script prints these comments:
 #
 #   <!-- instead of a domain: db.example.com is this machine      <!-- not tried: needs a Docker engine -->
 #   echo 127.0.0.1 db.example.com >>/etc/hosts                    ```sh
@@ -14,23 +15,23 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/machine.sh
 
-# The page as a script, whose output is one line a comment and, when a block fails, that block's place and output.
+# Converts a page to a script, which prints one line per comment, and the line number and output of a block that fails.
 to_script() {
     cat <<'END'
 set -eo pipefail
 out=$(mktemp)
-exec 3>&1 # a block that fails leaves standard output where it was
+exec 3>&1 # save standard output, because it is still redirected when a block fails
 trap '[ $? -eq 0 ] || { echo "line $at:"; cat "$out"; } >&3' EXIT
 must_print() {
     local want pattern
     want=$(cat)
     pattern=$(sed 's/[][*?\\]/\\&/g; s/…/*/g' <<<"$want")
-    # shellcheck disable=SC2053 # a pattern
-    [[ $(cat "$out") == $pattern ]] || { printf 'should have printed:\n%s\nbut printed, ' "$want"; exit 1; }
+    # shellcheck disable=SC2053 # the right side is a glob pattern
+    [[ $(cat "$out") == $pattern ]] || { printf 'expected output:\n%s\nactual output of ' "$want"; exit 1; }
 }
 END
     awk '
-        # A block waits for the next one, which may be what it has to print.
+        # Emits the pending block. A block is buffered until the next one, which may be its expected output.
         function end_block(prints) {
             if (block != "") printf "at=%d\n{\n%s} >\"$out\" 2>&1 </dev/null%s\n", at, block, prints ? " || true" : ""
             block = ""
@@ -51,9 +52,9 @@ END
         }
         /^<!-- (instead of|not tried)/ {
             end_block()
-            said = $0
-            gsub(/^<!-- | -->$|\047/, "", said)
-            print "echo \047" said "\047"
+            note = $0
+            gsub(/^<!-- | -->$|\047/, "", note)
+            print "echo \047" note "\047"
             skip = /^<!-- not tried/
             kind = skip ? "" : "sh"
             at = NR
@@ -71,8 +72,9 @@ END
 }
 
 if [ $# -eq 0 ]; then
-    for page in docs/operating/*.md; do # cluster.md needs three servers: tests/it/cluster_docs.test.ts runs it
-        [ "$page" = docs/operating/cluster.md ] || set -- "$@" "$page"
+    # The cluster pages need three servers, so tests/it/cluster_docs.test.ts runs them.
+    for page in docs/operating/*.md; do
+        [[ $page = docs/operating/cluster-* ]] || set -- "$@" "$page"
     done
 fi
 failed=0
@@ -81,13 +83,14 @@ for page in "$@"; do
     cp build/package/kalamdb[_-]* "$machine/root/"
     [ "$(basename "$page")" = install.md ] || on_machine sh -c 'apt-get install -q ./kalamdb_*.deb' >/dev/null 2>&1
     to_script "$page" >"$machine/root/.page"
-    if on_machine bash .page >"$work/said" 2>&1; then # no pipe: a server that a page has started would keep it open
+    # Write to a file, because a server that the page starts would keep a pipe open.
+    if on_machine bash .page >"$work/output" 2>&1; then
         echo "ok     $page"
     else
         echo "FAILED $page"
         failed=$((failed + 1))
     fi
-    sed 's/^/       /' "$work/said"
+    sed 's/^/       /' "$work/output"
 done
 echo "$(($# - failed)) passed, $failed failed"
 [ "$failed" -eq 0 ]

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # test-sanitize.sh [PATTERN...]: builds the project with AddressSanitizer and UndefinedBehaviorSanitizer, then with
-# ThreadSanitizer, and runs tests on each build. The first finding ends the program that has it.
+# ThreadSanitizer, and runs tests on each build. A program aborts at its first sanitizer report.
 #
 # Without a pattern, it runs all unit tests and fuzz corpora, and one twelfth of the tests that need a server. Each
 # commit selects the next twelfth. SHARE=1/1 runs all of them, and SANITIZERS=asan or tsan selects one build.
