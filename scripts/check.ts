@@ -1,16 +1,18 @@
-// `make check`: what can be told of the code without running it, in less than a minute. Each part prints one line; one
-// that fails also prints the places, and what to do about them. The last line is "N passed, N failed".
+// Runs the static checks of `make check`. Each part prints one line, and a part that fails also prints the locations
+// and how to fix them. The last line is "N passed, N failed".
 //
 //     tsx scripts/check.ts [PART...]
 //
-// Parts run side by side. The build in build/release must be up to date: calls and compiler options are taken from it.
+// The parts run concurrently. build/release must be up to date, because the call graph and the compiler options come
+// from it.
 import { execFileSync, spawn } from "node:child_process";
 import { existsSync, readFileSync } from "node:fs";
 import { cpus } from "node:os";
 import { basename, dirname, join } from "node:path";
+import { anchorsOf, linksOf } from "./docs/markdown.js";
 
-// Steps upward and circles that src/ still has: more fail. "0,0" makes the order of the folders strict.
-const LAYERS_LEFT = "0,0";
+// The number of upward dependencies and cycles that are allowed between the directories of src/.
+const ALLOWED_LAYER_FAULTS = "0,0";
 const COLUMNS = 120;
 const TIDY_FILES = 12;
 const SHOWN = 40;
@@ -18,15 +20,15 @@ const SHOWN = 40;
 const git = (...args: string[]) =>
     execFileSync("git", args, { encoding: "utf8", stdio: "pipe" }).split("\n").filter(Boolean);
 const tracked = git("ls-files", "--cached", "--others", "--exclude-standard").filter((f) => existsSync(f));
-const these = (pattern: RegExp) => tracked.filter((f) => pattern.test(f));
+const matching = (pattern: RegExp) => tracked.filter((f) => pattern.test(f));
 const read = (file: string) => readFileSync(file, "utf8");
 
 interface Result {
-    said: string; // when all is well
+    summary: string; // printed if there are no faults
     faults: string[];
 }
 
-// A line of a file that breaks a rule: `pattern` finds it, `unless` lets it pass.
+// A line of a matching file violates the rule if it matches `pattern` and does not match `unless`.
 interface Rule {
     files: RegExp;
     pattern: RegExp;
@@ -34,40 +36,40 @@ interface Rule {
     advice: string;
 }
 const source = /^src\/.*\.[ch]$/;
-// Headers of third parties, each with the one folder that may include it.
+// Maps each third-party header to the only directory that may include it.
 const headers = {
     "rocksdb/c.h": "store", "duckdb.h": "duck", "pg_query.h": "sql", "h2o.h": "net", "curl/curl.h": "web",
     "histedit.h": "cli", "libstemmer.h": "text", "raft.h": "cluster", "stringprep.h": "auth",
 };
 
-// The Admin UI, from the ground up.
-const rooms = ["app", "data", "parts", "frame", "pages"];
+// The layers of the console, lowest first.
+const uiLayers = ["app", "data", "parts", "frame", "pages"];
 
 const banned: Rule[] = [
     {
         files: source,
         pattern: /\b(strcpy|strcat|v?sprintf|gets|strtok|alloca)\(/,
-        advice: "it does not know the size of its buffer; take snprintf or struct kl_buf",
+        advice: "it does not check the size of its buffer; use snprintf or struct kl_buf",
     },
-    { files: source, pattern: /\bato(i|l|ll|f)\(/, advice: "it cannot say that a text is no number; take strtol" },
-    { files: source, pattern: /\b(gmtime|localtime|asctime|ctime|rand)\(/, advice: "threads share what it returns" },
+    { files: source, pattern: /\bato(i|l|ll|f)\(/, advice: "it cannot report invalid input; use strtol" },
+    { files: source, pattern: /\b(gmtime|localtime|asctime|ctime|rand)\(/, advice: "it is not thread-safe" },
     {
         files: /^(tests|sdk\/test)\/(?!(unit|it)\/live).*\.([ch]|tsx?)$/,
         pattern: /\b(u?sleep\(|setTimeout\(\w+, )[\d_]+\)/,
         unless: /\/[/*]/,
-        advice: "wait for a condition: eventually(), WAIT_FOR(); or say on this line why time has to pass",
+        advice: "wait with eventually() or WAIT_FOR(), or explain the delay in a comment on this line",
     },
-    ...rooms.slice(0, -1).map((room, i) => ({
-        files: new RegExp(`^ui/src/${room}/`),
-        pattern: new RegExp(`from '(\\.\\./)+(${rooms.slice(i + 1).join("|")})/`),
+    ...uiLayers.slice(0, -1).map((layer, i) => ({
+        files: new RegExp(`^ui/src/${layer}/`),
+        pattern: new RegExp(`from '(\\.\\./)+(${uiLayers.slice(i + 1).join("|")})/`),
         unless: /^import type/,
-        advice: `ui/src/${room}/ uses those below it only: ${rooms.join(", ")}`,
+        advice: `ui/src/${layer}/ may import only from earlier layers: ${uiLayers.join(", ")}`,
     })),
-    { files: /^ui\/src\/pages\/\w+\//, pattern: /from '\.\.\/\w/, advice: "a page uses no other page's files" },
-    ...Object.entries(headers).map(([name, folder]) => ({
-        files: new RegExp(`^src/(?!${folder}/).*\\.[ch]$`),
+    { files: /^ui\/src\/pages\/\w+\//, pattern: /from '\.\.\/\w/, advice: "a page must not import from another page" },
+    ...Object.entries(headers).map(([name, directory]) => ({
+        files: new RegExp(`^src/(?!${directory}/).*\\.[ch]$`),
         pattern: new RegExp(`#include [<"]${name}`),
-        advice: `only src/${folder}/ includes it`,
+        advice: `only src/${directory}/ may include it`,
     })),
 ];
 
@@ -75,7 +77,7 @@ function checkRules(rules: Rule[]): Result {
     const faults: string[] = [];
     const files = new Set<string>();
     for (const { files: which, pattern, unless, advice } of rules) {
-        for (const file of these(which)) {
+        for (const file of matching(which)) {
             files.add(file);
             read(file).split("\n").forEach((line, i) => {
                 const found = pattern.exec(line.replace(/^\s*(\/?\*|\/\/).*/, ""));
@@ -83,27 +85,27 @@ function checkRules(rules: Rule[]): Result {
             });
         }
     }
-    return { said: `${files.size} files`, faults };
+    return { summary: `${files.size} files`, faults };
 }
 
 function checkLines(): Result {
-    const files = these(/\.([ch]|tsx?|sh)$/);
+    const files = matching(/\.([ch]|tsx?|sh)$/);
     const faults = files.flatMap((file) => read(file).split("\n").map((line) => [...line].length)
         .flatMap((n, i) => n > COLUMNS ? [`${file}:${i + 1}: ${n} columns`] : []));
-    return { said: `${files.length} files`, faults };
+    return { summary: `${files.length} files`, faults };
 }
 
-// An option that is parsed and then forgotten is worse than none.
+// Reports settings that are parsed but never used.
 function checkConfig(): Result {
     const keys = [...read("api/config.def").matchAll(/^KL_CONFIG_\w+\("([^"]+)", ([a-z0-9_]+),/gm)];
     const parses = (f: string) => basename(f).startsWith("config") && basename(f) !== "config_shared.c";
-    const readers = these(/^src\/.*\.[ch]$/).filter((f) => !parses(f)).map(read).join("\n");
+    const readers = matching(/^src\/.*\.[ch]$/).filter((f) => !parses(f)).map(read).join("\n");
     const words = new Set(readers.match(/\w+/g));
     const faults = keys.filter((k) => !words.has(k[2]!)).map((k) => `api/config.def: nothing reads ${k[1]}`);
-    return { said: `${keys.length} keys, all read`, faults };
+    return { summary: `${keys.length} keys, all read`, faults };
 }
 
-// Paths in `code` and links of documents: a file or folder of the repository whose path ends so.
+// Reports broken links and anchors in documents, and paths in code spans that are not the suffix of an existing path.
 function checkPaths(): Result {
     const there = new Set<string>();
     for (const file of tracked) {
@@ -119,43 +121,52 @@ function checkPaths(): Result {
     };
     const faults: string[] = [];
     let count = 0;
-    for (const file of these(/\.md$/).filter((f) => !/^Status: withdrawn/m.test(read(f)))) {
+    for (const file of matching(/\.md$/).filter((f) => !/^Status: withdrawn/m.test(read(f)))) {
+        for (const { path, anchor, line } of linksOf(read(file))) {
+            const target = path === "" ? file : join(dirname(file), path);
+            count++;
+            if (!existsSync(target)) {
+                faults.push(`${file}:${line}: ${target} does not exist`);
+            } else if (anchor && !anchorsOf(read(target)).includes(anchor)) {
+                faults.push(`${file}:${line}: ${target} has no heading #${anchor}`);
+            }
+        }
+        if (file === "docs/start/tutorial.md") continue; // It names the files of the reader's own project.
         read(file).split("\n").forEach((line, i) => {
-            const links = [...line.matchAll(/\]\((?!\w+:|#)([^)# ]+)[)#]/g)].map((m) => join(dirname(file), m[1]!));
             const named = [...line.matchAll(/`([\w.*<>/-]+)`/g)].map((m) => m[1]!).filter((path) =>
                 /^(src|tests|docs|scripts|bench|api|cmake)\/|^[\w*<>/-]+\.(c|h|def|ts|sh|md|slt)$/.test(path));
-            for (const path of [...links, ...named].map((p) => p.replace(/\/$/, ""))) {
+            for (const path of named.map((p) => p.replace(/\/$/, ""))) {
                 count++;
-                if (!exists(path)) faults.push(`${file}:${i + 1}: there is no ${path}`);
+                if (!exists(path)) faults.push(`${file}:${i + 1}: ${path} does not exist`);
             }
         });
     }
-    return { said: `${count} paths in documents`, faults };
+    return { summary: `${count} paths in documents`, faults };
 }
 
-// Runs a program; every line that it prints is a fault when it fails.
-async function run(said: string, command: string, ...args: string[]): Promise<Result> {
+// Runs a program. If it fails, each line of its output is a fault.
+async function run(summary: string, command: string, ...args: string[]): Promise<Result> {
     const child = spawn(command, args, { stdio: ["ignore", "pipe", "pipe"] });
     let out = "";
     for (const stream of [child.stdout, child.stderr]) stream.setEncoding("utf8").on("data", (text) => (out += text));
     const status = await new Promise<number | null>((done, fail) => child.on("error", fail).on("close", done));
     const lines = out.split("\n").filter(Boolean);
-    const faults = status === 0 ? [] : [...lines, `${command} ended with ${status}`];
-    return { said: said || (lines.at(-1) ?? ""), faults };
+    const faults = status === 0 ? [] : [...lines, `${command} exited with status ${status}`];
+    return { summary: summary || (lines.at(-1) ?? ""), faults };
 }
 
 async function checkFormat(): Promise<Result> {
-    const { said, faults } = await run("clang-format", "scripts/fmt.sh", "--check");
-    return { said, faults: [...new Set(faults.flatMap((line) => /^([^:]+:\d+):/.exec(line)?.[1] ?? []))] };
+    const { summary, faults } = await run("clang-format", "scripts/fmt.sh", "--check");
+    return { summary, faults: [...new Set(faults.flatMap((line) => /^([^:]+:\d+):/.exec(line)?.[1] ?? []))] };
 }
 
-// Files that differ from the main branch; on the main branch itself, from the last commit but one. See .clang-tidy.
+// Runs clang-tidy on the files that differ from the main branch, or from the previous commit if this is that branch.
 async function checkChanged(): Promise<Result> {
     const base = ["origin/main", "main", "HEAD~1"].flatMap((ref) => {
         try {
             return git("merge-base", "HEAD", ref).filter((commit) => commit !== git("rev-parse", "HEAD")[0]);
         } catch {
-            return []; // no such ref here
+            return []; // the ref does not exist
         }
     })[0] ?? "HEAD";
     const changed = git("diff", "--name-only", "--diff-filter=d", base, "--", "src/*.c");
@@ -163,28 +174,31 @@ async function checkChanged(): Promise<Result> {
     const results = await Promise.all(some.map((_, i) => i).filter((i) => i < cpus().length).map((lane) =>
         run("", "clang-tidy", "-p", "build/release", "--quiet", ...some.filter((_, i) => i % cpus().length === lane))));
     const faults = results.flatMap((r) => r.faults.filter((line) => /: (warning|error):/.test(line)));
-    return { said: `${some.length} of ${changed.length} changed files`, faults };
+    return { summary: `${some.length} of ${changed.length} changed files`, faults };
 }
 
-const scripts = these(/\.sh$|^\.ci\/run$/).filter((f) => !/^bench\/(?!run)/.test(f)); // bench/run.sh has the others
+// bench/run.sh sources the other scripts in bench/.
+const scripts = matching(/\.sh$|^\.ci\/run$/).filter((f) => !/^bench\/(?!run)/.test(f));
 const parts: Record<string, () => Result | Promise<Result>> = {
     format: checkFormat,
     lines: checkLines,
     calls: () => checkRules(banned),
     config: checkConfig,
     paths: checkPaths,
-    layers: () => run("", "node_modules/.bin/tsx", "scripts/layers.ts", "--allow", LAYERS_LEFT),
+    layers: () => run("", "node_modules/.bin/tsx", "scripts/layers.ts", "--allow", ALLOWED_LAYER_FAULTS),
     types: () => run("tsc", "node_modules/.bin/tsc", "--noEmit"),
     ui: () => run("tsc", "node_modules/.bin/tsc", "--noEmit", "-p", "ui"),
-    made: () => run("what api/messages.def makes", "node_modules/.bin/tsx", "scripts/messages.ts", "--check"),
+    current: () => run("generated files", "node_modules/.bin/tsx", "scripts/generate.ts", "--check"),
+    prose: () => run("", "node_modules/.bin/tsx", "scripts/prose/main.ts"),
     shell: () =>
         run(`${scripts.length} scripts`, "shellcheck", "-x", "-P", "bench", "-S", "warning", "-f", "gcc", ...scripts),
     tidy: checkChanged,
 };
 const advice: Record<string, string> = {
     format: "`make fmt` formats them",
-    layers: "a folder uses those below it only: see the order in src/CMakeLists.txt",
-    lines: `${COLUMNS} columns are the most`,
+    layers: "a directory may use only those that precede it in src/CMakeLists.txt",
+    lines: `a line has at most ${COLUMNS} columns`,
+    prose: "see the writing rules in CONTRIBUTING.md",
     ui: "`make setup` installs its packages",
 };
 
@@ -192,9 +206,9 @@ const chosen = process.argv.length > 2 ? process.argv.slice(2) : Object.keys(par
 let failed = 0;
 const running = chosen.map((name) => [name, Promise.resolve().then(parts[name])] as const);
 for (const [name, result] of running) {
-    const { said, faults } = await result;
+    const { summary, faults } = await result;
     const bad = faults.length > 0;
-    console.log(`${bad ? "FAILED" : "ok    "} ${name.padEnd(8)}${bad ? (advice[name] ?? "") : said}`);
+    console.log(`${bad ? "FAILED" : "ok    "} ${name.padEnd(8)}${bad ? (advice[name] ?? "") : summary}`);
     for (const fault of faults.slice(0, SHOWN)) console.log(`       ${fault}`);
     if (faults.length > SHOWN) console.log(`       and ${faults.length - SHOWN} more`);
     failed += Number(bad);

@@ -1,11 +1,8 @@
 // Generates the SDK's TypeScript types, the reference page and the OpenAPI description from api/messages.def and
-// api/types.def.
-//
-//     tsx scripts/messages.ts            writes all generated files
-//     tsx scripts/messages.ts --check    exits with status 1 if one of them is out of date
+// api/types.def. scripts/generate.ts writes them.
 //
 // Tests use readMessages() to check the server's responses against the same definitions.
-import { readFileSync, writeFileSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { openapi } from './openapi.js';
@@ -72,20 +69,20 @@ const list = (element: string) => (element.includes(' | ') ? `(${element})[]` : 
 function field(macro: string, args: string[]): Field | undefined {
   const [name, second, third] = args as [string, string, string];
   const doc = args.at(-1)!;
-  const make = (type: string, presence = second): Field =>
+  const toField = (type: string, presence = second): Field =>
     ({ name, type: presence === 'NULLABLE' ? `${type} | null` : type, optional: presence === 'MAYBE', doc });
   switch (macro) {
     case 'TAG': return { name, type: JSON.stringify(second), optional: false, doc: '' };
-    case 'TEXT': case 'BASE64': case 'SEQ': case 'TIME': return make('string');
-    case 'SHORT': return { ...make('string'), max: Number(third) };
-    case 'CHOICE': return make(quoted(third));
-    case 'BOOL': return make('boolean');
-    case 'INT': case 'FRACTION': return make('number');
-    case 'WHOLE': return make(second, 'MAYBE');
-    case 'PARAMS': return make('unknown[]', 'MAYBE');
-    case 'JSON': return make(third);
-    case 'OBJECT': return make(pascal(third));
-    case 'LIST': return make(list(pascal(third)));
+    case 'TEXT': case 'BASE64': case 'SEQ': case 'TIME': return toField('string');
+    case 'SHORT': return { ...toField('string'), max: Number(third) };
+    case 'CHOICE': return toField(quoted(third));
+    case 'BOOL': return toField('boolean');
+    case 'INT': case 'FRACTION': return toField('number');
+    case 'WHOLE': return toField(second, 'MAYBE');
+    case 'PARAMS': return toField('unknown[]', 'MAYBE');
+    case 'JSON': return toField(third);
+    case 'OBJECT': return toField(pascal(third));
+    case 'LIST': return toField(list(pascal(third)));
     case 'STREAM': return { name: second, type: list(third), optional: false, doc };
     default: return undefined;
   }
@@ -149,6 +146,14 @@ export function readMessages(): Messages {
 
 // ---- TypeScript ----
 
+// Returns a documentation comment that is wrapped at 120 columns.
+function docComment(text: string, indent: string): string {
+  const line = `${indent}/** ${text} */`;
+  if (line.length <= 120) return line;
+  const lines = text.match(/\S.{0,113}(?= |$)/g)!.map((part) => `${indent} * ${part}`);
+  return [`${indent}/**`, ...lines, `${indent} */`].join('\n');
+}
+
 // Returns a type alias declaration. A union that does not fit on one line gets one line per member.
 function alias(name: string, type: string): string {
   const line = `export type ${name} = ${type};`;
@@ -158,17 +163,17 @@ function alias(name: string, type: string): string {
 function typescript(m: Messages): string {
   const out = [
     '// Types of HTTP request bodies, HTTP response bodies and WebSocket messages.',
-    '// Generated from api/messages.def by scripts/messages.ts. Do not edit.\n',
+    '// Generated from api/messages.def by `make generate`. Do not edit.\n',
   ];
   for (const t of m.types) {
-    out.push(`/** ${t.doc} */`);
+    out.push(docComment(t.doc, ''));
     if (t.kind === 'value') {
       out.push(`${alias(t.name, t.type)}\n`);
       continue;
     }
     out.push(t.rest ? `export type ${t.name} = ${t.rest} & {` : `export interface ${t.name} {`);
     for (const f of t.fields) {
-      if (f.doc) out.push(`  /** ${f.doc} */`);
+      if (f.doc) out.push(docComment(f.doc, '  '));
       out.push(`  ${f.name}${f.optional ? '?' : ''}: ${f.type};`);
     }
     out.push(t.rest ? '};\n' : '}\n');
@@ -178,7 +183,7 @@ function typescript(m: Messages): string {
   out.push('/** The body types of each endpoint, by method and path. */', 'export interface Endpoints {');
   for (const e of m.endpoints) {
     const bodies = `{ request: ${e.request ?? 'undefined'}; answer: ${e.answer}; error: ${e.error} }`;
-    out.push(`  /** ${e.doc} */`, `  '${e.method} ${e.path}': ${bodies};`);
+    out.push(docComment(e.doc, '  '), `  '${e.method} ${e.path}': ${bodies};`);
   }
   out.push('}\n');
   return out.join('\n');
@@ -194,7 +199,7 @@ function reference(m: Messages): string {
   const out = [
     '# Messages',
     '',
-    '<!-- Generated from api/messages.def by scripts/messages.ts. Do not edit. -->',
+    '<!-- Generated from api/messages.def by `make generate`. Do not edit. -->',
     '',
     'This page lists the fields of every HTTP request, HTTP response and WebSocket message. For examples, see the',
     '[HTTP API](http.md) and the [WebSocket protocol](websocket.md). Types use TypeScript syntax, and a field marked',
@@ -247,28 +252,11 @@ function readErrors(): Map<number, string[]> {
 }
 
 /** Returns the path and the contents of each generated file. */
-export function generated(): { path: string; text: string }[] {
+export function messageFiles(): { path: string; text: string }[] {
   const m = readMessages();
   return [
     { path: join(root, 'sdk/client/src/messages.ts'), text: typescript(m) },
     { path: join(root, 'docs/reference/messages.md'), text: reference(m) },
     { path: join(root, 'api/openapi.json'), text: openapi(m, readErrors()) },
   ];
-}
-
-export const isStale = (file: { path: string; text: string }): boolean => {
-  try {
-    return readFileSync(file.path, 'utf8') !== file.text;
-  } catch {
-    return true;
-  }
-};
-
-if (process.argv[1] === fileURLToPath(import.meta.url)) {
-  const stale = generated().filter(isStale);
-  if (process.argv.includes('--check')) {
-    stale.forEach((file) => console.error(`${file.path} is stale: run scripts/messages.ts`));
-    process.exit(stale.length ? 1 : 0);
-  }
-  stale.forEach((file) => writeFileSync(file.path, file.text));
 }

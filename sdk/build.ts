@@ -11,10 +11,11 @@ import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, renameSync, r
 import { join, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { build as compile } from 'esbuild';
+import { sdkManual } from '../scripts/docs/markdown.js';
 
 const root = resolve(fileURLToPath(import.meta.url), '../..');
 /** Legacy package names. Each is built as an additional package that re-exports the current one. */
-const olderNames: Record<string, string> = { '@kalamdb/client': 'kalam-link' };
+const legacyNames: Record<string, string> = { '@kalamdb/client': 'kalam-link' };
 
 interface Manifest {
   name: string;
@@ -28,7 +29,7 @@ interface Manifest {
 
 export interface Package {
   /** The name of the package's source directory in sdk/. */
-  folder: string;
+  dir: string;
   name: string;
   /** The directory that the package was built in. */
   path: string;
@@ -39,9 +40,9 @@ export interface Package {
 }
 
 const sources = () =>
-  readdirSync(join(root, 'sdk')).filter((folder) => existsSync(join(root, 'sdk', folder, 'package.json')));
-const readManifest = (folder: string) =>
-  JSON.parse(readFileSync(join(root, 'sdk', folder, 'package.json'), 'utf8')) as Manifest;
+  readdirSync(join(root, 'sdk')).filter((dir) => existsSync(join(root, 'sdk', dir, 'package.json')));
+const readManifest = (dir: string) =>
+  JSON.parse(readFileSync(join(root, 'sdk', dir, 'package.json'), 'utf8')) as Manifest;
 const writeJson = (path: string, value: object) => writeFileSync(path, `${JSON.stringify(value, null, 2)}\n`);
 
 const mapValues = <T, U>(object: Record<string, T>, change: (value: T) => U): Record<string, U> =>
@@ -69,8 +70,8 @@ function publish({ exports, bin, browser, ...rest }: Manifest): object {
   };
 }
 
-async function compileFormat(folder: string, to: string, format: 'esm' | 'cjs'): Promise<void> {
-  const source = join(root, 'sdk', folder, 'src');
+async function compileFormat(dir: string, to: string, format: 'esm' | 'cjs'): Promise<void> {
+  const source = join(root, 'sdk', dir, 'src');
   const files = readdirSync(source, { recursive: true, encoding: 'utf8' }).filter((file) => /\.tsx?$/.test(file));
   await compile({
     entryPoints: files.map((file) => join(source, file)),
@@ -88,11 +89,11 @@ async function compileFormat(folder: string, to: string, format: 'esm' | 'cjs'):
 /**
  * Writes modules that re-export a package's entry points, so that its types and classes are identical under both names.
  */
-function exportAgain(folder: string, { name, exports }: Manifest, to: string, format: 'esm' | 'cjs'): void {
+function writeReexports(dir: string, { name, exports }: Manifest, to: string, format: 'esm' | 'cjs'): void {
   mkdirSync(to, { recursive: true });
   for (const [entry, source] of Object.entries(exports)) {
     const from = `'${name}${entry.slice(1)}'`;
-    const hasDefault = /(export|as) default\b/.test(readFileSync(join(root, 'sdk', folder, source), 'utf8'));
+    const hasDefault = /(export|as) default\b/.test(readFileSync(join(root, 'sdk', dir, source), 'utf8'));
     const module = `export * from ${from};\n${hasDefault ? `export { default } from ${from};\n` : ''}`;
     const file = join(to, source.replace('./src/', '').replace('.ts', ''));
     writeFileSync(`${file}.js`, format === 'esm' ? module : `module.exports = require(${from});\n`);
@@ -101,14 +102,14 @@ function exportAgain(folder: string, { name, exports }: Manifest, to: string, fo
 }
 
 /** Runs tsc to write the type declarations of all packages to `to`, with one subdirectory per package. */
-function declare(folders: string[], to: string): void {
+function declare(dirs: string[], to: string): void {
   const config = {
     extends: join(root, 'tsconfig.json'),
     compilerOptions: {
       noEmit: false, incremental: false, declaration: true, emitDeclarationOnly: true, stripInternal: true,
       rootDir: join(root, 'sdk'), outDir: to, tsBuildInfoFile: null, typeRoots: [join(root, 'node_modules/@types')],
     },
-    include: folders.map((folder) => join(root, 'sdk', folder, 'src')),
+    include: dirs.map((dir) => join(root, 'sdk', dir, 'src')),
   };
   mkdirSync(to, { recursive: true });
   writeJson(join(to, 'tsconfig.json'), config);
@@ -120,28 +121,28 @@ function declare(folders: string[], to: string): void {
  * second.
  */
 export async function buildPackages(out: string, { types = true } = {}): Promise<Package[]> {
-  const folders = sources();
+  const dirs = sources();
   const declarations = join(out, '.types');
   // The SDK's documentation page becomes the README of every package. Relative links are removed, because their targets
   // are not included.
-  const readme = readFileSync(join(root, 'docs/sdk.md'), 'utf8').replace(/\[([^\]]+)\]\((?!https?:|#)[^)]+\)/g, '$1');
+  const readme = sdkManual().replace(/\[([^\]]+)\]\((?!https?:|#)[^)]+\)/g, '$1');
   rmSync(out, { recursive: true, force: true });
   if (types) {
-    declare(folders, declarations);
+    declare(dirs, declarations);
   }
   const packages: Package[] = [];
-  for (const folder of folders) {
-    const manifest = readManifest(folder);
-    for (const name of [manifest.name, olderNames[manifest.name]].filter((n) => n !== undefined)) {
+  for (const dir of dirs) {
+    const manifest = readManifest(dir);
+    for (const name of [manifest.name, legacyNames[manifest.name]].filter((n) => n !== undefined)) {
       const path = join(out, name.replace('@kalamdb/', ''));
       for (const format of ['esm', 'cjs'] as const) {
         if (name !== manifest.name) {
-          exportAgain(folder, manifest, join(path, format), format);
+          writeReexports(dir, manifest, join(path, format), format);
           continue;
         }
-        await compileFormat(folder, path, format);
+        await compileFormat(dir, path, format);
         if (types) {
-          cpSync(join(declarations, folder, 'src'), join(path, format), { recursive: true });
+          cpSync(join(declarations, dir, 'src'), join(path, format), { recursive: true });
         }
       }
       writeJson(join(path, 'cjs/package.json'), { type: 'commonjs' });
@@ -150,7 +151,7 @@ export async function buildPackages(out: string, { types = true } = {}): Promise
       cpSync(join(root, 'LICENSE'), join(path, 'LICENSE'));
       writeFileSync(join(path, 'README.md'), readme);
       const entries = Object.keys(manifest.exports).map((entry) => name + entry.slice(1));
-      packages.push({ folder, name, path, entries, peers: manifest.peerDependencies ?? {} });
+      packages.push({ dir, name, path, entries, peers: manifest.peerDependencies ?? {} });
     }
   }
   rmSync(declarations, { recursive: true, force: true });

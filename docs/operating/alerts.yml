@@ -1,46 +1,46 @@
-# Alerts for Prometheus; monitoring.md says how to use them.
+# Alert rules for Prometheus. monitoring.md explains how to install them.
 groups:
   - name: kalamdb
     rules:
       - alert: KalamDBDown
         expr: up{job="kalamdb"} == 0
         for: 1m
-        annotations: { summary: "{{ $labels.instance }} does not answer. Look at `journalctl -u kalamdb -n 20`." }
+        annotations: { summary: "{{ $labels.instance }} is not responding. Check `journalctl -u kalamdb -n 20`." }
       - alert: KalamDBProblem
         expr: kalamdb_problems{severity="critical"} > 0
         for: 1m
-        annotations: { summary: "{{ $labels.problem }}: `SELECT * FROM system.problems` says what to do." }
+        annotations: { summary: "{{ $labels.problem }}: see `SELECT * FROM system.problems` for advice." }
       - alert: KalamDBWarning
         expr: kalamdb_problems{severity="warning"} > 0
         for: 1h
-        annotations: { summary: "{{ $labels.problem }}: `SELECT * FROM system.problems` says what to do." }
+        annotations: { summary: "{{ $labels.problem }}: see `SELECT * FROM system.problems` for advice." }
       - alert: KalamDBOverloaded
         expr: rate(kalamdb_errors_total{code="OVERLOADED"}[5m]) > 0
         for: 5m
-        annotations: { summary: "Requests are refused. Look at the queues and at what runs: `system.queries`." }
+        annotations: { summary: "Requests are being rejected. Check the queue lengths and `system.queries`." }
       - alert: KalamDBSlow
         expr: histogram_quantile(0.99, rate(kalamdb_http_request_duration_seconds_bucket[5m])) > 1
         for: 10m
-        annotations: { summary: "One request in a hundred takes more than a second. The log names slow statements." }
+        annotations: { summary: "The p99 request latency exceeds one second. Check the log for slow statements." }
       - alert: KalamDBNoLeader
         expr: sum by (job) (kalamdb_cluster_is_leader) == 0
         for: 10s
-        annotations: { summary: "The cluster has no leader, so nothing is written. Which servers are away?" }
+        annotations: { summary: "The cluster has no leader, so writes fail. Check which servers are unreachable." }
       - alert: KalamDBMemberAway
         expr: max by (peer) (kalamdb_cluster_peer_up) == 0
         for: 5m
-        annotations: { summary: "Server {{ $labels.peer }} of the cluster is away. One more, and nothing is written." }
+        annotations: { summary: "Server {{ $labels.peer }} is unreachable. Another failure can stop all writes." }
       - alert: KalamDBMemberBehind
         expr: kalamdb_cluster_peer_lag_entries > 10000
         for: 1m
-        annotations: { summary: "Server {{ $labels.peer }} falls behind: its disk or its network is slow." }
+        annotations: { summary: "Server {{ $labels.peer }} is lagging. Its disk or its network is slow." }
       - alert: KalamDBFilesMissing
         expr: kalamdb_cluster_files_missing > 0
         for: 1h
-        annotations: { summary: "{{ $labels.instance }} lacks files and does not get them. Its log says why." }
+        annotations: { summary: "{{ $labels.instance }} cannot fetch its missing files. Check its log for the cause." }
       - alert: KalamDBElections
         expr: increase(kalamdb_cluster_elections_total[10m]) >= 3
-        annotations: { summary: "The leader changes again and again. Look at the processor, disk and network." }
+        annotations: { summary: "The leader changes frequently. Check the CPU, disk and network." }
       - alert: KalamDBClock
         expr: abs(kalamdb_cluster_clock_offset_seconds) > 0.25
         for: 5m
@@ -48,4 +48,4 @@ groups:
       - alert: KalamDBWorkersBehind
         expr: kalamdb_topic_lag_messages > 10000 and delta(kalamdb_topic_lag_messages[10m]) > 0
         for: 10m
-        annotations: { summary: "Group {{ $labels.group }} falls behind on {{ $labels.topic }}." }
+        annotations: { summary: "Consumer group {{ $labels.group }} is lagging on {{ $labels.topic }}." }

@@ -2,14 +2,14 @@
 --
 --     psql -At -v namespace=shop -v owner=user_id shop -f postgresql.sql > shop.sql
 --
--- Tables that have the column `owner` become USER tables without it, all others SHARED tables.
+-- A table that has the column named by `owner` becomes a USER table without that column. The others become SHARED.
 WITH relation AS (
   SELECT c.oid, c.relname, EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attname = :'owner') AS is_owned
   FROM pg_class c WHERE c.relkind IN ('r', 'p') AND NOT c.relispartition AND c.relnamespace = 'public'::regnamespace
 ), line AS (
   SELECT a.attrelid AS oid, a.attnum AS place, format('%I ', a.attname) ||
     CASE
-      -- Generated keys are 64-bit numbers, and so is what refers to them.
+      -- Generated keys are 64-bit numbers, so the columns that reference them must be too.
       WHEN a.atttypid IN ('int2'::regtype, 'int4'::regtype) AND EXISTS (
         SELECT FROM pg_constraint k WHERE k.conrelid = a.attrelid AND k.contype IN ('p', 'f') AND a.attnum = ANY (k.conkey)
       ) THEN 'BIGINT'
@@ -31,7 +31,7 @@ WITH relation AS (
   SELECT conrelid, 9999, pg_get_constraintdef(oid) FROM pg_constraint
   WHERE contype IN ('p', 'u', 'c') AND pg_get_constraintdef(oid) !~ format('^(PRIMARY KEY|UNIQUE) \(%s\)$', :'owner')
 ), index AS (
-  -- An index is read from either end, so DESC says nothing. Those that there are not here stay as remarks.
+  -- KalamDB scans an index in both directions, so DESC is omitted. Unsupported indexes are printed as comments.
   SELECT r.relname, pg_get_indexdef(indexrelid) AS text, indisunique, quote_ident(c.relname) AS name,
     indpred IS NULL AND indexprs IS NULL AND indnatts = indnkeyatts AND indnatts <= 8 AND amname = 'btree' AS is_known,
     (SELECT string_agg(quote_ident(attname), ', ' ORDER BY place)
@@ -46,9 +46,9 @@ WITH relation AS (
   UNION ALL
   SELECT relname, 2, CASE WHEN is_known
     THEN format('CREATE %sINDEX %s ON %I.%I (%s);', CASE WHEN indisunique THEN 'UNIQUE ' END, name, :'namespace', relname, columns)
-    ELSE '-- none such here: ' || text END
+    ELSE '-- not supported: ' || text END
   FROM index WHERE columns IS NOT NULL OR NOT is_known
 )
--- In a USER table keys and indexes are each user's own.
+-- Keys and indexes of a USER table apply per user, so the owner column is removed from them.
 SELECT CASE WHEN text ~ '^--' THEN text ELSE regexp_replace(text, format('\m%s, |, %1$s\M', :'owner'), '', 'g') END
 FROM statement ORDER BY relname, place;

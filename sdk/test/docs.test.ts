@@ -3,7 +3,7 @@
 // `tsx` block is run in a browser. Boolean settings in a `toml` block are applied to the server.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
-import { existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { after, before, test } from 'node:test';
 import { promisify } from 'node:util';
@@ -14,8 +14,8 @@ import { blocks } from './lib/documents.js';
 
 const run = promisify(execFile);
 const root = resolve(import.meta.dirname, '../..');
-const documents = ['README.md', 'docs/sdk.md', 'docs/memory.md', 'docs/chat.md', 'docs/llms.txt',
-  'docs/accounts.md', 'docs/from-supabase.md'];
+const documents = ['README.md', 'docs/reference/sdk.md', 'docs/llms.txt',
+  ...['memory', 'group-chat', 'accounts', 'from-supabase'].map((name) => `docs/guides/${name}.md`)];
 /** Working directory. It is inside the repository, so that imports can be resolved. */
 const work = join(root, 'build/sdk-docs');
 
@@ -39,7 +39,7 @@ globalThis.expect = (line, text) => (value) => {
 process.on('exit', () => console.log('checked ' + count));
 `;
 
-function switchesOf(toml: string): Record<string, boolean> {
+function parseSettings(toml: string): Record<string, boolean> {
   const [, section] = /^\[(\w+)\]$/m.exec(toml) ?? [];
   return Object.fromEntries([...toml.matchAll(/^(\w+) = (true|false)$/gm)]
     .map(([, key, value]) => [`${section}.${key}`, value === 'true']));
@@ -57,7 +57,7 @@ after(async () => {
 
 test('the documentation examples pass the type check', async () => {
   const server = await Server.start();
-  await server.root().all(blocks('docs/sdk.md', 'sql'));
+  await server.root().all(blocks('docs/reference/sdk.md', 'sql'));
   await run(cliBinary, ['-p', String(server.port), 'types', '-o', join(work, 'kalam.ts')],
     { env: cleanEnv(server.dir) }).finally(() => server.stop());
   const files = documents.flatMap((path) => ['ts', 'tsx'].flatMap((kind) => {
@@ -72,9 +72,9 @@ test('the documentation examples pass the type check', async () => {
     .catch((error: { stdout: string }) => assert.fail(error.stdout));
 });
 
-for (const path of documents.filter((document) => existsSync(join(root, document)))) {
+for (const path of documents) {
   test(`the examples in ${path} produce the documented output`, async () => {
-    const server = await Server.start({ config: switchesOf(blocks(path, 'toml')) });
+    const server = await Server.start({ config: parseSettings(blocks(path, 'toml')) });
     let site: Site | undefined;
     try {
       await server.root().all(blocks(path, 'sql').replace(/^\\.*$/gm, ''));
@@ -93,7 +93,7 @@ for (const path of documents.filter((document) => existsSync(join(root, document
         const view = await site.open(browser);
         await view.click('button');
         await view.locator('li', { hasText: 'Hello from React' }).waitFor();
-        assert.deepEqual(site.complaints, []);
+        assert.deepEqual(site.errors, []);
       }
     } finally {
       site?.stop();

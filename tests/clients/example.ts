@@ -1,4 +1,4 @@
-// Runs a section of docs/drivers.md, postgres.md or mcp.md in a temporary directory, against a dedicated server.
+// Runs a section of the guides for drivers, PostgreSQL or MCP in a temporary directory, against a dedicated server.
 //
 // A code block whose first line is a comment with a file name is written to that file. A `sh` block must succeed. In a
 // `console` block, each line that starts with `$ ` is a command, and the following lines are its expected output.
@@ -22,8 +22,8 @@ export function missing(set: string): string | undefined {
 }
 
 function blocksOf(section: string): { kind: string; text: string }[] {
-  const text = ['docs/drivers.md', 'docs/postgres.md', 'docs/mcp.md']
-    .flatMap((page) => readFileSync(join(root, page), 'utf8').split(/^## /m))
+  const text = ['drivers', 'drivers-javascript', 'drivers-python', 'drivers-other', 'postgres', 'mcp']
+    .flatMap((page) => readFileSync(join(root, `docs/guides/${page}.md`), 'utf8').split(/^## /m))
     .find((s) => s.startsWith(`${section}\n`));
   assert.ok(text, `there is no section ${section}`);
   return [...text.matchAll(/^```(\w*)\n([^]*?)^```/gm)].map((m) => ({ kind: m[1], text: m[2] }));
@@ -58,8 +58,8 @@ export class Example {
   read(name: string): string {
     return readFileSync(join(this.dir, name), 'utf8');
   }
-  addToPath(folder: string): void {
-    this.env.PATH = `${folder}:${this.env.PATH}`;
+  addToPath(dir: string): void {
+    this.env.PATH = `${dir}:${this.env.PATH}`;
   }
 
   /** Makes a set's npm packages available, and selects a Node version that is recent enough for all of them. */
@@ -72,8 +72,8 @@ export class Example {
   shell(commands: string): Promise<string> {
     return new Promise((done, fail) => {
       const options = { cwd: this.dir, env: this.env, timeout: 600_000 };
-      execFile('bash', ['-e', '-o', 'pipefail', '-c', commands], options, (error, out, complaints) =>
-        error ? fail(new Error(`${commands}\n${out.slice(-3000)}${complaints.slice(-3000)}`)) : done(tidy(out)),
+      execFile('bash', ['-e', '-o', 'pipefail', '-c', commands], options, (error, out, stderr) =>
+        error ? fail(new Error(`${commands}\n${out.slice(-3000)}${stderr.slice(-3000)}`)) : done(tidy(out)),
       ).stdin!.end();
     });
   }

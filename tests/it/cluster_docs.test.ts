@@ -1,6 +1,6 @@
-// Runs the examples of docs/operating/cluster.md against three real nodes. Each ```sql block runs in kalam and each
-// ```sh block in a shell, as scripts/test-pages.sh does for other pages. A block must succeed, and must print the
-// contents of the ```text block that follows it, if there is one.
+// Runs the examples of the cluster pages in docs/operating against three real nodes. Each ```sql block runs in kalam
+// and each ```sh block in a shell, as scripts/test-pages.sh does for other pages. A block must succeed, and must print
+// the contents of the ```text block that follows it, if there is one.
 //
 // A new section needs no change here, unless it assumes failed or new nodes. In that case, add it to `scenes`.
 import assert from 'node:assert/strict';
@@ -8,8 +8,7 @@ import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
-import { fileURLToPath } from 'node:url';
-import { startAnother, startCluster } from './lib/cluster.js';
+import { startExtraNode, startCluster } from './lib/cluster.js';
 import { eventually } from './lib/random.js';
 import { build, cleanEnv, type Server } from './lib/server.js';
 
@@ -25,27 +24,28 @@ function blocksOf(section: string): Block[] {
     .map(([, , kind, text, prints]) => ({ kind, text, prints }));
 }
 
-const page = readFileSync(fileURLToPath(new URL('../../docs/operating/cluster.md', import.meta.url)), 'utf8');
+const page = ['setup', 'behavior', 'maintenance', 'recovery']
+  .map((name) => readFileSync(new URL(`../../docs/operating/cluster-${name}.md`, import.meta.url), 'utf8')).join('\n');
 const sections = page.split(/^## /m).map((text) => ({ heading: text.split('\n')[0], blocks: blocksOf(text) }));
 
 let nodes: Server[];
 /** Maps addresses and paths in the page to their values in this test. */
-const places = new Map<string, string>();
+const substitutions = new Map<string, string>();
 
 /** Setup for the sections that do not start from three healthy nodes. These sections run last, in this order. */
 const scenes: Record<string, () => Promise<void>> = {
-  async 'How do I add a server, or take one out?'() {
+  async 'Add or remove a server'() {
     await nodes[1].kill();
-    const { node, rpc } = await startAnother(4, nodes[0]);
+    const { node, rpc } = await startExtraNode(4, nodes[0]);
     nodes.push(node);
-    places.set('10.0.0.4:9188', rpc).set('http://10.0.0.4:8080', node.url);
+    substitutions.set('10.0.0.4:9188', rpc).set('http://10.0.0.4:8080', node.url);
   },
-  async 'What if two of three are lost?'() {
+  async 'Recover from the loss of a majority'() {
     await Promise.all(nodes.map((node) => node.alive() && node.kill()));
   },
 };
 
-async function allAreWell(): Promise<void> {
+async function waitUntilHealthy(): Promise<void> {
   for (const node of nodes.filter((n) => n.alive())) {
     const servers = () => node.root().rows('SELECT status, keep_running FROM system.cluster');
     await eventually(async () => assert.deepEqual(await servers(), Array(3).fill(['active', null])), 60_000);
@@ -54,7 +54,7 @@ async function allAreWell(): Promise<void> {
 
 function run({ kind, text, prints }: Block): void {
   const [home] = nodes;
-  const input = [...places].reduce((said, [theirs, ours]) => said.replaceAll(theirs, ours), text);
+  const input = [...substitutions].reduce((result, [theirs, ours]) => result.replaceAll(theirs, ours), text);
   const env = cleanEnv(home.dir, { PATH: `${build}:${process.env.PATH}`, KALAMDB_URL: home.url });
   const [command, ...args] = kind === 'sql' ? ['kalam'] : ['bash', '-eo', 'pipefail'];
   const { status, stdout, stderr } = spawnSync(command, args, { input, env, cwd: home.dir, encoding: 'utf8' });
@@ -65,21 +65,21 @@ function run({ kind, text, prints }: Block): void {
   }
 }
 
-describe('docs/operating/cluster.md', { concurrency: false }, () => {
+describe('the cluster pages', { concurrency: false }, () => {
   before(async () => {
     nodes = await startCluster({ config: { 'cluster.election_timeout_ms': 1500 } });
-    places.set('/etc/kalamdb/server.toml', join(nodes[0].dir, 'server.toml'));
+    substitutions.set('/etc/kalamdb/server.toml', join(nodes[0].dir, 'server.toml'));
   });
   after(async () => {
     await Promise.all(nodes.map((node) => node.alive() && node.stop()));
   });
 
-  const place = (heading: string) => Object.keys(scenes).indexOf(heading);
+  const sceneIndex = (heading: string) => Object.keys(scenes).indexOf(heading);
   const tried = sections.filter(({ blocks }) => blocks.length > 0)
-    .sort((a, b) => place(a.heading) - place(b.heading));
+    .sort((a, b) => sceneIndex(a.heading) - sceneIndex(b.heading));
   for (const { heading, blocks } of tried) {
     test(`${heading} (${blocks.length})`, async () => {
-      await allAreWell();
+      await waitUntilHealthy();
       await scenes[heading]?.();
       // Blocks are not retried, so wait until there is a leader.
       await eventually(async () => nodes[0].alive() && await nodes[0].root().ok('CLUSTER REBALANCE'), 30_000);

@@ -1,7 +1,6 @@
-// Checks the examples in README.md, docs/ and docs/operating/. Every ```sql block, and every ```json block that is a
-// request, must run as written, in order, on a new server for each document. The sample client in docs/wire.md must
-// work, and the metrics that the documents mention must exist. The examples in docs/operating/cluster.md need three
-// servers and run in cluster_docs.test.ts.
+// Checks the examples in README.md and docs/. Every ```sql block, and every ```json block that is a request, must run
+// as written, in order, on a new server for each document. The sample WebSocket client must work, and the metrics that
+// the documents mention must exist.
 import assert from 'node:assert/strict';
 import { readFileSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
@@ -13,16 +12,19 @@ import { eventually } from './lib/random.js';
 import { Server } from './lib/server.js';
 
 const root = join(import.meta.dirname ?? new URL('.', import.meta.url).pathname, '../..');
-const documents =
-  ['README.md', ...['docs', 'docs/operating'].flatMap((folder) =>
-    readdirSync(join(root, folder)).filter((f) => f.endsWith('.md')).map((f) => join(folder, f)))];
+const directories = ['start', 'concepts', 'guides', 'operating', 'reference', 'reference/sql', 'internals'];
+const documents = ['README.md', ...directories
+  .flatMap((dir) => readdirSync(join(root, 'docs', dir)).map((file) => join('docs', dir, file)))
+  .filter((path) => path.endsWith('.md'))];
+// cluster_docs.test.ts runs the cluster pages, and sdk/test/docs.test.ts runs the SDK pages that continue sdk.md.
+const TESTED_ELSEWHERE = /^docs\/(operating\/cluster|reference\/sdk)-/;
 
 const fenced =
   (path: string, kinds: string) => [...readFileSync(join(root, path), 'utf8')
     .matchAll(new RegExp(`^\`\`\`(?:${kinds})\\n([\\s\\S]*?)^\`\`\``, 'gm'))]
       .map((m) => m[1]!);
-// Removes backslash commands, which the CLI handles and the server does not accept.
-const statements = (text: string) => text.split('\n').filter((line) => !line.startsWith('\\')).join('\n');
+// \subscribe is a command of the CLI, so only its query is sent to the server.
+const statements = (text: string) => text.replace(/^\\subscribe /gm, '');
 const isRequest = (text: string) => /^\{"(sql|statements|transaction)"/.test(text);
 const blocks = (path: string) => fenced(path, 'sql|json').filter((text) => !text.startsWith('{') || isRequest(text));
 
@@ -43,7 +45,7 @@ async function request(server: Server, body: object): Promise<{ status: string; 
 
 describe('documentation examples', { concurrency: false }, () => {
   let found = 0;
-  for (const path of documents.filter((name) => name !== 'docs/operating/cluster.md')) {
+  for (const path of documents.filter((name) => !TESTED_ELSEWHERE.test(name))) {
     const texts = blocks(path);
     found += texts.length;
     if (texts.length > 0) {
@@ -61,7 +63,7 @@ describe('documentation examples', { concurrency: false }, () => {
       });
     }
   }
-  test('at least six examples are found', () => assert.ok(found >= 6));
+  test('the examples are found', () => assert.ok(found >= 150));
 
   test('the sample client logs in, runs statements and resumes a live query', async () => {
     const server = await Server.start();
@@ -74,15 +76,16 @@ describe('documentation examples', { concurrency: false }, () => {
       }
     }
     const sockets: Socket[] = [];
-    const later = (run: (...args: unknown[]) => void, ms: number, ...args: unknown[]) =>
+    const setTimer = (run: (...args: unknown[]) => void, ms: number, ...args: unknown[]) =>
       setTimeout(() => stopped || run(...args), ms).unref();
     try {
       await server.root().all(`CREATE NAMESPACE w;
         CREATE TABLE w.notes (id INT PRIMARY KEY, t TEXT) WITH (TYPE = 'USER');
         CREATE USER 'ann' WITH PASSWORD 'SecureKey123!' ROLE 'user'`);
-      const code = fenced('docs/wire.md', 'js').join('\n').replace('http://127.0.0.1:8080', server.url);
+      const code = fenced('docs/reference/websocket.md', 'js').join('\n')
+        .replace('http://127.0.0.1:8080', server.url);
       const { login, run, follow } = new Function(
-        'WebSocket', 'setTimeout', `${code}; return { login, run, follow };`)(Socket, later) as SmallClient;
+        'WebSocket', 'setTimeout', `${code}; return { login, run, follow };`)(Socket, setTimer) as SmallClient;
       const ann = await login('ann', 'SecureKey123!');
       let seen: Row[] = [];
       follow(ann, 'SELECT * FROM w.notes WHERE id < $1', [10], (rows) => (seen = [...rows.values()]));

@@ -1,10 +1,10 @@
-// Tests api/messages.def: the files generated from it are up to date, and docs/wire.md has an example of each message
-// that matches the server's actual response.
+// Checks that the HTTP and WebSocket pages of docs/reference have an example of each message in api/messages.def, and
+// that the server's responses match those examples and the OpenAPI description.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { after, before, test } from 'node:test';
-import { generated, isStale, readMessages } from '../../scripts/messages.js';
-import { assertAnswerDescribed, assertDescribed, isDescribed } from './lib/described.js';
+import { readMessages } from '../../scripts/messages.js';
+import { assertBodyDescribed, assertDescribed, isDescribed } from './lib/described.js';
 import type { Client } from './lib/http.js';
 import { FakeProvider } from './lib/providers.js';
 import { eventually } from './lib/random.js';
@@ -14,8 +14,10 @@ import { Socket } from './lib/ws.js';
 
 const all = readMessages();
 const read = (path: string) => readFileSync(new URL(`../../${path}`, import.meta.url), 'utf8');
-const blocks = (path: string, kind: string) =>
-  [...read(path).matchAll(new RegExp(`^\`\`\`${kind}\\n([\\s\\S]*?)\\n\`\`\``, 'gm'))].map((m) => m[1]!);
+/** Returns the code blocks of one language in the given pages of docs/reference, in order. */
+const blocks = (language: string, ...pages: string[]) => pages.flatMap((page) =>
+  [...read(`docs/reference/${page}.md`).matchAll(new RegExp(`^\`\`\`${language}\\n([^]*?)\\n\`\`\``, 'gm'))]
+    .map((m) => m[1]!));
 
 let server: Server;
 let root: Client;
@@ -32,7 +34,7 @@ before(async () => {
   });
   root = server.root();
   const statements = (text: string) => text.split('\n').filter((line) => !line.startsWith('\\')).join('\n');
-  for (const text of blocks('README.md', 'sql')) {
+  for (const text of blocks('sql', 'http')) {
     await root.all(statements(text));
   }
 });
@@ -40,13 +42,9 @@ after(async () => {
   await server.stop();
 });
 
-test('the SDK types and the reference are up to date with api/messages.def', () => {
-  assert.deepEqual(generated().filter(isStale).map((file) => file.path), [], 'run scripts/messages.ts');
-});
-
 // assertAlike requires the same fields with values of the same types. For the fields listed here, the text must also be
 // equal, up to an ellipsis in the example.
-const words = ['type', 'change_type', 'status', 'code', 'sqlstate', 'error', 'message', 'hint', 'details', 'table'];
+const exact = ['type', 'change_type', 'status', 'code', 'sqlstate', 'error', 'message', 'hint', 'details', 'table'];
 function assertAlike(example: unknown, real: unknown, at: string): void {
   if (example === null || real === null) {
     return;
@@ -62,7 +60,7 @@ function assertAlike(example: unknown, real: unknown, at: string): void {
     assert.deepEqual(Object.keys(real as object), Object.keys(example as object), at);
     Object.entries(example as object).forEach(([key, value]) =>
       assertAlike(value, (real as Record<string, unknown>)[key], `${at}.${key}`));
-  } else if (typeof example === 'string' && words.includes(at.slice(at.lastIndexOf('.') + 1))) {
+  } else if (typeof example === 'string' && exact.includes(at.slice(at.lastIndexOf('.') + 1))) {
     const [beginning, more] = example.split('…') as [string, string?];
     assert.equal(more === undefined ? real : (real as string).slice(0, beginning.length), beginning, at);
   }
@@ -71,8 +69,8 @@ function assertAlike(example: unknown, real: unknown, at: string): void {
 test('the documented HTTP examples match the responses of the server', async () => {
   const shown = new Set<string>();
   let tokens = { access_token: '', refresh_token: '' };
-  for (const block of blocks('docs/wire.md', 'http')) {
-    const [, method, path, body, status, answer] = /^(\S+) (\S+)\n([\s\S]*?)\n?(\d{3})\n([\s\S]*)$/.exec(block)!;
+  for (const block of blocks('http', 'http', 'http-auth', 'http-data', 'http-topics', 'http-health')) {
+    const [, method, path, body, status, response] = /^(\S+) (\S+)\n([\s\S]*?)\n?(\d{3})\n([\s\S]*)$/.exec(block)!;
     const own = path!.startsWith('/v1/api/auth/') && !path!.endsWith('/code');
     const sessionToken = path!.endsWith('/refresh') ? tokens.refresh_token : tokens.access_token;
     const token = own ? sessionToken : root.token;
@@ -87,8 +85,8 @@ test('the documented HTTP examples match the responses of the server', async () 
     const reply = await fetch(server.url + path, { method, headers, ...(sent.trim() && { body: sent }) });
     const real = await reply.json() as typeof tokens;
     assert.equal(reply.status, Number(status), `${block}\n${JSON.stringify(real)}`);
-    assertAnswerDescribed(method!, endpoint, reply.status, real);
-    assertAlike(JSON.parse(answer!), real, `${method} ${path}`);
+    assertBodyDescribed(method!, endpoint, reply.status, real);
+    assertAlike(JSON.parse(response!), real, `${method} ${path}`);
     tokens = real.access_token ? real : tokens;
     shown.add(`${method} ${endpoint}`);
   }
@@ -108,48 +106,48 @@ test('the OpenAPI document lists every route with its authentication and respons
   for (const { method, path, operation } of described) {
     const query = operation.parameters?.filter((p) => p.in === 'query' && p.required).map((p) => `${p.name}=1`) ?? [];
     const reply = await fetch(`${server.url}${path.replace(/\{\w+\}/g, 'x')}?${query.join('&')}`, { method });
-    const what = `${method} ${path}: ${reply.status} ${await reply.text()}`;
+    const info = `${method} ${path}: ${reply.status} ${await reply.text()}`;
     // /metrics needs no login from the local machine.
-    assert.equal(reply.status === 401, !operation.security && path !== '/metrics', what);
-    assert.ok(reply.status in operation.responses, what);
+    assert.equal(reply.status === 401, !operation.security && path !== '/metrics', info);
+    assert.ok(reply.status in operation.responses, info);
   }
   const routes = [...read('src/net/routes.c').matchAll(/\{"([^"]+)", (\w+), (\w+),/g)]
     .map(([, path, method, run]) => ({ path: path!, method, run }))
     .filter(({ run }) => !/^kl_net__(oauth_|mcp)/.test(run!)); // OAuth and MCP have their own specifications.
   assert.ok(routes.length > 20);
-  const isAnswered = (route: typeof routes[0]) => described.some(({ method, path }) => method === route.method &&
+  const isListed = (route: typeof routes[0]) => described.some(({ method, path }) => method === route.method &&
     (path === route.path || (/.\/$/.test(route.path) && path.startsWith(route.path))));
-  const missing = routes.filter(({ run }) => !routes.some((route) => route.run === run && isAnswered(route)));
+  const missing = routes.filter(({ run }) => !routes.some((route) => route.run === run && isListed(route)));
   assert.deepEqual([...new Set(missing.map(({ run }) => run))], ['kl_net__ui'], 'older paths may be missing');
 });
 
 test('the documented WebSocket examples match the messages of the server', async () => {
   const shown: unknown[] = [];
-  for (const block of blocks('docs/wire.md', 'websocket')) {
+  for (const block of blocks('websocket', 'websocket', 'http-topics')) {
     const socket = await Socket.open(root, { header: false, path: '/v1/ws' });
-    let heard = 0;
-    for (const [, who, text] of block.matchAll(/^(client|server|sql): +([\s\S]*?)(?=\n\w|$(?![\s\S]))/gm)) {
-      if (who === 'sql') {
+    let received = 0;
+    for (const [, sender, text] of block.matchAll(/^(client|server|sql): +([\s\S]*?)(?=\n\w|$(?![\s\S]))/gm)) {
+      if (sender === 'sql') {
         await root.ok(text!);
         continue;
       }
       const example = JSON.parse(text!) as { type: string; token?: string };
       shown.push(example);
-      if (who === 'client') {
+      if (sender === 'client') {
         assertDescribed(example, 'ClientMessage');
         socket.send({ ...example, ...(example.token?.endsWith('…') && { token: root.token }) });
       } else {
-        await eventually(() => assert.ok(socket.messages.length > heard, `a message like ${text}`));
-        assertAlike(example, socket.messages[heard++], example.type);
+        await eventually(() => assert.ok(socket.messages.length > received, `a message like ${text}`));
+        assertAlike(example, socket.messages[received++], example.type);
       }
     }
     await socket.close();
-    assert.equal(socket.messages.length, heard, JSON.stringify(socket.messages.slice(heard)));
+    assert.equal(socket.messages.length, received, JSON.stringify(socket.messages.slice(received)));
   }
   const missing = [...all.fromClient, ...all.fromServer].filter((type) => !shown.some((m) => isDescribed(m, type)));
   assert.deepEqual(missing, ['Moving'], 'only the shutdown message may lack an example');
   const fields = all.types.flatMap((t) => (t.kind === 'struct' ? t.fields : []));
   const events = fields.filter((f) => f.name === 'change_type');
-  const told = shown.map((m) => JSON.stringify((m as { change_type?: string }).change_type));
-  assert.deepEqual(events.map((f) => f.type).filter((type) => !told.includes(type)), [], 'no example');
+  const shownTypes = shown.map((m) => JSON.stringify((m as { change_type?: string }).change_type));
+  assert.deepEqual(events.map((f) => f.type).filter((type) => !shownTypes.includes(type)), [], 'no example');
 });

@@ -1,0 +1,46 @@
+// The order of the pages in the site's navigation and in llms.txt. A page's title is its first heading.
+import { readdirSync, readFileSync } from 'node:fs';
+import { join, resolve } from 'node:path';
+
+export const root = resolve(import.meta.dirname, '../..');
+
+const statements = readdirSync(join(root, 'docs/reference/sql'))
+  .map((file) => file.replace(/\.md$/, ''))
+  .filter((name) => name !== 'README');
+
+/** Each section has a title, a directory below docs/, and the names of its pages. */
+const sections: [string, string, string[]][] = [
+  ['Getting started', 'start', ['install', 'macos-windows', 'first-live-query', 'tutorial']],
+  ['Concepts', 'concepts', [
+    'table-types', 'users-and-roles', 'live-queries', 'consistency', 'storage-tiers', 'limits', 'status',
+  ]],
+  ['Build applications', 'guides', [
+    'accounts', 'identity-providers', 'sharing', 'group-chat', 'files', 'text-search', 'topics', 'standing-queries',
+    'quotas', 'multi-tenancy', 'schema-changes', 'testing', 'query-performance', 'console', 'from-supabase',
+  ]],
+  ['Build with AI', 'guides', ['agents', 'mcp', 'history', 'durable-streams', 'vector-search', 'memory']],
+  ['PostgreSQL clients', 'guides', ['postgres', 'drivers', 'drivers-javascript', 'drivers-python', 'drivers-other']],
+  ['Operating', 'operating', [
+    'README', 'checklist', 'install', 'tls', 'users', 'backups', 'monitoring', 'sizing', 'slow-queries', 'full-disk',
+    'upgrade', 'postgresql', 'cluster-setup', 'cluster-behavior', 'cluster-maintenance', 'cluster-recovery',
+  ]],
+  ['SQL statements', 'reference/sql', ['README', ...statements]],
+  ['Reference', 'reference', [
+    'types', 'expressions', 'functions', 'system-tables', 'pg-catalog', 'differences', 'settings', 'errors',
+    'cli', 'cli-data', 'cli-admin',
+  ]],
+  ['TypeScript SDK', 'reference', ['sdk', 'sdk-live', 'sdk-queries', 'sdk-frameworks', 'sdk-agents', 'sdk-workers']],
+  ['HTTP and WebSocket', 'reference', [
+    'http', 'http-auth', 'http-data', 'http-topics', 'http-health', 'websocket', 'messages',
+  ]],
+  ['Internals', 'internals', ['architecture', 'threads', 'formats', 'recipes', 'adr/README']],
+];
+
+export const sidebar = sections.map(([text, directory, names], i) => ({
+  text,
+  collapsed: i > 1,
+  items: names.map((name) => {
+    const link = `/docs/${directory}/${name}`;
+    return { link, text: /^# (.*)/m.exec(readFileSync(join(root, `${link}.md`), 'utf8'))![1]! };
+  }),
+}));

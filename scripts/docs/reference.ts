@@ -1,0 +1,177 @@
+// Generates the reference pages for functions, settings, errors and system tables from the .def files.
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { endOf, tokenizeC } from '../prose/tokens.js';
+
+/** One macro call of a .def file. */
+interface Entry {
+  macro: string;
+  /** String arguments are unquoted. */
+  args: string[];
+  /** The comment at the end of the entry's line, or else the one directly above it. */
+  comment: string;
+  /** The title of the latest comment of the form "---- Title ----". */
+  section: string;
+}
+
+const commentText = (comment: string) => comment.replace(/^\/\*|\*\/$/g, '').replace(/\n *\*/g, '').trim();
+
+/** Returns the macro calls of a .def file, without its preprocessor directives. */
+export function parseDefinitions(text: string): Entry[] {
+  const source = text.replace(/^#.*$/gm, '');
+  const tokens = tokenizeC(source);
+  const entries: Entry[] = [];
+  let section = '';
+  let above = '';
+  for (let i = 0; i < tokens.length; i++) {
+    const token = tokens[i]!;
+    if (token.kind === 'comment') {
+      const title = /^-{4} (.*) -{4}$/.exec(commentText(token.text))?.[1];
+      const followsEntry = i > 0 && !source.slice(endOf(tokens[i - 1]!), token.start).includes('\n');
+      if (title) section = title;
+      else if (followsEntry) entries.at(-1)!.comment = commentText(token.text);
+      else above = commentText(token.text);
+      continue;
+    }
+    const args = [''];
+    for (i += 2; tokens[i]!.text !== ')'; i++) {
+      const { kind, text } = tokens[i]!;
+      if (text === ',') args.push('');
+      else if (kind !== 'string') args[args.length - 1] += text;
+      else args[args.length - 1] += text.match(/"(?:\\.|[^"\\])*"/g)!.map((part) => JSON.parse(part)).join('');
+    }
+    entries.push({ macro: token.text, args, comment: above, section });
+    above = '';
+  }
+  return entries;
+}
+
+const code = (text: string) => (text === '' ? '' : `\`${text}\``);
+
+/** Escapes the characters that Markdown would treat as markup, except in code spans. */
+const escape = (text: string) => text.replace(/`[^`]*`|[<*{]/g, (match) => (match.length > 1 ? match : `\\${match}`));
+
+function table(header: string[], rows: string[][]): string {
+  const line = (cells: string[]) => `| ${cells.map((cell) => escape(cell).replaceAll('|', '\\|')).join(' | ')} |`;
+  return [line(header), `|${'---|'.repeat(header.length)}`, ...rows.map(line)].join('\n');
+}
+
+function groupBy<T>(items: T[], key: (item: T) => string): [string, T[]][] {
+  const groups = new Map<string, T[]>();
+  for (const item of items) groups.set(key(item), [...(groups.get(key(item)) ?? []), item]);
+  return [...groups];
+}
+
+/** Returns the paragraphs of the function reference. Throws if a function that SQL can call has no description. */
+function functionsPage(entries: Entry[]): string[] {
+  const described = entries.filter(({ args, comment }) => /^[a-z]/.test(args[0]!) && comment.includes(': '));
+  const missing = entries.filter(({ macro, args: [name] }) =>
+    macro === 'F' && /^[a-z]/.test(name!) && !described.some(({ args }) => args[0] === name));
+  if (missing.length > 0) throw new Error(`function ${missing[0]!.args[0]} has no description in func.def`);
+
+  const row = ({ comment }: Entry) => {
+    const colon = comment.indexOf(': ');
+    return [code(comment.slice(0, colon)), comment.slice(colon + 2)];
+  };
+  return [
+    '# Functions',
+    'This page lists the scalar functions. Brackets mark optional arguments. For operators, conditional\n' +
+      'expressions, aggregates, window functions and set-returning functions, see [Expressions](expressions.md).',
+    ...groupBy(described, ({ section }) => section).flatMap(([section, functions]) =>
+      [`## ${section}`, table(['Function', 'Description'], functions.map(row))]),
+  ];
+}
+
+/** Returns the heading and the paragraphs for one setting. */
+function describeSetting({ macro, args }: Entry): string[] {
+  const type = macro.replace('KL_CONFIG_', '');
+  const [key, , value, second, third] = args as [string, string, string, string, string];
+  const variable = args.at(-2)!;
+  const facts: Record<string, string> = {
+    INT: `An integer from ${second} to ${third}.`,
+    BOOL: 'A boolean.',
+    STR: 'A string.',
+    SECRET: 'A secret string, which is never displayed.',
+    LIST: 'A list of strings.',
+    ENUM: `One of ${second?.split('|').map(code).join(', ')}.`,
+  };
+  const fallback = type === 'SECRET' || value === '' ? 'empty' : code(value);
+  const environment = variable === '' ? '' : ` The environment variable is ${code(variable)}.`;
+  return [`### ${key}`, escape(args.at(-1)!), `${facts[type]} The default is ${fallback}.${environment}`];
+}
+
+/** Returns the paragraphs of the settings reference. */
+function settingsPage(entries: Entry[]): string[] {
+  const ofKind = (kinds: string) => entries.filter(({ macro }) => new RegExp(`^KL_CONFIG_(${kinds})$`).test(macro));
+  const names = (key: string, variable: string) => [key, variable].filter(Boolean).map(code).join(', ');
+  const withReason = (kind: string) => ofKind(kind).map(({ args }) => [names(args[0]!, args[1]!), args[2]!]);
+  return [
+    '# Settings',
+    'The server reads `./server.toml`, or the file that `--config` names. A setting such as `server.port` is the\n' +
+      'key `port` in the table `[server]`. An environment variable overrides the file, and lists in variables are\n' +
+      'separated by commas. No setting is required.',
+    '`system.settings` shows the effective values, and `docs/server.toml.example` is a complete\n' +
+      'sample file. Changes need a restart, except for the [logging settings](../operating/install.md#signals).',
+    ...groupBy(ofKind('INT|BOOL|STR|SECRET|LIST|ENUM'), ({ args }) => args[0]!.replace(/\.\w+$/, ''))
+      .flatMap(([section, settings]) => [`## ${section}`, ...settings.flatMap(describeSetting)]),
+    '## oauth.providers.NAME',
+    'Each [identity provider](../guides/identity-providers.md) has a table with these keys.',
+    table(['Key', 'Description'], ofKind('PROVIDER').map(({ args }) => [code(args[0]!), args.at(-1)!])),
+    '## Aliases',
+    table(['Alias', 'Setting'], ofKind('ALIAS').map(({ args }) => [names(args[0]!, args[1]!), code(args[2]!)])),
+    '## Ignored settings',
+    'These settings are accepted for compatibility, with a warning.',
+    table(['Setting', 'Reason'], withReason('IGNORED')),
+    '## Rejected settings',
+    'The server does not start with these settings, because ignoring them would be unsafe.',
+    table(['Setting', 'Reason'], withReason('REFUSED')),
+  ];
+}
+
+/** Returns the paragraphs of the error reference. Codes that are internal to the server are in their own section. */
+function errorsPage(entries: Entry[]): string[] {
+  const errors = entries.filter(({ args, section }) => args[0] !== 'OK' && !section.startsWith('Internal'));
+  const row = ({ args: [, wire, status, retryable, state], comment }: Entry) =>
+    [code(wire!), status!, code(state!), retryable === '1' ? 'yes' : 'no', comment];
+  return [
+    '# Error codes',
+    'Each [error response](http.md#errors) has a `code` and a `sqlstate`. Programs should test those, because the\n' +
+      'text of a message can change. A retryable request may succeed if it is sent again unchanged.',
+    'The tables show the default SQLSTATE of each error. Many errors have a more specific one, with the same\n' +
+      'meaning as in PostgreSQL, such as `23505` for a duplicate key or `42P01` for an unknown table.',
+    ...groupBy(errors, ({ section }) => section).flatMap(([section, codes]) =>
+      [`## ${section}`, table(['Code', 'HTTP status', 'SQLSTATE', 'Retryable', 'Description'], codes.map(row))]),
+  ];
+}
+
+/** Returns the paragraphs of the system table reference. */
+function systemTablesPage(entries: Entry[]): string[] {
+  const tables = groupBy(entries, ({ args }) => args[0]!).map(([, [definition, ...columns]]) =>
+    ({ name: definition!.args.slice(1, 3).join('.'), comment: definition!.comment, columns }));
+  return [
+    '# System tables',
+    'The server generates the rows of these read-only tables when they are queried. PostgreSQL clients can also use\n' +
+      '[pg_catalog](pg-catalog.md).',
+    ...tables.sort((a, b) => (a.name < b.name ? -1 : 1)).flatMap(({ name, comment, columns }) => [
+      `## ${name}`,
+      escape(comment),
+      table(['Column', 'Type', 'Description'], columns.map(({ args, comment }) => [code(args[1]!), args[2]!, comment])),
+    ]),
+  ];
+}
+
+/** Returns the path and the content of each generated page. `root` is the repository's directory. */
+export function referencePages(root: string): { path: string; text: string }[] {
+  const pages: [string, string, (entries: Entry[]) => string[]][] = [
+    ['functions', 'src/sql/func/func.def', functionsPage],
+    ['settings', 'api/config.def', settingsPage],
+    ['errors', 'api/errors.def', errorsPage],
+    ['system-tables', 'src/catalog/system_tables.def', systemTablesPage],
+  ];
+  return pages.map(([name, source, render]) => {
+    const [title, ...rest] = render(parseDefinitions(readFileSync(join(root, source), 'utf8')));
+    const notice = `<!-- Generated from ${source} by \`make generate\`. Do not edit. -->`;
+    const text = `${[title, notice, ...rest].filter(Boolean).join('\n\n')}\n`;
+    return { path: join(root, `docs/reference/${name}.md`), text };
+  });
+}
